@@ -10,6 +10,8 @@ x-broker: &broker
 x-environment: &environment
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT
   DRAVE_PEERS: 1@broker-1:9093,2@broker-2:9093,3@broker-3:9093
+  # For commands in the container: at the other listener they would be sent to ports of the machine.
+  DRAVE_BOOTSTRAP: localhost:19092
 
 services:
   broker-1:
@@ -18,6 +20,8 @@ services:
     ports: ["127.0.0.1:9092:9092", "127.0.0.1:9644:9644"]
     environment:
       <<: *environment
+      # Without a login: for whoever reaches port 9644.
+      DRAVE_CONSOLE_ENABLE: "true"
       KAFKA_NODE_ID: 1
       KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://broker-1:19092,OUTSIDE://localhost:9092

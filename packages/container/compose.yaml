@@ -13,6 +13,8 @@ services:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9644:9644
     environment:
+      # Without a login: for whoever reaches port 9644.
+      DRAVE_CONSOLE_ENABLE: "true"
       KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092
       KAFKA_ADVERTISED_LISTENERS: INSIDE://broker:19092,OUTSIDE://localhost:9092
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT
