@@ -4,7 +4,7 @@ Version: %{drave_version}
 Release: 1
 Summary: Replicated log service that speaks Kafka's protocol
 License: Apache-2.0
-Requires(pre): shadow-utils
+Requires(post): shadow-utils
 Recommends: bash-completion
 
 # The program is built and stripped already.
