@@ -35,3 +35,9 @@ readOnlyRootFilesystem: true
 capabilities:
   drop: [ALL]
 {{- end }}
+
+{{/* A broker refuses keys that everybody can read. */}}
+{{- define "drave.secret" -}}
+secretName: {{ . }}
+defaultMode: 0440
+{{- end }}
