@@ -1,5 +1,5 @@
 # Brokers. Their ids are those of the pods, from 0. Before there are fewer, the last ones have to be emptied:
-# see "Fewer brokers" in docs/DEPLOYING.md.
+# see "Fewer brokers" in docs/KUBERNETES.md.
 replicas: 3
 
 image:
@@ -27,8 +27,16 @@ config: |
 
 # What clients speak: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
 protocol: PLAINTEXT
-# What /health speaks: HTTPS where http.security.protocol has TLS, which it does by default where all clients log in over TLS.
-healthScheme: HTTP
+# A secret with ca.pem and broker-0.pem, broker-1.pem, … as `drave cert` makes them, and admin.password where clients log in.
+# With it brokers speak TLS with each other, too.
+brokerSecret: ""
+# A secret with client.properties, for drave's commands in the pods; needed unless `protocol` is PLAINTEXT. Its files are in /etc/drave/client.
+clientSecret: ""
+# What /health speaks, HTTP or HTTPS. Unless set it follows `protocol`; set HTTPS where clients need certificates.
+healthScheme: ""
+
+# Whether there is a console on port 9644 although nobody logs in. It shows what any client can read.
+console: true
 
 # A listener for clients outside of Kubernetes, with a service for each broker.
 outside:
@@ -44,12 +52,10 @@ outside:
   # Of each service; {id} is the broker's, as in external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.com
   annotations: {}
 
-# A secret with `client.properties`, by which the chart can ask a secured cluster whether a broker is empty.
-clientSecret: ""
 # For tools that render the chart without a cluster: how many brokers there are before an upgrade to fewer.
 replicasBefore: 0
 
-# Such as secrets with certificates.
+# More for the brokers' pods.
 volumes: []
 volumeMounts: []
 env: []

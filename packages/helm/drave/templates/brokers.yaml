@@ -1,9 +1,15 @@
 {{- $name := include "drave.name" . }}
 {{- $outside := .Values.outside }}
-{{- $first := min 3 (int .Values.replicas) | int }}
 {{- if and $outside.enabled (not $outside.host) (ne $outside.type "NodePort") }}
 {{- fail "outside.host is missing: clients have to be told what to connect to, such as kafka-{id}.example.com" }}
 {{- end }}
+{{- if and (ne .Values.protocol "PLAINTEXT") (not .Values.clientSecret) }}
+{{- fail "clientSecret is missing: without it the chart can't ask a secured cluster whether a broker has caught up" }}
+{{- end }}
+{{- $protocols := list .Values.protocol }}
+{{- if $outside.enabled }}{{ $protocols = append $protocols $outside.protocol }}{{ end }}
+{{- $all := join " " $protocols }}
+{{- $httpHasTls := and (eq .Values.protocol "SASL_SSL") (hasPrefix "SASL_" (last $protocols)) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -14,7 +20,7 @@ spec:
   replicas: {{ .Values.replicas }}
   # The first brokers form the cluster together: none is ready before the others are up.
   podManagementPolicy: Parallel
-  # After a restart a broker catches up before the next one stops.
+  # Time for clients to find a restarted broker before the next one stops.
   minReadySeconds: 20
   selector:
     matchLabels: {{- include "drave.selector" . | nindent 6 }}
@@ -47,7 +53,7 @@ spec:
       # Variables for services can look like settings.
       enableServiceLinks: false
       # Leadership is handed over before a broker ends.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 65
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -66,13 +72,14 @@ spec:
           args:
             - |
               id=${POD##*-}
-              broker() { echo "{{ $name }}-$1.{{ $name }}-brokers.$NAMESPACE.svc"; }
+              broker() { echo "{{ $name }}-$1.$NAMESPACE.svc"; }
               # The first ones form the cluster; a later one finds it by them.
+              first=$(cat /etc/drave/settings/first-brokers)
               peers=
-              for other in {{ until $first | join " " }}; do
+              for other in $(seq 0 $((first - 1))); do
                 peers=$peers$other@$(broker "$other"):9093,
               done
-              [ "$id" -lt {{ $first }} ] || peers=$peers$id@$(broker "$id"):9093
+              [ "$id" -lt "$first" ] || peers=$peers$id@$(broker "$id"):9093
               listeners=INSIDE://:9092
               advertised=INSIDE://$(broker "$id"):9092
               protocols=INSIDE:{{ .Values.protocol }}
@@ -87,9 +94,23 @@ spec:
               advertised=$advertised,OUTSIDE://$host:$port
               protocols=$protocols,OUTSIDE:{{ $outside.protocol }}
               {{- end }}
-              exec drave server --in-container --config /etc/drave/settings/node.toml --node-id "$id" --peers "${peers%,}" \
+              {{- if .Values.brokerSecret }}
+              keys=/etc/drave/keys
+              export DRAVE_PEER_SSL_KEYSTORE_LOCATION="$keys/broker-$id.pem" DRAVE_PEER_SSL_TRUSTSTORE_LOCATION="$keys/ca.pem"
+              {{- if contains "SSL" $all }}
+              export DRAVE_SSL_KEYSTORE_LOCATION="$keys/broker-$id.pem"
+              {{- end }}
+              {{- if contains "SASL" $all }}
+              export DRAVE_SASL_ADMIN_PASSWORD_FILE="$keys/admin.password"
+              {{- end }}
+              {{- end }}
+              drave server --in-container --config /etc/drave/settings/node.toml --node-id "$id" --peers "${peers%,}" \
                 --peer-listen 0.0.0.0:9093 --http-listen 0.0.0.0:9644 --data /var/lib/drave/data \
-                --listeners "$listeners" --advertised-listeners "$advertised" --listener-security-protocol-map "$protocols"
+                --listeners "$listeners" --advertised-listeners "$advertised" --listener-security-protocol-map "$protocols" &
+              # The pod stays a little longer, and refuses the clients that try again at once. If it were gone they would get no
+              # answer, and still wait for one when the broker leads again.
+              trap 'kill $!; wait $!; sleep 5; exit' TERM
+              wait $!
           env:
             - name: POD
               valueFrom:
@@ -99,6 +120,17 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # For commands in the pod: a name that the broker's certificate has.
+            - name: DRAVE_BOOTSTRAP
+              value: $(POD).$(NAMESPACE).svc:9092
+            {{- if .Values.clientSecret }}
+            - name: DRAVE_COMMAND_CONFIG
+              value: /etc/drave/client/client.properties
+            {{- end }}
+            {{- if and .Values.console (not (contains "SASL" $all)) }}
+            - name: DRAVE_CONSOLE_ENABLE
+              value: "true"
+            {{- end }}
             {{- if $outside.enabled }}
             - name: OUTSIDE_HOST
               {{- if $outside.host }}
@@ -123,11 +155,32 @@ spec:
             {{- end }}
             - name: http
               containerPort: 9644
+          # /health does not wait for replicas. Until this has passed once the pod is not ready, so that updates and evictions
+          # leave the other brokers alone. Partitions without a leader don't count as behind.
+          startupProbe:
+            exec:
+              command:
+                - /bin/sh
+                - -ec
+                - |
+                  drave cluster status --timeout 10 --output json | awk -v here="${POD##*-}" '
+                    /"id":/ { id = $2 + 0 }
+                    id == here && /"state": "up"/ { up = 1 }
+                    id == here && /"behind":/ { behind = $2 + 0 }
+                    END {
+                      if (!up) print "broker " here " is not up in the cluster"
+                      else if (behind) print "broker " here " catches up; replicas behind: " behind
+                      exit !up || behind
+                    }'
+            periodSeconds: 3
+            timeoutSeconds: 30
+            # A restart would not help.
+            failureThreshold: 1000000
           readinessProbe:
             httpGet:
               path: /health
               port: http
-              scheme: {{ .Values.healthScheme }}
+              scheme: {{ .Values.healthScheme | default (ternary "HTTPS" "HTTP" $httpHasTls) }}
             periodSeconds: 5
             timeoutSeconds: 5
           # Not /health: a broker that waits for the others would not get well by a restart.
@@ -145,6 +198,14 @@ spec:
               mountPath: /etc/drave/settings
             - name: tmp
               mountPath: /tmp
+            {{- if .Values.brokerSecret }}
+            - name: keys
+              mountPath: /etc/drave/keys
+            {{- end }}
+            {{- if .Values.clientSecret }}
+            - name: client
+              mountPath: /etc/drave/client
+            {{- end }}
             {{- with .Values.volumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -154,6 +215,14 @@ spec:
             name: {{ $name }}
         - name: tmp
           emptyDir: {}
+        {{- with .Values.brokerSecret }}
+        - name: keys
+          secret: {{- include "drave.secret" . | nindent 12 }}
+        {{- end }}
+        {{- with .Values.clientSecret }}
+        - name: client
+          secret: {{- include "drave.secret" . | nindent 12 }}
+        {{- end }}
         {{- with .Values.volumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -15,7 +15,7 @@ spec:
       port: 9644
       targetPort: http
 ---
-# Gives each broker a name. Brokers find each other by it before any of them is ready.
+# Names the pods that there are, ready or not.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,11 +29,31 @@ spec:
     - name: kafka
       port: 9092
       targetPort: kafka
+    - name: http
+      port: 9644
+      targetPort: http
+{{- range $id := until (int .Values.replicas) }}
+---
+# An address that stays. A pod gets another one at each restart, and caches of DNS would tell the old one for half a minute.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ $id }}
+  labels: {{- include "drave.labels" $ | nindent 4 }}
+spec:
+  # Brokers have to reach each other before any of them is ready.
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "drave.selector" $ | nindent 4 }}
+    statefulset.kubernetes.io/pod-name: {{ $name }}-{{ $id }}
+  ports:
+    - name: kafka
+      port: 9092
+      targetPort: kafka
     - name: peers
       port: 9093
       targetPort: peers
-{{- if .Values.outside.enabled }}
-{{- range $id := until (int .Values.replicas) }}
+{{- if $.Values.outside.enabled }}
 ---
 apiVersion: v1
 kind: Service
