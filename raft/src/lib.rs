@@ -33,6 +33,7 @@ pub use codec::FormatError;
 pub use drave_storage::GroupId;
 pub use guest::{Guest, GuestError};
 pub use limits::PEER_HANDSHAKES_MAX;
+pub use log::activity::Selection;
 pub use log::lineage::Lineage;
 pub use log::owner::StoredLog;
 pub use machine::side_data::{SideData, SideDataStep};

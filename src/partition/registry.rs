@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use drave_raft::{GroupId, ReplicaId};
+use drave_raft::{GroupId, ReplicaId, Selection};
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
@@ -30,6 +30,16 @@ pub(crate) struct TopicHandle {
 impl TopicHandle {
     pub(crate) fn partition(&self, index: i32) -> Option<&Arc<PartitionSlot>> {
         self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// Its open replicas on this broker among `groups`. The others are not touched.
+    pub(super) fn replicas_among(
+        &self,
+        groups: &Selection,
+    ) -> impl Iterator<Item = Arc<Partition>> {
+        let slots = self.topic.partitions.iter().zip(&self.partitions);
+        let selected = slots.filter(|(placed, _)| groups.contains(GroupId(placed.group)));
+        selected.filter_map(|(_, slot)| slot.replica())
     }
 
     /// Tells the replica of a partition, if it is open, how many have to sync its records.

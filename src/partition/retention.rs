@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use drave_raft::ProposeError;
+use drave_raft::{ProposeError, Selection};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -20,11 +20,11 @@ use super::machine::Reply;
 use super::{Partition, Partitions};
 use crate::metadata::state::topic_configs::TopicSettings;
 
-/// Interval of the rounds. Each purges what is before the log start offset.
+/// Interval of the rounds. Each purges what is before the log start offset, in the partitions that are active.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Every so many rounds, retention by size checks the partitions that were written to.
 const SIZE_CHECK_ROUNDS: u64 = 4;
-/// Every so many rounds, it checks all partitions: their configs may have changed.
+/// Every so many rounds, all partitions are checked: their configs may have changed, or readers have let go of their logs.
 const FULL_CHECK_ROUNDS: u64 = 40;
 /// Retention by time begins at most this long after the start, however long its interval is; as in Kafka.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
@@ -81,7 +81,7 @@ impl TimeChecks {
     }
 }
 
-/// Checks every replica on this broker, round by round, until the task is aborted.
+/// Checks the replicas on this broker, round by round, until the task is aborted.
 pub(super) async fn run(partitions: Arc<Partitions>) {
     // At most one per replica. Aborted with this task.
     let mut trims = JoinSet::new();
@@ -95,11 +95,13 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
             by_time: time_checks.take(Instant::now()),
             is_full: round.is_multiple_of(FULL_CHECK_ROUNDS),
         };
+        let groups = if round.is_full || round.by_time {
+            Selection::All
+        } else {
+            partitions.raft.active_groups()
+        };
         for topic in partitions.registry().topics() {
-            for slot in &topic.partitions {
-                let Some(replica) = slot.replica() else {
-                    continue;
-                };
+            for replica in topic.replicas_among(&groups) {
                 match check(&partitions, &replica, &topic.settings, round).await {
                     Ok(Some(offset)) => {
                         trims.spawn(trim(replica, offset));

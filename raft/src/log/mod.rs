@@ -1,5 +1,6 @@
 //! The log of a replica, on the store that all groups of a node share.
 
+pub(crate) mod activity;
 pub(crate) mod commit_notes;
 pub(crate) mod entry;
 pub(crate) mod lineage;

@@ -18,6 +18,7 @@ use tracing::error;
 use crate::blocking;
 use crate::config::Types;
 use crate::limits::{APPEND_BYTES_MAX, APPLY_READ_BYTES_MAX};
+use crate::log::activity::{Activity, Pulse};
 use crate::log::commit_notes::{self, CommitNote, CommitNotes};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
 use crate::log::lineage::Lineage;
@@ -76,6 +77,7 @@ pub(crate) struct LogStorage {
     lifecycle: Lifecycle,
     note: Arc<CommitNote>,
     notes: Arc<CommitNotes>,
+    pulse: Arc<Pulse>,
     head: Arc<Mutex<Head>>,
 }
 
@@ -87,6 +89,7 @@ impl LogStorage {
         repairs: Arc<Repairs>,
         lifecycle: Lifecycle,
         notes: Arc<CommitNotes>,
+        activity: Arc<Activity>,
         state: &GroupState,
     ) -> Result<Self, String> {
         let vote = state
@@ -120,6 +123,7 @@ impl LogStorage {
             lifecycle,
             note,
             notes,
+            pulse: Arc::new(Pulse::new(group, activity)),
             head: Arc::new(Mutex::new(head)),
         })
     }
@@ -327,6 +331,7 @@ impl RaftLogStorage<Types> for LogStorage {
         head.applied_end = head.applied_end.max(index + 1);
         drop(head);
         self.notes.add(&self.note, index);
+        self.pulse.beat();
         Ok(())
     }
 
@@ -361,6 +366,7 @@ impl RaftLogStorage<Types> for LogStorage {
         let write = Write::Append(entries);
         blocking::submit(&self.log, write, Some(done)).await?;
         self.head().last = last;
+        self.pulse.beat();
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info};
 
 use crate::limits::HAND_BACKS_PER_ROUND_MAX;
+use crate::log::activity::Selection;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
@@ -89,8 +90,8 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
         if node.elections.is_busy() {
             continue;
         }
-        let open = node.open_groups().into_iter();
-        let due = open.filter_map(|group| Some((preferred_leader(&node, &group)?, group)));
+        let led = node.led_groups(&Selection::All).into_iter();
+        let due = led.filter_map(|group| Some((preferred_leader(&node, &group)?, group)));
         let due: Vec<_> = due.take(HAND_BACKS_PER_ROUND_MAX).collect();
         if !due.is_empty() {
             info!(

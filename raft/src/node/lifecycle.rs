@@ -111,7 +111,7 @@ async fn open(
     let purge_due = inner.purge_due.clone();
     let lifecycle = inner.repairs.opening(id);
     let (repairs, log_lifecycle) = (inner.repairs.clone(), lifecycle.clone());
-    let notes = inner.commit_notes.clone();
+    let (notes, activity) = (inner.commit_notes.clone(), inner.activity.clone());
     let founders: BTreeSet<ReplicaId> = spec.voters.iter().copied().collect();
     let store = inner.store.clone();
     let opened = blocking::run(store.never_blocks(), move || {
@@ -131,7 +131,15 @@ async fn open(
             stored.submit(Write::Append(vec![first]), None);
             state = stored.state();
         }
-        let log = LogStorage::new(id, stored.clone(), repairs, log_lifecycle, notes, &state)?;
+        let log = LogStorage::new(
+            id,
+            stored.clone(),
+            repairs,
+            log_lifecycle,
+            notes,
+            activity,
+            &state,
+        )?;
         let driver = Driver::open(id, stored.clone(), machine, policy, purge_due, &state)?;
         let floor = restoration::floor(&stored)?;
         Ok::<_, String>(Some((stored, log, driver, is_new, floor)))
@@ -184,6 +192,7 @@ async fn open(
         replica,
         raft,
         leadership: LeadershipCell::new(record),
+        is_sole_voter_here: false.into(),
         floor,
         learners,
         pace: inner.learner_pace.clone(),

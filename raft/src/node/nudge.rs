@@ -14,18 +14,22 @@ use futures_util::future::join_all;
 use tracing::{debug, info};
 
 use crate::limits::NUDGES_PER_ROUND_MAX;
+use crate::log::activity::Selection;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 
 /// How often leaders check; a replica that stays where it is between two checks has stalled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Groups at rest, in which every replica had all entries, are checked in one of so many rounds.
+const AT_REST_ROUNDS: u64 = 5;
 /// How long a blank entry may take.
 const BLANK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Restarts stalled replication of the groups led here, for as long as the node runs.
 pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut before: HashMap<GroupId, u64> = HashMap::new();
-    loop {
+    let mut incomplete = Vec::new();
+    for round in 0u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let resynced = std::mem::take(&mut *node.resyncs.resynced());
         for broker in resynced {
@@ -33,8 +37,19 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
         }
         let mut behind = HashMap::new();
         let mut stalled = Vec::new();
-        for group in node.open_groups() {
-            if group.leadership.ready_term().is_none() || node.learner_pace.has_waiting(group.id) {
+        let mut groups = if round.is_multiple_of(AT_REST_ROUNDS) {
+            Selection::All
+        } else {
+            node.activity.groups()
+        };
+        groups.add(std::mem::take(&mut incomplete));
+        for group in node.led_groups(&groups) {
+            if group.raft.slowest_follower(|_| true).is_none() {
+                continue;
+            }
+            // Also for a replica that is dead now.
+            incomplete.push(group.id);
+            if node.learner_pace.has_waiting(group.id) {
                 continue;
             }
             let Some(position) = group

@@ -19,6 +19,7 @@ use crate::address::HostPort;
 use crate::blocking;
 use crate::config::raft_config;
 use crate::limits::PURGES_QUEUED_MAX;
+use crate::log::activity::Selection;
 use crate::log::owner::{self, StoredLog};
 use crate::log::repairs::Repairs;
 use crate::machine::side_data::{SideData, SideDataSlot};
@@ -144,6 +145,7 @@ impl RaftNode {
             leaders: Arc::default(),
             repairs: Repairs::new(store.clone(), transport.clone(), append_budget.clone()),
             commit_notes: Arc::default(),
+            activity: Arc::default(),
             pasts: Arc::default(),
             append_budget,
             transport,
@@ -187,6 +189,7 @@ impl RaftNode {
         tasks.spawn(run_balance(inner.clone()));
         tasks.spawn(run_nudges(inner.clone()));
         tasks.spawn(inner.commit_notes.clone().run());
+        tasks.spawn(inner.activity.clone().run());
         Ok(Arc::new(RaftNode {
             inner,
             tasks: Mutex::new(tasks),
@@ -256,10 +259,13 @@ impl RaftNode {
 
     /// Groups that this node leads and serves.
     pub fn groups_led(&self) -> Vec<GroupId> {
-        let open = self.inner.open_groups().into_iter();
-        open.filter(|group| group.leadership.ready_term().is_some())
-            .map(|group| group.id)
-            .collect()
+        let led = self.inner.led_groups(&Selection::All).into_iter();
+        led.map(|group| group.id).collect()
+    }
+
+    /// Groups whose logs have grown here in the last seconds, or of which more was committed.
+    pub fn active_groups(&self) -> Selection {
+        self.inner.activity.groups()
     }
 
     /// Number of leaderships that this node has won since it started.

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::log::activity::{Activity, Selection};
 use crate::log::commit_notes::CommitNotes;
 use crate::log::repairs::Repairs;
 use crate::machine::apply::PurgeDue;
@@ -41,6 +42,7 @@ pub(crate) struct NodeInner {
     pub(crate) store: SharedStore,
     pub(crate) repairs: Arc<Repairs>,
     pub(crate) commit_notes: Arc<CommitNotes>,
+    pub(crate) activity: Arc<Activity>,
     pub(crate) pasts: Arc<Pasts>,
     /// Bytes of records that may still be taken from other nodes; set again whenever the disk is
     /// checked.
@@ -67,6 +69,14 @@ impl NodeInner {
 
     pub(crate) fn open_groups(&self) -> Vec<Arc<ReplicaInner>> {
         self.groups.read().unpoisoned().values().cloned().collect()
+    }
+
+    /// Those of `groups` that this node leads and serves.
+    pub(crate) fn led_groups(&self, groups: &Selection) -> Vec<Arc<ReplicaInner>> {
+        let open = self.groups.read().unpoisoned();
+        let selected = open.iter().filter(|(id, _)| groups.contains(**id));
+        let led = selected.filter(|(_, group)| group.leadership.ready_term().is_some());
+        led.map(|(_, group)| group.clone()).collect()
     }
 
     /// Leader of a group as clients are told, who may reach a leader that this node does not.

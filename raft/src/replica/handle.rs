@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_storage::{Entry, GroupId, SharedLog, StorageError};
@@ -84,6 +85,28 @@ impl Replica {
                 .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
                 .collect(),
         }
+    }
+
+    /// Whether this replica votes, and no other one of its broker does: one on a lost disk counts for the majority until it is
+    /// replaced. Cheap enough for all groups at a time, as the next two are.
+    pub fn is_full_voter(&self) -> bool {
+        self.inner.is_sole_voter_here.load(Ordering::Relaxed)
+    }
+
+    /// As [`GroupStatus::voters`].
+    pub fn voters(&self) -> Vec<ReplicaId> {
+        let metrics = self.inner.raft.core.metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.membership_config.membership().voter_ids().collect()
+    }
+
+    /// Entries in the log that are not applied yet.
+    pub fn pending_entries(&self) -> u64 {
+        let metrics = self.inner.raft.core.metrics();
+        let last_index = metrics.borrow_watched().last_log_index;
+        let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
+        // They are read one after the other, so the second can be ahead.
+        end(last_index).saturating_sub(end(self.inner.progress.applied()))
     }
 
     /// The term that this replica leads, while it may serve. Cheap enough for every request.

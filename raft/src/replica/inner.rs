@@ -5,6 +5,7 @@
 
 use std::any::TypeId;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_storage::{GroupId, SharedLog, abort};
@@ -37,6 +38,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) replica: ReplicaId,
     pub(crate) raft: OpenraftGroup,
     pub(crate) leadership: LeadershipCell,
+    /// Whether it votes, and no other replica of its broker does; as of the last step.
+    pub(crate) is_sole_voter_here: AtomicBool,
     /// Entry that a leader must have; see `crate::recovery::restoration`.
     pub(crate) floor: Option<EntryId>,
     /// Replicas that catch up, while this one leads; none of a group whose learners are there to stay.
@@ -71,6 +74,9 @@ impl ReplicaInner {
             return Vec::new();
         }
         let view = self.view(record.placement());
+        let voters = view.raft.voters.iter();
+        let here = voters.filter(|voter| voter.broker == self.replica.broker);
+        (self.is_sole_voter_here).store(here.eq([&self.replica]), Ordering::Relaxed);
         let actions = record.step(event, &view, Instant::now());
         self.leadership.set_ready_term(record.ready_term());
         for action in &actions {

@@ -2,13 +2,14 @@
 //! a follower that has not reached, within that time, the end that the log had at its start. A dead follower
 //! is out of sync until it has caught up.
 //!
-//! One task checks the groups, and [`crate::metadata::broker::in_sync`] publishes the result.
+//! One task checks the groups, and [`crate::metadata::broker::in_sync`] publishes the result. Followers that have all of a log
+//! that does not grow stay in sync, so most checks leave those groups out.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{GroupId, ReplicaId};
+use drave_raft::{GroupId, ReplicaId, Selection};
 use tokio::time::{Instant, sleep_until};
 
 use crate::metadata::Metadata;
@@ -21,6 +22,8 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// While live replicas catch up, so that whoever waits for them does not wait for the check.
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// Groups at rest are checked at this interval, and when brokers, placements or leaders have changed.
+const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A follower that lacks entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +74,7 @@ pub(crate) async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let mut teller = Teller::default();
     let mut nodes = BTreeSet::new();
     let mut next = Instant::now();
+    let mut checked_all: Option<(Instant, Arc<Image>, u64)> = None;
     loop {
         let image = loop {
             let is_due = tokio::select! {
@@ -80,12 +84,25 @@ pub(crate) async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
             };
             let image = metadata.image();
             let now = live_nodes(&metadata, &image);
-            if is_due || now != nodes {
-                nodes = now;
+            if now != nodes {
+                (nodes, checked_all) = (now, None);
+                break image;
+            }
+            if is_due {
                 break image;
             }
         };
-        let out_of_sync = followers.check(&metadata, &image, &nodes, lag_max);
+        let won = metadata.raft.leaderships_won();
+        let is_recent = |(at, image_then, won_then): &(Instant, Arc<Image>, u64)| {
+            at.elapsed() < AT_REST_INTERVAL && Arc::ptr_eq(image_then, &image) && *won_then == won
+        };
+        let groups = if checked_all.as_ref().is_some_and(is_recent) {
+            metadata.raft.active_groups()
+        } else {
+            checked_all = Some((Instant::now(), image.clone(), won));
+            Selection::All
+        };
+        let out_of_sync = followers.check(&metadata, &image, &nodes, groups, lag_max);
         let is_not_coming = |(_, replica): &(u64, ReplicaId)| !is_on_any(&nodes, replica);
         next = Instant::now()
             + if out_of_sync.iter().all(is_not_coming) {
@@ -122,29 +139,37 @@ fn is_on_any(nodes: &BTreeSet<ReplicaId>, replica: &ReplicaId) -> bool {
 struct Followers {
     led: HashSet<GroupId>,
     behind: HashMap<(GroupId, ReplicaId), Behind>,
+    /// Replicas that are placed, and no voters yet.
+    placed: BTreeSet<(u64, ReplicaId)>,
 }
 
 impl Followers {
-    /// Returns the replicas that are out of sync.
+    /// Checks `groups`, and those in which anybody was behind. Returns the replicas that are out of sync.
     fn check(
         &mut self,
         metadata: &Metadata,
         image: &Image,
         nodes: &BTreeSet<ReplicaId>,
+        mut groups: Selection,
         lag_max: Duration,
     ) -> BTreeSet<(u64, ReplicaId)> {
         let now = Instant::now();
-        let led: HashSet<GroupId> = metadata.raft.groups_led().into_iter().collect();
+        groups.add(self.behind.keys().map(|(group, _)| *group));
+        groups.add(self.placed.iter().map(|(group, _)| GroupId(*group)));
+        let mut led = self.led.clone();
+        led.retain(|group| !groups.contains(*group));
         let mut behind = HashMap::new();
         let mut placed = BTreeSet::new();
         for placement in image.placements() {
             let id = GroupId(placement.group);
-            if !led.contains(&id) {
+            if !groups.contains(id) {
                 continue;
             }
-            let Some(group) = metadata.raft.group(id) else {
+            let group = metadata.raft.group(id);
+            let Some(group) = group.filter(|group| group.ready_term().is_some()) else {
                 continue;
             };
+            led.insert(id);
             let status = group.status();
             let new_voters = placement.holders().filter(|it| !status.voters.contains(it));
             placed.extend(new_voters.map(|replica| (id.0, *replica)));
@@ -170,10 +195,11 @@ impl Followers {
         }
         self.led = led;
         self.behind = behind;
+        self.placed = placed;
         let behind = self.behind.iter().filter(|(_, behind)| behind.out_of_sync);
         behind
             .map(|((group, replica), _)| (group.0, *replica))
-            .chain(placed)
+            .chain(self.placed.iter().copied())
             .collect()
     }
 }

@@ -30,16 +30,16 @@ fn is_ready(raft: &RaftNode, group: GroupId) -> bool {
     let Some(open) = raft.group(group) else {
         return false;
     };
-    raft.leadership(group).is_some() && is_full_member(group, open.replica(), &open.status())
+    let learns = || learns_alone(open.replica(), &open.status());
+    raft.leadership(group).is_some()
+        && (open.is_full_voter() || group == METADATA_GROUP && learns())
 }
 
-fn is_full_member(group: GroupId, here: ReplicaId, status: &GroupStatus) -> bool {
-    // While the replica on the lost disk is still a voter, it counts for the majority: the group tolerates
-    // one failure less than it seems.
-    let is_replacing =
-        (status.voters.iter()).any(|voter| voter.broker == here.broker && *voter != here);
-    let learns = group == METADATA_GROUP && status.learners.contains(&here);
-    !is_replacing && (learns || status.voters.contains(&here))
+/// While the replica on the lost disk is still a voter, it counts for the majority: the group tolerates one failure less than it
+/// seems.
+fn learns_alone(here: ReplicaId, status: &GroupStatus) -> bool {
+    let is_replacing = (status.voters.iter()).any(|voter| voter.broker == here.broker);
+    !is_replacing && status.learners.contains(&here)
 }
 
 #[cfg(test)]
@@ -48,22 +48,18 @@ mod tests {
     use crate::metadata::broker::replacement::tests::replica;
 
     #[test]
-    fn a_replica_has_not_replaced_its_lost_disk_while_that_one_votes() {
+    fn a_learner_has_not_replaced_its_lost_disk_while_that_one_votes() {
         let (old, new, other) = (replica(1, 1), replica(1, 2), replica(2, 1));
-        let takes_part = |group, voters: &[ReplicaId], learners: &[ReplicaId]| {
+        let takes_part = |voters: &[ReplicaId], learners: &[ReplicaId]| {
             let status = GroupStatus {
                 voters: voters.to_vec(),
                 learners: learners.to_vec(),
                 ..GroupStatus::default()
             };
-            is_full_member(group, new, &status)
+            learns_alone(new, &status)
         };
-        for group in [METADATA_GROUP, GroupId(17)] {
-            assert!(!takes_part(group, &[old, other], &[new]));
-            assert!(!takes_part(group, &[old, new, other], &[]), "half changed");
-            assert!(takes_part(group, &[new, other], &[]));
-        }
-        assert!(takes_part(METADATA_GROUP, &[other], &[new]));
-        assert!(!takes_part(GroupId(17), &[other], &[new]));
+        assert!(!takes_part(&[old, other], &[new]));
+        assert!(!takes_part(&[other], &[]));
+        assert!(takes_part(&[other], &[new]));
     }
 }

@@ -85,11 +85,15 @@ impl<'a> ClusterView<'a> {
             .map_or(-1, |leader| leader.broker as i32)
     }
 
-    pub(crate) fn partition(&self, placement: &Placement) -> PartitionInfo {
-        let group = GroupId(placement.group);
-        let leader = (self.raft.leadership(group))
+    /// As [`PartitionInfo::leader`].
+    pub(crate) fn leader(&self, placement: &Placement) -> Option<(u32, i32)> {
+        (self.raft.leadership(GroupId(placement.group)))
             .filter(|known| self.is_alive(&known.leader))
-            .map(|known| (known.leader.broker, known.term as i32));
+            .map(|known| (known.leader.broker, known.term as i32))
+    }
+
+    pub(crate) fn partition(&self, placement: &Placement) -> PartitionInfo {
+        let leader = self.leader(placement);
         let out_of_sync = match leader {
             Some((broker, _)) if broker == self.raft.replica().broker => {
                 self.out_of_sync(placement)
@@ -114,12 +118,26 @@ impl<'a> ClusterView<'a> {
         }
     }
 
+    /// Replicas on this broker that their leaders find out of sync. Those without a leader can't catch up, and nobody counts on
+    /// those that a move is adding.
+    pub(crate) fn behind_here(&self) -> usize {
+        let here = self.raft.replica().broker;
+        let votes_here = |placement: &&Placement| {
+            let voters = placement.origin().unwrap_or(&placement.replicas);
+            voters.iter().any(|replica| replica.broker == here)
+        };
+        let placed = self.image.placements().filter(votes_here);
+        let shown = placed.map(|placement| self.partition(placement));
+        let behind = shown.filter(|it| it.leader.is_some() && !it.in_sync.contains(&(here as i32)));
+        behind.count()
+    }
+
     /// Replicas of a partition led by this broker that are out of sync or not voters yet.
     fn out_of_sync(&self, placement: &Placement) -> Vec<ReplicaId> {
         let Some(group) = self.raft.group(GroupId(placement.group)) else {
             return Vec::new();
         };
-        let voters = group.status().voters;
+        let voters = group.voters();
         let lags = |replica: &ReplicaId| {
             !voters.contains(replica) || self.in_sync.is_behind(group.id(), *replica)
         };

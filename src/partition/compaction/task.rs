@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_protocol::cleaning_status::CleaningStatus;
-use drave_raft::ReplicaId;
+use drave_raft::{ReplicaId, Selection};
 use drave_storage::StorageError;
 use futures_util::future::join_all;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -33,6 +33,8 @@ use crate::planted_bugs::{end_after, last_step};
 /// Replicas are checked at this interval, or at `log.cleaner.backoff.ms` if that is shorter.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Those of topics that are not compacted are checked at this one, unless they are active: their topic may have been before.
+const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step has failed.
 const RETRY: Duration = Duration::from_secs(10);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,6 +63,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     let mut steps = JoinSet::new();
     let cleaners = Cleaners::default();
     let mut looked_at: Option<Instant> = None;
+    let mut all_at = Instant::now();
     loop {
         let config = config_in_force(&partitions.image(), &partitions.config);
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
@@ -75,10 +78,20 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             looked_at = Some(Instant::now());
         }
         let may_order = is_time && partitions.image().feature_level >= COMPACTION;
+        let uncompacted = if Instant::now() >= all_at {
+            all_at = Instant::now() + AT_REST_INTERVAL;
+            Selection::All
+        } else {
+            partitions.raft.active_groups()
+        };
         let mut due = Vec::new();
         for topic in partitions.registry().topics() {
             let configs = topic.settings.compaction.filter(|_| may_order);
-            for replica in topic.partitions.iter().filter_map(|slot| slot.replica()) {
+            let groups = match topic.settings.compaction {
+                Some(_) => &Selection::All,
+                None => &uncompacted,
+            };
+            for replica in topic.replicas_among(groups) {
                 delete_former(&replica);
                 let Some(step) = replica.next_cleaning_step(configs) else {
                     continue;

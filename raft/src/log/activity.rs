@@ -1,0 +1,122 @@
+//! Which groups are active: their logs have grown, or more of them was committed, in the last seconds.
+//!
+//! Tasks that check replicas several times a second look only at those, so that a group at rest costs next to nothing. Each of them
+//! also checks all groups now and then: what becomes due by time alone shows in no log.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_storage::{GroupId, Unpoisoned};
+
+/// A group stays active for at least one period after its last change, and less than two.
+const PERIOD: Duration = Duration::from_secs(3);
+
+/// The groups that a check looks at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// Every group.
+    All,
+    /// These, as far as they exist.
+    Only(HashSet<GroupId>),
+}
+
+impl Selection {
+    /// Whether the group is looked at.
+    pub fn contains(&self, group: GroupId) -> bool {
+        match self {
+            Selection::All => true,
+            Selection::Only(groups) => groups.contains(&group),
+        }
+    }
+
+    /// Has these looked at, too.
+    pub fn add(&mut self, more: impl IntoIterator<Item = GroupId>) {
+        if let Selection::Only(groups) = self {
+            groups.extend(more);
+        }
+    }
+}
+
+/// The active groups of a node.
+#[derive(Default)]
+pub(crate) struct Activity {
+    /// Counts the periods. Changes under the lock.
+    period: AtomicU64,
+    /// Groups that have changed in this period, and in the one before.
+    changed: Mutex<[HashSet<GroupId>; 2]>,
+}
+
+impl Activity {
+    pub(crate) fn groups(&self) -> Selection {
+        let [now, before] = &*self.changed.lock().unpoisoned();
+        let mut groups = before.clone();
+        groups.extend(now);
+        Selection::Only(groups)
+    }
+
+    /// Ends one period after the other, for as long as the node runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(PERIOD).await;
+            self.end_period();
+        }
+    }
+
+    fn end_period(&self) {
+        let [now, before] = &mut *self.changed.lock().unpoisoned();
+        *before = std::mem::take(now);
+        self.period.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// What one log tells of its changes. It takes the lock once in a period.
+pub(crate) struct Pulse {
+    group: GroupId,
+    activity: Arc<Activity>,
+    /// The last period in which it has told.
+    told_in: AtomicU64,
+}
+
+impl Pulse {
+    pub(crate) fn new(group: GroupId, activity: Arc<Activity>) -> Pulse {
+        Pulse {
+            group,
+            activity,
+            told_in: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    pub(crate) fn beat(&self) {
+        let period = || self.activity.period.load(Ordering::Relaxed);
+        if self.told_in.load(Ordering::Relaxed) != period() {
+            let [now, _] = &mut *self.activity.changed.lock().unpoisoned();
+            now.insert(self.group);
+            self.told_in.store(period(), Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_active_until_a_whole_period_has_passed_without_a_change() {
+        let activity = Arc::new(Activity::default());
+        let pulses = [1, 2].map(|group| Pulse::new(GroupId(group), activity.clone()));
+        let active = || [1, 2].map(|group| activity.groups().contains(GroupId(group)));
+        assert_eq!(active(), [false, false]);
+        pulses.iter().for_each(Pulse::beat);
+        activity.end_period();
+        pulses[1].beat();
+        assert_eq!(active(), [true, true]);
+        activity.end_period();
+        assert_eq!(active(), [false, true]);
+        activity.end_period();
+        assert_eq!(active(), [false, false]);
+        pulses[0].beat();
+        assert_eq!(active(), [true, false]);
+    }
+}
