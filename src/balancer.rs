@@ -279,7 +279,7 @@ async fn reach(
         bytes = planned.iter().map(|it| it.bytes).sum::<u64>(),
         "evening out the brokers; drave cluster balance --pause stops it"
     );
-    // A move to a broker that is down would never end.
+    // A move to a broker that is down would never end, nor one of a partition that has lost its majority.
     let goes_on = |changes: &[&Change]| {
         let image = broker.metadata.image();
         let is_up = |id: &i32| {
@@ -293,7 +293,11 @@ async fn reach(
             it.replicas.iter().filter(|id| !before.contains(id))
         });
         let is_enabled = || config_in_force(&image, &broker.config).balancer_enable;
-        is_controller(broker) && is_enabled() && new.all(is_up)
+        let has_majority = |it: &&Change| {
+            let up = it.replicas_before.iter().filter(|id| is_up(id));
+            up.count() * 2 > it.replicas_before.len()
+        };
+        is_controller(broker) && is_enabled() && new.all(is_up) && changes.iter().all(has_majority)
     };
     let is_done = carry_out(cluster, &planned, goes_on).await?;
     info!(

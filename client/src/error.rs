@@ -136,10 +136,13 @@ pub fn check(
     }
 }
 
+/// What an error says of a topic that the brokers don't know, after its name.
+pub const NO_SUCH_TOPIC: &str = "there is no such topic or partition";
+
 /// Describes an error code; common ones in plain words.
 fn refusal(code: i16, message: Option<&str>) -> String {
     match (code, message) {
-        (UNKNOWN_TOPIC_OR_PARTITION, _) => ": there is no such topic or partition".to_owned(),
+        (UNKNOWN_TOPIC_OR_PARTITION, _) => format!(": {NO_SUCH_TOPIC}"),
         (UNSTABLE_OFFSET_COMMIT, _) => ": an open transaction changes them".to_owned(),
         (code, None) => format!(": {}", error_name(code)),
         (code, Some(message)) => format!(": {}: {message}", error_name(code)),

@@ -37,7 +37,7 @@ pub use batch::{Batch, BatchBuilder, Compression, Record, batches, records};
 pub use cluster::{Cluster, host_port, metadata_request, str_bytes, topic_name};
 pub use connection::{Connection, PendingResponse};
 pub use consumer::{Consumer, ConsumerConfig, Fetched};
-pub use error::{ClientError, check};
+pub use error::{ClientError, NO_SUCH_TOPIC, check};
 pub use group::{ByTopic, HEARTBEAT_INTERVAL, Member, MemberState};
 pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;

@@ -46,7 +46,8 @@ pub(super) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
     }
     let plan = async |cluster: &Cluster| make_plan(cluster, &Aim::Even).await;
     let planned = args.connect.run(plan).await?;
-    if args.dry_run {
+    let is_json = args.output.output == Output::Json;
+    if args.dry_run && (is_json || !planned.is_empty()) {
         return show(&args, &planned);
     }
     if !planned.is_empty() {

@@ -6,9 +6,8 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use drave_client::{Cluster, Security};
 
-use super::output::print_message;
 use super::profile::{Profile, addresses};
-use super::{command_config, doctor, waiting};
+use super::{command_config, waiting};
 
 /// Options of all client commands.
 #[derive(Args, Clone)]
@@ -106,14 +105,7 @@ impl Connect {
         work: impl AsyncFnOnce(&Cluster) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let cluster = self.cluster();
-        let outcome = waiting::with_timeout(&cluster, self.timeout, work(&cluster)).await;
-        if outcome.is_err()
-            && cluster.is_unreachable()
-            && let Some(hint) = doctor::hint(&cluster).await
-        {
-            print_message("hint", &hint);
-        }
-        outcome
+        waiting::with_timeout(&cluster, self.timeout, work(&cluster)).await
     }
 }
 

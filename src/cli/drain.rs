@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::members::MemberArgs;
 use super::moving;
 use super::output::{count, print_done};
-use super::waiting;
+use super::{unsafe_change, waiting};
 use crate::operate::timeout_ms;
 
 const POLL: Duration = Duration::from_millis(500);
@@ -97,11 +97,8 @@ pub(super) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
     request.unknown_tagged_fields.insert(drain::TAG, field);
     let answer = cluster.call(&request).await?;
     let message = answer.error_message.as_ref().map(|text| text.as_str());
-    Ok(check(
-        answer.error_code,
-        || format!("broker {broker}"),
-        message,
-    )?)
+    check(answer.error_code, || format!("broker {broker}"), message)
+        .map_err(unsafe_change::or_other)
 }
 
 /// Waits until no replica is leaving the broker. Returns how many were.

@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::Connect;
 use super::output::{OutputArgs, print_done};
+use super::unsafe_change;
 
 /// Time limit for a new voter to catch up.
 const TIMEOUT_MS: i32 = 10_000;
@@ -81,11 +82,8 @@ pub(super) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Resul
         .with_voter_id(broker);
     let answer = cluster.call(&request).await?;
     let message = answer.error_message.as_deref();
-    Ok(check(
-        answer.error_code,
-        || format!("broker {broker}"),
-        message,
-    )?)
+    check(answer.error_code, || format!("broker {broker}"), message)
+        .map_err(unsafe_change::or_other)
 }
 
 /// Takes a dead broker without replicas from the cluster.

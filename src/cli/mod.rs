@@ -19,6 +19,7 @@ mod drain;
 mod examples;
 mod features;
 mod group;
+mod hints;
 mod local_cluster;
 mod members;
 mod output;
@@ -36,6 +37,7 @@ mod spread;
 mod tenant;
 mod topic;
 mod transactions;
+mod unsafe_change;
 mod up;
 mod upgrade;
 mod user;
@@ -151,7 +153,11 @@ pub fn main() -> ExitCode {
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             output::print_message("error", &output::causes(&error));
-            ExitCode::FAILURE
+            if error.is::<unsafe_change::UnsafeChange>() {
+                ExitCode::from(unsafe_change::EXIT_CODE)
+            } else {
+                ExitCode::FAILURE
+            }
         }
     }
 }

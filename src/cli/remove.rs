@@ -9,18 +9,21 @@ use tokio::time::sleep;
 
 use super::members::{self, MemberArgs};
 use super::output::{count, print_done, print_message};
+use super::unsafe_change::UnsafeChange;
 use super::{drain, waiting};
-use crate::inspect::overview::{State, overview};
+use crate::inspect::overview::{Overview, State, overview};
+use crate::metadata::name_brokers;
 
 const POLL: Duration = Duration::from_millis(500);
 
 /// Moves the broker's replicas to others, waits until somebody has stopped it, and has the cluster forget it. Nothing begins where
-/// the others can't take its replicas.
+/// the others can't take its replicas, or would be no majority.
 pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     let broker = args.broker;
-    let begun = args
-        .connect
-        .run(async |cluster| drain::begin(cluster, broker).await);
+    let begun = args.connect.run(async |cluster| {
+        check_majority(&overview(cluster).await?, broker)?;
+        drain::begin(cluster, broker).await
+    });
     begun.await?;
     let cluster = args.connect.cluster();
     let moved = waiting::with_messages(&cluster, drain::follow(&cluster, broker)).await?;
@@ -48,6 +51,26 @@ pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
         json!({ "broker": broker, "moved": moved }),
     )?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses to take out a voter without whom the others that are up are no majority.
+fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> {
+    let is_it = |voter: &u32| i64::from(*voter) == i64::from(broker);
+    let is_up = |voter: &u32| {
+        let mut brokers = overview.brokers.iter();
+        brokers.any(|it| i64::from(it.id) == i64::from(*voter) && it.alive)
+    };
+    let others = overview.voters.iter().copied().filter(|it| !is_it(it));
+    let (up, down): (Vec<u32>, Vec<u32>) = others.partition(is_up);
+    if !overview.voters.iter().any(is_it) || down.is_empty() || up.len() > down.len() {
+        return Ok(());
+    }
+    Err(UnsafeChange(format!(
+        "without broker {broker} only {} of {} voters would be up, which is no majority: start or remove {} first",
+        up.len(),
+        up.len() + down.len(),
+        name_brokers(&down)
+    )))
 }
 
 /// Whether the controller takes the broker to be alive.

@@ -9,6 +9,7 @@ use drave_client::{ClientError, Cluster};
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
+use super::hints;
 use super::output::{causes, print_message};
 use crate::inspect::controller::{ASK_TIMEOUT, outage};
 
@@ -32,7 +33,7 @@ pub(super) async fn with_messages<T>(
     cluster: &Cluster,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    run(cluster, None, pin!(work)).await
+    with_hint(cluster, run(cluster, None, pin!(work)).await).await
 }
 
 /// Like [`with_messages`], but gives up after `timeout`.
@@ -41,7 +42,14 @@ pub(super) async fn with_timeout<T>(
     timeout: Duration,
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
-    run(cluster, Some(timeout), pin!(work)).await
+    with_hint(cluster, run(cluster, Some(timeout), pin!(work)).await).await
+}
+
+async fn with_hint<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+    if let Err(error) = &outcome {
+        hints::print(cluster, error).await;
+    }
+    outcome
 }
 
 async fn run<T>(

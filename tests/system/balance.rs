@@ -2,7 +2,9 @@
 
 use std::process::{Command, Stdio};
 
-use crate::cluster::{self, Cluster, kafka::eventually};
+use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::moves::partitions;
+use crate::cluster::{self, Cluster};
 use crate::security::{run, succeeds};
 
 const RECORDS: usize = 3_000;
@@ -130,4 +132,34 @@ fn others_get_what_a_lost_broker_had() {
             .then_some(())
     };
     eventually("three replicas of each partition", is_whole);
+}
+
+#[test]
+fn a_partition_without_a_majority_holds_up_no_other_and_no_command() {
+    let mut cluster = Cluster::start_with(4, &["--balancer-dead-broker-ms=1000"]);
+    let bootstrap = cluster.address(1);
+    let drave = |arguments: &str| {
+        let arguments: Vec<&str> =
+            (arguments.split(' ').chain(["--bootstrap", &bootstrap])).collect();
+        run(cluster::drave(), &arguments, "")
+    };
+    succeeds(&drave(
+        "topic create halved --partitions 8 --replication-factor 2",
+    ));
+    succeeds(&drave(
+        "topic create whole --partitions 8 --replication-factor 3",
+    ));
+    cluster.node_mut(4).kill();
+    let kafka = Kafka::new(&bootstrap);
+    eventually("replicas in the place of the lost ones", || {
+        let mut all = partitions(&kafka, "whole").into_values();
+        all.all(|it| it.isr_nodes.len() == 3 && !it.replica_nodes.contains(&4.into()))
+            .then_some(())
+    });
+    let refused = drave("cluster remove 4");
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(
+        refused.status.code() == Some(4) && said.contains("only 1 of its 2"),
+        "{refused:?}"
+    );
 }

@@ -233,3 +233,41 @@ fn the_doctor_knows_tls_and_logins() {
         assert!(said.contains(expected) && code == Some(1), "{said}");
     }
 }
+
+#[test]
+fn a_command_that_fails_says_what_may_help() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let address = cluster.address(1);
+    let hint = |arguments: &[&str]| {
+        let more = ["--timeout", "3", "--bootstrap", &address];
+        let output = run(cluster::drave(), &[arguments, &more].concat(), "a record\n");
+        let said = String::from_utf8(output.stderr).unwrap();
+        let hints: Vec<_> = said
+            .lines()
+            .filter_map(|it| it.strip_prefix("hint: "))
+            .collect();
+        assert!(!output.status.success() && hints.len() <= 1, "{said}");
+        hints.concat()
+    };
+    cluster.kafka().create("orders", 1, &[]);
+    for command in [
+        &["consume"][..],
+        &["topic", "describe"],
+        &["topic", "delete"],
+        &["producers"],
+    ] {
+        let said = hint(&[command, &["odrers"]].concat());
+        assert_eq!(said, "did you mean `orders`?", "{command:?}");
+    }
+    assert_eq!(hint(&["topic", "describe", "payments"]), "");
+
+    cluster.node_mut(1).kill();
+    let (advice, _) = advice(&["--bootstrap", &address]);
+    for command in [
+        ["produce", "orders"],
+        ["consume", "orders"],
+        ["topic", "list"],
+    ] {
+        assert_eq!(hint(&command), advice, "{command:?}");
+    }
+}

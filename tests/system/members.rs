@@ -173,6 +173,23 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     cluster.node_mut(3).kill();
     refused(&cluster, "remove-voter", 2, "only 1 of 2 voters are up");
     refused(&cluster, "forget-broker", 3, "still holds");
+    // What would cost a majority has an exit code of its own, and says what would help.
+    for (name, id, code, helps) in [
+        ("remove-voter", "2", 4, "start a voter that is down"),
+        ("remove", "2", 4, "start or remove broker 3 first"),
+        ("drain", "2", 4, "start one more broker"),
+        ("remove-voter", "9", 1, "does not vote"),
+    ] {
+        let ended = Command::new(cluster::drave())
+            .args(["cluster", name, id, "--bootstrap", &cluster.address(1)])
+            .output()
+            .expect("drave runs");
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert!(
+            ended.status.code() == Some(code) && said.contains(helps),
+            "{name}: {ended:?}"
+        );
+    }
     creates(&cluster, 3, "after-all");
 }
 

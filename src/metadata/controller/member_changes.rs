@@ -166,7 +166,9 @@ impl Members<'_> {
         }) {
             return refuse(
                 ResponseError::PolicyViolation,
-                format!("broker {broker} must remain a voter: without it {fault}"),
+                format!(
+                    "broker {broker} must remain a voter: without it {fault}; start a voter that is down, or have another broker vote: drave cluster add-voter"
+                ),
             );
         }
         if voter == self.metadata.raft.replica() {

@@ -249,13 +249,26 @@ pub(crate) fn plan_drain(
         let Some(position) = replicas.iter().position(|it| it.broker == broker) else {
             continue;
         };
+        let is_up = |it: &&ReplicaId| image.brokers.get(&it.broker).is_some_and(|it| !it.fenced);
+        let voters = placed.origin().unwrap_or(&placed.replicas);
+        let up = voters.iter().filter(is_up).count();
+        if up <= voters.len() / 2 {
+            let group = image.describe(GroupId(placed.group));
+            let message = format!(
+                "{group} can't be moved while only {up} of its {} replicas are up: start the others, delete the topic, or see drave recover",
+                voters.len()
+            );
+            return Err(Refusal::new(ResponseError::PolicyViolation, message));
+        }
         let shrinks = matches!(place, Place::Coordinator(_)) && replicas.len() > 1;
         match placement::replace(candidates, &replicas, position) {
             Some(other) => replicas[position] = other,
             None if shrinks => drop(replicas.remove(position)),
             None => {
                 let group = image.describe(GroupId(placed.group));
-                let message = format!("every other broker that is up has a replica of {group}");
+                let message = format!(
+                    "every other broker that is up has a replica of {group}: start one more broker, or give the topic fewer replicas"
+                );
                 return Err(Refusal::new(ResponseError::PolicyViolation, message));
             }
         }

@@ -123,6 +123,8 @@ fn partitions(
     for topic in &metadata.topics {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());
         let all = topic.partitions.iter().filter(|_| names.contains(&name));
+        // Without a majority its move would never end, and hold up all others.
+        let all = all.filter(|it| it.offline_replicas.len() * 2 < it.replica_nodes.len());
         // One whose leader does not say how large it is may be large: it stays.
         partitions.extend(all.filter_map(|it| {
             Some(Partition {

@@ -1,0 +1,79 @@
+//! What may help after a command has failed: the doctor's advice if brokers can't be reached, or the topic that was probably meant.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drave_client::{Cluster, NO_SUCH_TOPIC};
+
+use super::doctor;
+use super::output::{causes, print_message};
+use crate::inspect::topics;
+
+/// For the list of topics.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Prints a hint, if there is one and the process has printed none: one fault may fail several steps of a command.
+pub(super) async fn print(cluster: &Cluster, error: &anyhow::Error) {
+    static IS_PRINTED: AtomicBool = AtomicBool::new(false);
+    if IS_PRINTED.load(Ordering::Relaxed) {
+        return;
+    }
+    let hint = match missing_topic(&causes(error)) {
+        Some(missing) => other_topic(cluster, missing).await,
+        None if cluster.is_unreachable() => doctor::hint(cluster).await,
+        None => None,
+    };
+    if let Some(hint) = hint {
+        IS_PRINTED.store(true, Ordering::Relaxed);
+        print_message("hint", &hint);
+    }
+}
+
+/// By its words: an error that was waited for, or explained, has no other form left.
+fn missing_topic(error: &str) -> Option<&str> {
+    let (about, _) = error.split_once(NO_SUCH_TOPIC)?;
+    let (_, name) = about.rsplit_once("topic ")?;
+    Some(name.trim_end_matches([':', ' ']))
+}
+
+async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
+    let listed = tokio::time::timeout(LIST_TIMEOUT, cluster.metadata_with_retry(None));
+    let lines = topics::list(&listed.await.ok()?.ok()?);
+    let near = nearest(missing, lines.iter().map(|line| &*line.name))?;
+    Some(format!("did you mean `{near}`?"))
+}
+
+/// The name that a few slips would have turned into `typed`.
+fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let slips_max = (typed.len() / 3).clamp(1, 3);
+    let small = typed.to_lowercase();
+    let slips = |name: &str| strsim::osa_distance(&small, &name.to_lowercase());
+    let alike = names.filter(|name| name.len().abs_diff(typed.len()) <= slips_max);
+    let (slips, name) = alike.map(|name| (slips(name), name)).min()?;
+    (slips <= slips_max && name != typed).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_name_leads_to_the_topic_and_another_one_nowhere() {
+        let near = |typed| nearest(typed, ["orders", "orders-eu", "payments"].into_iter());
+        for typed in ["order", "odrers", "ORDERS", "orders "] {
+            assert_eq!(near(typed), Some("orders"), "{typed}");
+        }
+        assert_eq!(near("orders_eu"), Some("orders-eu"));
+        for typed in ["", "audit", "orders"] {
+            assert_eq!(near(typed), None, "{typed}");
+        }
+    }
+
+    #[test]
+    fn the_missing_topic_is_found_in_what_the_client_says() {
+        let refused = drave_client::check(3, || "topic a.b".to_owned(), None).unwrap_err();
+        let error = format!("gave up after 1 s: {refused}; no controller");
+        assert_eq!(missing_topic(&error), Some("a.b"));
+        assert_eq!(missing_topic("topic a: no answer in time"), None);
+    }
+}
