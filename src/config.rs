@@ -46,6 +46,8 @@ pub struct Setting {
     pub value_type: ValueType,
     /// The least that a number may be.
     pub min: Option<u64>,
+    /// The most.
+    pub max: Option<u64>,
     /// Whether it can be altered while brokers run.
     pub is_alterable: bool,
     /// Parses a value into the field.
@@ -78,7 +80,7 @@ impl Setting {
 
 /// Defines [`Config`] and [`SETTINGS`] from one table.
 macro_rules! settings {
-    ($($(#[doc = $doc:literal])+ $key:literal $field:ident: $type:ty = $default:expr $(, min $min:literal)? $(=> $alterable:ident)?;)+) => {
+    ($($(#[doc = $doc:literal])+ $key:literal $field:ident: $type:ty = $default:expr $(, min $min:literal $(, max $max:literal)?)? $(=> $alterable:ident)?;)+) => {
         /// A broker's settings, after file, environment and flags.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Config {
@@ -105,6 +107,7 @@ macro_rules! settings {
             help: concat!($($doc),+),
             value_type: <$type as value_type::HasValueType>::TYPE,
             min: [$($min,)?].first().copied(),
+            max: [$($($max,)?)?].first().copied(),
             is_alterable: !<[&str]>::is_empty(&[$(stringify!($alterable),)?]),
             set: |config, text| {
                 config.$field = Value::parse(text)?;
@@ -272,7 +275,7 @@ settings! {
     /// How long a broker is down until others get its replicas.
     "balancer.dead.broker.ms" balancer_dead_broker_ms: u64 = 900_000 => alterable;
     /// How full a disk is, of 1, when some of it goes to brokers with more room.
-    "balancer.disk.max.load" balancer_disk_max_load: f64 = 0.8 => alterable;
+    "balancer.disk.max.load" balancer_disk_max_load: f64 = 0.8, min 0, max 1 => alterable;
     /// Memory in which the keys of a compacted log are noted while it is cleaned, 32 bytes each; a log with more new records
     /// is cleaned in several rounds.
     "log.cleaner.dedupe.buffer.size" log_cleaner_dedupe_buffer_size: u64 = 128 << 20, min 1_048_576 => alterable;

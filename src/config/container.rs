@@ -93,6 +93,17 @@ fn derive(kafka: &mut BTreeMap<String, String>) -> Result<(), ConfigError> {
              and have KAFKA_CONTROLLER_QUORUM_VOTERS name the brokers",
         );
     }
+    if let (Some(id), Some(voters)) = (kafka.get("node_id"), kafka.get("controller_quorum_voters"))
+        && kafka
+            .get("process_roles")
+            .is_some_and(|it| it.trim() == "broker")
+        && !(voters.split(',')).any(|it| it.trim().split('@').next() == Some(id.trim()))
+    {
+        return invalid(
+            "KAFKA_CONTROLLER_QUORUM_VOTERS: there are no controllers besides the brokers here: leave those containers out, \
+             and have it name all brokers, as ID@HOST:9093",
+        );
+    }
     let bootstrap = kafka.get("controller_quorum_bootstrap_servers");
     if !has(kafka, "controller_quorum_voters") && bootstrap.is_some_and(|it| it.contains(',')) {
         return invalid(
@@ -189,6 +200,20 @@ mod tests {
         ("KAFKA_NUM_PARTITIONS", "3"),
         ("KAFKA_LOG_DIRS", "/tmp/kraft-combined-logs"),
     ];
+
+    #[test]
+    fn a_broker_that_looks_for_controllers_is_told_that_there_are_none() {
+        let broker = |voters| {
+            load(&[
+                ("KAFKA_NODE_ID", "4"),
+                ("KAFKA_PROCESS_ROLES", "broker"),
+                ("KAFKA_CONTROLLER_QUORUM_VOTERS", voters),
+            ])
+        };
+        let refused = broker("1@controller:9093").unwrap_err().to_string();
+        assert!(refused.contains("have it name all brokers"), "{refused}");
+        broker("4@broker-1:9093,5@broker-2:9093").unwrap();
+    }
 
     #[test]
     fn a_compose_file_for_kafka_is_understood() {

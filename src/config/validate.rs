@@ -98,8 +98,21 @@ impl Config {
             }
         }
         for setting in SETTINGS {
-            let value = setting.value(self).parse::<f64>();
-            if let (Some(min), Ok(value)) = (setting.min, value)
+            let text = setting.value(self);
+            // Settings are shown to clients, and are in the doctor's bundle.
+            if setting.key.ends_with(".url") && has_user(&text) {
+                return invalid(format!(
+                    "{} can't have a user or password in it: they belong into a file",
+                    setting.key
+                ));
+            }
+            let value = text.parse::<f64>().ok();
+            if let (Some(max), Some(value)) = (setting.max, value)
+                && value > max as f64
+            {
+                return invalid(format!("{} must be at most {max}", setting.key));
+            }
+            if let (Some(min), Some(value)) = (setting.min, value)
                 && (value.is_nan() || value < min as f64)
             {
                 return invalid(format!("{} must be at least {min}", setting.key));
@@ -153,9 +166,34 @@ impl Config {
     }
 }
 
+/// Whether an address is like `https://NAME:PASSWORD@HOST`.
+fn has_user(url: &str) -> bool {
+    let is_web = url
+        .split_once("://")
+        .filter(|(scheme, _)| scheme.starts_with("http"));
+    let host = is_web.and_then(|(_, rest)| rest.split('/').next());
+    host.is_some_and(|host| host.contains('@'))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::load;
+
+    #[test]
+    fn a_percentage_for_a_ratio_and_a_password_in_an_address_are_refused() {
+        let refused = |flag, value| load(None, &[flag, value]).unwrap_err().to_string();
+        assert!(refused("--balancer-disk-max-load", "80").contains("at most 1"));
+        let said = refused("--console-schema-registry-url", "http://a:secret@registry");
+        assert!(
+            said.contains("into a file") && !said.contains("secret"),
+            "{said}"
+        );
+        load(
+            None,
+            &["--console-schema-registry-url", "http://registry/a@b"],
+        )
+        .unwrap();
+    }
 
     #[test]
     fn peers_must_name_this_broker_and_nobody_twice() {

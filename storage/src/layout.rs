@@ -20,7 +20,13 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
         .truncate(false)
         .write(true)
         .open(path.join(LOCK))
-        .map_err(|error| refused(path, format!("can't be written: {error}")))?;
+        .map_err(|error| {
+            let user = rustix::process::geteuid().as_raw();
+            refused(
+                path,
+                format!("can't be written: {error}; the broker runs as user {user}"),
+            )
+        })?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {

@@ -1,7 +1,7 @@
 //! Puts other names in the place of those that people have given to topics, groups, users, clients and machines.
 //!
 //! Names are found where the files say what they are: labels of metrics, fields of JSON and of the log. Each then has the same other
-//! one in all files. Addresses are replaced wherever they are, and settings with names of your own are left out.
+//! one in all files. Addresses and paths are replaced wherever they are, and settings with names of your own are left out.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -12,8 +12,10 @@ use drave_protocol::report::Files;
 use regex::{Captures, Regex};
 
 /// Labels and fields, and what their values are names of.
-const NAMED: [(&str, &str); 16] = [
+const NAMED: [(&str, &str); 18] = [
     ("topic", "topic"),
+    ("topics", "topic"),
+    ("member", "client"),
     ("name", "topic"),
     ("group", "group"),
     ("transactional_id", "transaction"),
@@ -34,18 +36,34 @@ const NAMED: [(&str, &str); 16] = [
 /// Settings whose values are numbers or words of ours; of others only the names are told.
 const PUBLIC: [&str; 4] = [".ms", ".bytes", ".enable", "protocol"];
 
-/// `label="value"`, `"label": "value"` and `label=value`.
+/// A text in quotes, which may have escaped ones in it.
+const QUOTED: &str = r#""((?:[^"\\\n]|\\.)+)""#;
+static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("a pattern of ours"));
+/// `label="value"`, `"label": "value"`, `label={"one", "other"}` and `label=value`.
 static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let labels: Vec<&str> = NAMED.iter().map(|(label, _)| *label).collect();
     let labels = labels.join("|");
-    let pattern = format!(r#"(?:\b|"|%)({labels})"?\s*[=:]\s*(?:"([^"]+)"|([^\s",;{{}}]+))"#);
+    let texts = format!(r#"[{{\[]?\s*{QUOTED}(?:,\s*{QUOTED})*"#);
+    let pattern = format!(
+        r#"(?:\b|"|%)({labels})"?\s*[=:]\s*(?:(?<texts>{texts})|(?<word>[^\s",;{{}}\[\]]+))"#
+    );
     Regex::new(&pattern).expect("a pattern of ours")
+});
+/// What the doctor says in words: the names in a certificate, and who it is.
+static SAID: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"(?:behind TLS, for|is for) ([^\s",]+(?:, [^\s",]+)*?)(?:, logged in as ([^"]+))?(?:"|: connect)|logged in as ([^"]+)"#)
+        .expect("a pattern of ours")
+});
+/// A path of two parts or more, which may name people and projects.
+static PATH: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("a pattern of ours")
 });
 /// What may be an address: [`IpAddr`] decides.
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|[0-9a-fA-F]*:[0-9a-fA-F:.]*:[0-9a-fA-F:.]*")
-        .expect("a pattern of ours")
+    Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("a pattern of ours")
 });
+static IPV4: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}").expect("a pattern of ours"));
 
 pub(super) fn anonymize(files: &mut Files) {
     for (name, text) in files.iter_mut() {
@@ -55,7 +73,8 @@ pub(super) fn anonymize(files: &mut Files) {
     }
     let names = names(files);
     for text in files.values_mut() {
-        *text = without_addresses(&replaced(text, &names));
+        let without_paths = PATH.replace_all(text, "${1}PATH");
+        *text = without_addresses(&replaced(&without_paths, &names));
     }
 }
 
@@ -75,20 +94,28 @@ fn names(files: &Files) -> HashMap<String, String> {
     let mut found = BTreeSet::new();
     for captures in files.values().flat_map(|text| FIELD.captures_iter(text)) {
         let kind = NAMED.iter().find(|(label, _)| *label == &captures[1]);
-        let value = captures.get(2).or(captures.get(3));
-        let (Some((_, kind)), Some(value)) = (kind, value) else {
+        let Some((_, kind)) = kind else {
             continue;
         };
-        let value = value.as_str();
-        let value = value.strip_prefix("User:").unwrap_or(value);
-        // An address is a host with a port, which stays.
-        let host = value.rsplit_once(':');
-        let host = host.filter(|(_, port)| port.parse::<u16>().is_ok());
-        let name = host.map_or(value, |(host, _)| host);
-        let is_word = name.parse::<f64>().is_err() && name.parse::<IpAddr>().is_err();
-        if name.chars().count() > 1 && is_word && !["true", "false", "null", "None"].contains(&name)
-        {
-            found.insert((name.to_owned(), *kind));
+        let texts = captures.name("texts").into_iter();
+        let texts = texts.flat_map(|texts| TEXT.captures_iter(texts.as_str()));
+        let texts = texts.filter_map(|text| Some((text.get(1)?, true)));
+        for (value, is_quoted) in texts.chain(captures.name("word").map(|word| (word, false))) {
+            if let Some(name) = name_in(value.as_str(), is_quoted) {
+                // The log has it without quotes, too.
+                found.insert((name.replace("\\\"", "\"").replace("\\\\", "\\"), *kind));
+                found.insert((name.to_owned(), *kind));
+            }
+        }
+    }
+    for said in files.values().flat_map(|text| SAID.captures_iter(text)) {
+        let hosts = said
+            .get(1)
+            .into_iter()
+            .flat_map(|it| it.as_str().split(", "));
+        let user = said.get(2).or(said.get(3)).map(|it| (it.as_str(), "user"));
+        for (value, kind) in hosts.map(|host| (host, "host")).chain(user) {
+            found.extend(name_in(value, true).map(|name| (name.to_owned(), kind)));
         }
     }
     let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
@@ -102,6 +129,25 @@ fn names(files: &Files) -> HashMap<String, String> {
         names.insert(name, format!("{kind}-{number}"));
     }
     names
+}
+
+/// Digits that are fewer tell nothing, and are everywhere.
+const NUMBER_DIGITS_MIN: usize = 5;
+
+/// The name in the value of a field, if that is not a word or number of ours.
+fn name_in(value: &str, is_quoted: bool) -> Option<&str> {
+    let value = value.strip_prefix("User:").unwrap_or(value);
+    // An address is a host with a port, which stays.
+    let host = value.rsplit_once(':');
+    let host = host.filter(|(_, port)| port.parse::<u16>().is_ok());
+    let name = host.map_or(value, |(host, _)| host);
+    let is_ours = match name.parse::<f64>() {
+        Ok(_) => !is_quoted || name.len() < NUMBER_DIGITS_MIN,
+        Err(_) => {
+            name.parse::<IpAddr>().is_ok() || ["true", "false", "null", "None"].contains(&name)
+        }
+    };
+    (name.chars().count() > 1 && !is_ours).then_some(name)
 }
 
 /// Whether a name of the usual kind may have the letter.
@@ -147,11 +193,11 @@ fn without_name<'a>(word: &'a str, names: &HashMap<String, String>) -> Cow<'a, s
 
 fn without_addresses(text: &str) -> String {
     let replace = |found: &Captures<'_>| {
-        let found = &found[0];
-        if found.parse::<IpAddr>().is_ok() {
-            "ADDRESS".to_owned()
-        } else {
-            found.to_owned()
+        // At the end of a sentence, or before a reason.
+        let address = found[0].trim_end_matches(['.', ':']);
+        match address.parse::<IpAddr>() {
+            Ok(_) => format!("ADDRESS{}", &found[0][address.len()..]),
+            Err(_) => IPV4.replace_all(&found[0], "ADDRESS").into_owned(),
         }
     };
     ADDRESS.replace_all(text, replace).into_owned()
@@ -203,6 +249,36 @@ mod tests {
             files["b/settings.toml"],
             "super.users = \"…\"\nretention.ms = \"5\"\nnode_id = \"2\"\n"
         );
+    }
+
+    #[test]
+    fn no_kind_of_name_is_left_and_our_own_words_are() {
+        let log = r#"drave::node: erasing topics={"gone", "lost"} path=/home/carol/data group=17
+drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; group=say "hi" has left
+"a broker behind TLS, for alpha.example, beta.example, logged in as dora" "a broker, logged in as emil""#;
+        let metrics = r#"a{topic="4711471",partition="0"} 1
+b{group="say \"hi\""} 2"#;
+        let mut files = Files::from(
+            [("log.txt", log), ("metrics.txt", metrics)]
+                .map(|(name, text)| (name.to_owned(), text.to_owned())),
+        );
+        anonymize(&mut files);
+        let all = format!("{} {}", files["log.txt"], files["metrics.txt"]);
+        for name in [
+            "gone", "lost", "carol", "fe80", "db8", "10.1", "4711471", "hi", "alpha", "beta",
+            "dora", "emil",
+        ] {
+            assert!(!all.contains(name), "{name}: {all}");
+        }
+        for ours in [
+            "drave::node:",
+            "drave_raft::log:",
+            "group=17",
+            ":9092",
+            "partition=\"0\"",
+        ] {
+            assert!(all.contains(ours), "{ours}: {all}");
+        }
     }
 
     #[test]

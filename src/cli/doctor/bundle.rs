@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tar::{Builder, Header};
 
 use super::anonymous::anonymize;
-use crate::inspect::overview::{BrokerLine, State, overview};
+use crate::inspect::overview::{BrokerLine, State, load_free_disk_space, overview};
 use crate::inspect::{groups, topics};
 use crate::utc;
 
@@ -54,7 +54,8 @@ pub(super) async fn write(
     let mut missing = Vec::new();
     let mut brokers = Vec::new();
     match overview(cluster).await {
-        Ok(overview) => {
+        Ok(mut overview) => {
+            load_free_disk_space(cluster, &mut overview.brokers).await;
             add("cluster.json", &json!(overview))?;
             brokers = overview.brokers;
         }

@@ -268,7 +268,9 @@ fn kind(setting: &Setting) -> Kind {
     match setting.value_type {
         ValueType::Int => Kind::Int(min as i64, i64::MAX),
         ValueType::Long => Kind::Long(min as i64, i64::MAX),
-        ValueType::Double => Kind::Double(min as f64, f64::MAX),
+        ValueType::Double => {
+            Kind::Double(min as f64, setting.max.map_or(f64::MAX, |max| max as f64))
+        }
         ValueType::Boolean => Kind::Boolean,
         ValueType::String | ValueType::List => Kind::List,
     }
