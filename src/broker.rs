@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use drave_raft::RaftNode;
 use drave_storage::SharedStore;
+use futures_util::future::BoxFuture;
 
 use crate::audit::recorder::Recorder;
 use crate::config::Config;
@@ -41,4 +42,5 @@ pub(crate) struct Broker {
 }
 
 /// The broker is passed to it, so that it keeps none alive.
-pub(crate) type WriteMetrics = Box<dyn Fn(&Broker) -> String + Send + Sync>;
+pub(crate) type WriteMetrics =
+    Box<dyn Fn(Arc<Broker>) -> BoxFuture<'static, Option<String>> + Send + Sync>;

@@ -33,7 +33,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const MUTED_MAX: Duration = Duration::from_secs(5);
 /// How long errors are retried that pass by themselves.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// What the broker that is asked by HTTP is called; the others have the addresses that clients are told.
+/// What this broker is called until it has registered; from then on all have the addresses that clients are told.
 const THIS_BROKER: &str = "this broker";
 
 /// A request of somebody. Sent between brokers.
@@ -115,8 +115,12 @@ pub(crate) struct Sender {
 /// The cluster, as somebody may see and change it.
 pub(crate) fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Cluster {
     let (broker, older, client_id) = (broker.clone(), older.clone(), sender.client_id);
+    let own = address_of(&broker, broker.config.node_id).unwrap_or_else(|| THIS_BROKER.to_owned());
+    let bootstrap = own.clone();
     let dial = move |address: &str| {
-        let id = broker_at(&broker, address).ok_or(io::ErrorKind::NotFound)?;
+        let here = (address == own).then_some(broker.config.node_id);
+        let id = here.or_else(|| broker_at(&broker, address));
+        let id = id.ok_or(io::ErrorKind::NotFound)?;
         let (client, server) = tokio::io::duplex(ENVELOPE_PIPE_BYTES);
         tokio::spawn(carry(
             (broker.clone(), older.clone()),
@@ -127,21 +131,20 @@ pub(crate) fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -
         Ok(client)
     };
     let security = Security::dialed(Arc::new(dial));
-    Cluster::secured(THIS_BROKER, client_id, RETRY_TIMEOUT, security)
+    Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
 }
 
-/// The broker of which clients are told this address.
+/// What clients are told.
+fn address_of(broker: &Broker, id: u32) -> Option<String> {
+    let image = broker.metadata.image();
+    let (host, port) = image.brokers.get(&id)?.endpoint(&listener(broker))?;
+    Some(host_port(host, i32::from(port)))
+}
+
 fn broker_at(broker: &Broker, address: &str) -> Option<u32> {
-    if address == THIS_BROKER {
-        return Some(broker.config.node_id);
-    }
-    let (image, listener) = (broker.metadata.image(), listener(broker));
-    let mut brokers = image.brokers.iter();
-    let found = brokers.find(|(_, it)| {
-        let endpoint = it.endpoint(&listener);
-        endpoint.is_some_and(|(host, port)| host_port(host, i32::from(port)) == address)
-    });
-    found.map(|(id, _)| *id)
+    let image = broker.metadata.image();
+    let mut brokers = image.brokers.keys().copied();
+    brokers.find(|id| address_of(broker, *id).is_some_and(|it| it == address))
 }
 
 /// Passes on what is written to a connection, one request after the other, until the client closes it or the broker would.

@@ -22,6 +22,7 @@ use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -67,10 +68,19 @@ pub(crate) struct Health {
     pub reasons: Vec<String>,
 }
 
-pub(crate) type HealthSource = Arc<dyn Fn() -> Health + Send + Sync>;
+/// What a broker has to do to be ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Readiness {
+    Serves,
+    /// `?in-sync`: its replicas have caught up too, so that the next broker can be stopped.
+    InSync,
+}
 
-/// Returns the current metrics as text.
-pub(crate) type MetricsSource = Arc<dyn Fn(TextFormat, Detail) -> String + Send + Sync>;
+pub(crate) type HealthSource = Arc<dyn Fn(Readiness) -> Health + Send + Sync>;
+
+/// Returns the current metrics as text; `None` if the broker stops.
+pub(crate) type MetricsSource =
+    Arc<dyn Fn(TextFormat, Detail) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// Who sends a request.
 #[derive(Clone)]
@@ -97,11 +107,17 @@ pub(crate) async fn serve(
 /// `/health` answers 200 if the broker is ready, else 503, and who does not log in where that is needed learns no more.
 fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access: Access) -> Router {
     let for_health = access.clone();
-    let health = move |Extension(client): Extension<Client>, headers: HeaderMap| {
+    let health = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
+        let mut asked = uri.query().unwrap_or_default().split('&');
+        let readiness = if asked.any(|it| matches!(it, "in-sync" | "in-sync=" | "in-sync=true")) {
+            Readiness::InSync
+        } else {
+            Readiness::Serves
+        };
         let (health, access) = (health.clone(), for_health.clone());
         async move {
             let allowed = access.check(&headers, client).await;
-            let health = health();
+            let health = health(readiness);
             let status = if health.ready {
                 StatusCode::OK
             } else {
@@ -114,8 +130,7 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
             }
         }
     };
-    // A scrape takes time in proportion to the partitions, so it runs on a blocking thread. The
-    // semaphore allows one at a time, also when clients give up and ask again.
+    // A scrape takes time in proportion to the partitions. There is one at a time, also when clients give up and ask again.
     let writing = Arc::new(Semaphore::new(1));
     let for_metrics = access.clone();
     let metrics = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
@@ -130,13 +145,12 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
             let known = "by=partition, by=topic or by=broker is expected\n";
             let detail = detail.ok_or_else(|| (StatusCode::BAD_REQUEST, known).into_response())?;
             let turn = writing.acquire_owned().await;
-            let write = move || {
+            let writing = tokio::spawn(async move {
                 let _turn = turn;
-                metrics(format, detail)
-            };
-            let written = tokio::task::spawn_blocking(write)
-                .await
-                .map_err(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())?;
+                metrics(format, detail).await
+            });
+            let written = (writing.await.ok().flatten())
+                .ok_or_else(|| StatusCode::INTERNAL_SERVER_ERROR.into_response())?;
             Ok::<_, Response>(([(CONTENT_TYPE, format.content_type())], written))
         }
     };
@@ -244,6 +258,9 @@ async fn accept(
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -266,9 +283,9 @@ mod tests {
         let scrapes = std::sync::atomic::AtomicU32::new(0);
         let metrics = move |_, _| {
             let scrape = scrapes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            format!("scrape {scrape}")
+            ready(Some(format!("scrape {scrape}"))).boxed()
         };
-        let health: HealthSource = Arc::new(|| panic!("nobody asks"));
+        let health: HealthSource = Arc::new(|_| panic!("nobody asks"));
         let server = tokio::spawn(serve(
             listener,
             8,
@@ -298,7 +315,7 @@ mod tests {
         for (ready, status) in [(true, "200"), (false, "503")] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
-            let source = move || Health {
+            let source = move |_| Health {
                 ready,
                 node_id: 7,
                 cluster_id: None,
@@ -310,7 +327,7 @@ mod tests {
                 refuses_records: Vec::new(),
                 reasons: vec![],
             };
-            let metrics: MetricsSource = Arc::new(|_, _| String::new());
+            let metrics: MetricsSource = Arc::new(|_, _| panic!("nobody asks"));
             let server = tokio::spawn(serve(
                 listener,
                 8,

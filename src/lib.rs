@@ -29,6 +29,7 @@ mod groups;
 mod handlers;
 mod http;
 mod inspect;
+mod lag;
 mod limits;
 mod log_levels;
 mod log_message_rate;

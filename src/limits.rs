@@ -60,8 +60,6 @@ pub(crate) const HTTP_CONNECTIONS_MAX: usize = 64;
 pub(crate) const ENVELOPE_BYTES_MAX: usize = MIB;
 /// What is on its way between the console's client and the connections between brokers.
 pub(crate) const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
-/// An answer to the console. A list has a thousand lines at most.
-pub(crate) const CONSOLE_ANSWER_BYTES_MAX: usize = 64 * MIB;
 /// A change that the console is asked for. A record may be written as base64, or with escapes.
 pub(crate) const CONSOLE_CHANGE_BYTES_MAX: usize = 4 * MIB;
 /// An expression by which the console finds records …
@@ -82,8 +80,14 @@ pub(crate) const CONSOLE_SHOWN_BYTES_MAX: usize = 2 * KIB;
 pub(crate) const CONSOLE_RECORD_BYTES_MAX: usize = MIB;
 /// Partitions that are searched at once: each has its place in the address of the next request.
 pub(crate) const CONSOLE_PARTITIONS_MAX: usize = 1_500;
-/// Records that one scrape of `/metrics` reads from disk for `group_lag_seconds`.
-pub(crate) const METRICS_DISK_READS_MAX: usize = 100;
+/// Samples of lag that a broker keeps of all its groups: with more than a thousand of them, their curves are shorter.
+pub(crate) const CONSOLE_LAG_SAMPLES_MAX: usize = 180_000;
+/// Committed offsets that a broker samples in one interval: more of them are sampled less often.
+pub(crate) const CONSOLE_LAG_OFFSETS_MAX: usize = 50_000;
+/// Offsets about which a leader is asked in one call how much is unread behind them …
+pub(crate) const LAG_POSITIONS_MAX: usize = 20_000;
+/// … and records that it reads from disk to tell their age.
+pub(crate) const LAG_DISK_READS_MAX: usize = 100;
 /// Length of a topic's name, as Kafka has it. `apply` checks it, so it never changes.
 pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Partitions in one DescribeTopicPartitions response, as Kafka's

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
 use drave_storage::{DataDirectory, SharedStore, StorageError};
+use futures_util::FutureExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -31,7 +32,8 @@ use crate::envelope;
 use crate::groups::{Groups, GroupsConfig};
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
-use crate::http::{self, Health};
+use crate::http::{self, Health, Readiness};
+use crate::lag;
 use crate::lost_past;
 use crate::memory::Memory;
 use crate::metadata::broker::follower_lag;
@@ -234,17 +236,28 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let is_loopback = http.local_addr()?.ip().is_loopback();
     envelope::serve(&broker);
     tasks.push(tokio::spawn(balancer::run(broker.clone())));
-    let (console, sampling) = console::start(&broker, &http_access, is_loopback)?;
-    tasks.push(sampling);
+    lag::serve(&broker);
+    let console = console::start(&broker, &http_access, is_loopback)?;
+    tasks.extend(console.tasks);
     let (budget, connections) = (clients.budget(), clients.connections());
-    let write_metrics = move |broker: &Broker, format, detail| {
-        let mut snapshot = Snapshot::of(broker, &budget);
+    let snapshot = Arc::new(move |broker: &Broker, lags| {
+        let mut snapshot = Snapshot::of(broker, &budget, lags);
         snapshot.connections = connections.load(Ordering::Relaxed);
         snapshot.open_listeners = open;
         snapshot.certificates = expiry::days_left(&expiries);
-        snapshot.summed(detail).into_text(format)
+        snapshot.forged = console.forged.counts();
+        snapshot
+    });
+    let write_metrics = move |broker: Arc<Broker>, format, detail| {
+        let snapshot = snapshot.clone();
+        let written = async move {
+            let lags = lag::of_groups(&broker).await;
+            // It takes time in proportion to the partitions.
+            let write = move || snapshot(&broker, lags).summed(detail).into_text(format);
+            tokio::task::spawn_blocking(write).await.ok()
+        };
+        written.boxed()
     };
-    let write_metrics = Arc::new(write_metrics);
     let for_reports = write_metrics.clone();
     let for_reports: WriteMetrics =
         Box::new(move |broker| for_reports(broker, TextFormat::Classic, Detail::Partition));
@@ -252,9 +265,9 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let http = tokio::spawn(http::serve(
         http,
         files.http,
-        Arc::new(move || health(&for_health)),
-        Arc::new(move |format, detail| write_metrics(&for_metrics, format, detail)),
-        console,
+        Arc::new(move |readiness| health(&for_health, readiness)),
+        Arc::new(move |format, detail| write_metrics(for_metrics.clone(), format, detail)),
+        console.router,
         http_access,
     ));
     Ok(Running {
@@ -399,7 +412,7 @@ pub(crate) async fn start_parts(
     Ok((broker, tasks))
 }
 
-fn health(broker: &Broker) -> Health {
+fn health(broker: &Broker, readiness: Readiness) -> Health {
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id);
     let controller_id = broker.metadata.controller();
@@ -411,6 +424,11 @@ fn health(broker: &Broker) -> Health {
         reasons.push("this broker has not caught up with the cluster's metadata".to_owned());
     } else if registered.is_some_and(|here| here.fenced) {
         reasons.push("the controller has fenced this broker".to_owned());
+    }
+    if readiness == Readiness::InSync {
+        let behind = broker.metadata.view().behind_here();
+        reasons
+            .extend((behind > 0).then(|| format!("replicas that are not in sync here: {behind}")));
     }
     let (alive, dead): (Vec<_>, Vec<_>) =
         broker.raft.peers().into_iter().partition(|peer| peer.alive);

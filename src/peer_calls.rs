@@ -34,6 +34,8 @@ pub(crate) enum Service {
     InSync = 12,
     Envelope = 13,
     History = 14,
+    Unread = 15,
+    LagHistory = 16,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

@@ -5,6 +5,7 @@ mod profile;
 
 use std::fmt::Write;
 use std::fs;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drave_protocol::report::Files;
@@ -21,7 +22,7 @@ use crate::version;
 const WATCHED: Duration = Duration::from_secs(1);
 
 /// Takes a second.
-pub(crate) async fn of(broker: &Broker) -> Files {
+pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
     // The profile may end at once, where the kernel allows none, or wait for another one.
     let busy = async {
         let before = threads();
@@ -30,12 +31,14 @@ pub(crate) async fn of(broker: &Broker) -> Files {
     };
     let profile = tokio::task::spawn_blocking(|| profile::of(WATCHED));
     let (busy, profile) = tokio::join!(busy, profile);
-    let metrics = broker.metrics.get();
-    let metrics = metrics.map_or_else(String::new, |write| write(broker));
+    let metrics = match broker.metrics.get() {
+        Some(write) => write(broker.clone()).await,
+        None => None,
+    };
     let files = [
         ("version.txt", format!("{}\n", version::text())),
         ("settings.toml", settings(broker)),
-        ("metrics.txt", metrics),
+        ("metrics.txt", metrics.unwrap_or_default()),
         ("log.txt", log_tail::text()),
         ("threads.txt", busy),
         ("profile.txt", profile.unwrap_or_default()),

@@ -13,7 +13,7 @@ use super::output::{
 use super::reassign;
 use super::waiting::warn_if_outdated;
 use crate::audit::topic::AUDIT_TOPIC;
-use crate::inspect::configs::{self, Changed};
+use crate::inspect::configs::{self, InForce};
 use crate::inspect::topics::{self, PartitionLine};
 use crate::operate;
 use crate::operate::topics::Wanted;
@@ -273,10 +273,10 @@ async fn describe(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::
         ", internal: its partitions are the coordinators of groups"
     };
     print_line(&format!("topic {name}, id {}{internal}", topic.id))?;
-    for Changed { name, value, .. } in &topic.configs {
+    for InForce { name, value, .. } in &topic.configs {
         print_line(&format!("  {name}={value}"))?;
     }
-    for Changed {
+    for InForce {
         name,
         value,
         source,

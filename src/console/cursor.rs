@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 /// Offsets of each partition that are still to be searched: from the first one, up to but without the second.
 pub(super) type Ranges = BTreeMap<i32, (i64, i64)>;
 
+/// Of a partition whose leader has not said where its records are.
+pub(super) const UNAVAILABLE: (i64, i64) = (i64::MAX, i64::MAX);
+
 /// In which order records are searched, and what is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cursor {

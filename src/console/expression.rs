@@ -11,7 +11,7 @@ use bytes::Bytes;
 use cel::common::ast::{EntryExpr, Expr, IdedExpr};
 use cel::common::value::{CowVal, Val};
 use cel::context::VariableResolver;
-use cel::{Context, Env, Program, Value};
+use cel::{Context, Env, ExecutionError, Program, Value};
 use drave_client::Record;
 
 use crate::limits::{CONSOLE_EXPRESSION_BYTES_MAX, CONSOLE_EXPRESSION_VALUE_BYTES_MAX};
@@ -33,6 +33,8 @@ pub(super) struct Expression {
     names: Vec<&'static str>,
 }
 
+/// Of an error, which may repeat what is in a record.
+const REASON_CHARS_MAX: usize = 200;
 /// Time for one record.
 const EACH: Duration = Duration::from_millis(200);
 
@@ -85,6 +87,11 @@ impl Expression {
         })
     }
 
+    /// Whether it asks about this variable.
+    pub(super) fn names(&self, variable: &str) -> bool {
+        self.names.contains(&variable)
+    }
+
     /// Whether a record fits. One that lacks a field, or has another type there, does not. `key` and `value` are what it is shown
     /// as. The error says why it can't be told.
     pub(super) fn passes(
@@ -92,22 +99,21 @@ impl Expression {
         record: &Record,
         partition: i32,
         (key, value): (Option<&Bytes>, Option<&Bytes>),
-    ) -> Result<bool, &'static str> {
-        let headers = record
-            .headers
-            .iter()
-            .filter_map(|(_, value)| value.as_ref());
-        let mut contents = key.into_iter().chain(value).chain(headers);
+    ) -> Result<bool, String> {
+        let headers = record.headers.iter().filter(|_| self.names("headers"));
+        let named = [("key", key), ("value", value)].into_iter();
+        let named = named.filter(|(name, _)| self.names(name)).map(|(_, it)| it);
+        let mut contents = named.chain(headers.map(|(_, it)| it.as_ref())).flatten();
         if contents.any(|it| it.len() > CONSOLE_EXPRESSION_VALUE_BYTES_MAX) {
-            return Err("too large for an expression");
+            return Err("too large for an expression".to_owned());
         }
         let variable = |name: &&'static str| {
             let value = match *name {
-                "key" => content(key),
+                "key" => label(key),
                 "value" => content(value),
                 "headers" => {
                     let headers = record.headers.iter();
-                    let headers = headers.map(|(name, it)| (name.clone(), content(it.as_ref())));
+                    let headers = headers.map(|(name, it)| (name.clone(), label(it.as_ref())));
                     Value::from(headers.collect::<HashMap<String, Value>>())
                 }
                 "partition" => Value::Int(partition.into()),
@@ -126,11 +132,32 @@ impl Expression {
         };
         let mut context = Context::with_env(self.env.clone());
         context.set_variable_resolver(&variables);
-        let fits = matches!(self.program.execute(&context), Ok(Value::Bool(true)));
+        let outcome = self.program.execute(&context);
         if variables.is_late.load(Ordering::Relaxed) {
-            return Err("the expression takes too long for it");
+            return Err("the expression takes too long for it".to_owned());
         }
-        Ok(fits)
+        match outcome {
+            Ok(Value::Bool(fits)) => Ok(fits),
+            Ok(_) => Err(
+                "the expression is neither true nor false: compare it with something".to_owned(),
+            ),
+            // Without a word, a mistyped function or pattern would look like a search that has found nothing.
+            Err(
+                error @ (ExecutionError::UndeclaredReference(_)
+                | ExecutionError::FunctionError { .. }
+                | ExecutionError::UnsupportedBinaryOperator(..)),
+            ) => Err(error.to_string().chars().take(REASON_CHARS_MAX).collect()),
+            Err(_) => Ok(false),
+        }
+    }
+}
+
+/// A key or header: as [`content`], but `12` and `true` are the texts that they look like.
+fn label(bytes: Option<&Bytes>) -> Value {
+    let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());
+    match text {
+        Some(text) if !text.trim_start().starts_with(['{', '[', '"']) => Value::from(text),
+        _ => content(bytes),
     }
 }
 
@@ -276,15 +303,37 @@ mod tests {
         ] {
             assert!(passes(fits, order), "{fits}");
         }
-        for other in [
-            "value.total > 200",
-            "value.note == \"x\"",
-            "value.total",
-            "key > 3",
-        ] {
+        for other in ["value.total > 200", "value.note == \"x\"", "key > 3"] {
             assert!(!passes(other, order), "{other}");
         }
         assert!(passes("value.contains(\"ell\")", "hello"));
+    }
+
+    #[test]
+    fn a_key_of_digits_is_text_and_a_mistake_is_not_taken_for_no_match() {
+        let record = Record {
+            key: Some("12".into()),
+            headers: vec![("trace".to_owned(), Some("1e3".into()))],
+            ..record(r#"{"total":1}"#)
+        };
+        let ask = |expression: &str| {
+            let contents = (record.key.as_ref(), record.value.as_ref());
+            (Expression::parse(expression).unwrap()).passes(&record, 0, contents)
+        };
+        for fits in ["key == '12'", "int(key) > 11", "headers.trace == '1e3'"] {
+            assert_eq!(ask(fits), Ok(true), "{fits}");
+        }
+        for (mistake, said) in [
+            ("key.startswith('1')", "startswith"),
+            ("key.matches('(')", "regex"),
+            ("value.total", "neither true nor false"),
+        ] {
+            let asked = ask(mistake);
+            assert!(
+                asked.as_ref().is_err_and(|it| it.contains(said)),
+                "{asked:?}"
+            );
+        }
     }
 
     #[test]
@@ -336,7 +385,8 @@ mod tests {
             ..record.clone()
         };
         let contents = (None, larger.value.as_ref());
-        let any = Expression::parse("offset > 0").unwrap();
-        assert!(any.passes(&larger, 0, contents).is_err());
+        let ask = |text| (Expression::parse(text).unwrap()).passes(&larger, 0, contents);
+        assert!(ask("value != ''").is_err());
+        assert_eq!(ask("offset > 0"), Ok(true));
     }
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::operate::records::NoPartition;
 
 /// Why there is no answer.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) status: StatusCode,
     pub(super) reason: String,
@@ -28,6 +28,13 @@ impl Failure {
         Failure {
             status: StatusCode::CONFLICT,
             reason: format!("{error:#}"),
+        }
+    }
+
+    pub(super) fn lacks_acl(acl: &str) -> Failure {
+        Failure {
+            status: StatusCode::FORBIDDEN,
+            reason: format!("the user needs an ACL: {acl}"),
         }
     }
 

@@ -60,8 +60,8 @@ impl Filter {
         }
         let read = Contents::of(record, &self.schemas);
         if let Some(expression) = &self.expression {
-            let passes = match read.problem() {
-                Some(problem) => Err(problem),
+            let passes = match read.problem(|variable| expression.names(variable)) {
+                Some(problem) => Err(problem.to_owned()),
                 None => expression.passes(record, partition, (read.key(), read.value())),
             };
             match passes {

@@ -17,7 +17,7 @@ use crate::server::request_metrics::RequestMetrics;
 /// Time between two samples.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
 /// Samples that are kept.
-const SAMPLES_MAX: usize = 180;
+pub(super) const SAMPLES_MAX: usize = 180;
 
 /// What a broker did from one moment to the next. Sent between brokers: never reorder the fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 //! can who don't log in. So they get answers only under names of this broker. Addresses can't be made to lead elsewhere.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::extract::{Extension, Request, State};
 use axum::http::header::{
@@ -21,13 +22,28 @@ use crate::http::Visitor;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
+/// Counts what is refused.
+#[derive(Default)]
+pub(crate) struct Forged {
+    origin: AtomicU64,
+    host: AtomicU64,
+}
+
+impl Forged {
+    /// For their Origin, and for their Host.
+    pub(crate) fn counts(&self) -> (u64, u64) {
+        let count = |of: &AtomicU64| of.load(Ordering::Relaxed);
+        (count(&self.origin), count(&self.host))
+    }
+}
+
 pub(super) async fn check(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match refusal(&console.broker, &visitor, request.headers()) {
+    let mut response = match refusal(&console, &visitor, request.headers()) {
         Some(why) => (StatusCode::FORBIDDEN, why).into_response(),
         None => next.run(request).await,
     };
@@ -42,7 +58,8 @@ pub(super) async fn check(
     response
 }
 
-fn refusal(broker: &Broker, visitor: &Visitor, headers: &HeaderMap) -> Option<&'static str> {
+fn refusal(console: &Console, visitor: &Visitor, headers: &HeaderMap) -> Option<&'static str> {
+    let Console { broker, forged, .. } = console;
     let header = |name: HeaderName| Some(headers.get(name)?.to_str().unwrap_or_default());
     let host = header(HOST).unwrap_or_default();
     let is_own = |origin: &str| {
@@ -50,8 +67,10 @@ fn refusal(broker: &Broker, visitor: &Visitor, headers: &HeaderMap) -> Option<&'
         of.is_some_and(|of| of.eq_ignore_ascii_case(host) || is_added(broker, name_in(of)))
     };
     if !header(ORIGIN).is_none_or(is_own) {
+        forged.origin.fetch_add(1, Ordering::Relaxed);
         Some("another page asks for this\n")
     } else if !visitor.is_known && !is_name_of(broker, name_in(host)) {
+        forged.host.fetch_add(1, Ordering::Relaxed);
         Some("this broker is not known by that name: add it to console.hosts\n")
     } else {
         None

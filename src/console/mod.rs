@@ -1,8 +1,8 @@
 //! The console: a page that shows the cluster to browsers, and the JSON that it reads.
 //!
 //! [`api`] answers `/api/v1`, and the page uses nothing else; [`changes`] are only made where that is allowed. Whoever asks one broker asks the whole cluster: [`crate::envelope`] has the
-//! other brokers answer in that person's name, so that ACLs count as they do for clients. [`history`] keeps what is plotted.
-//! [`sharing`] has pages that ask the same share an answer.
+//! other brokers answer in that person's name, so that ACLs count as they do for clients. [`history`] and [`lag_history`] keep what is plotted.
+//! [`sharing`] has people who ask the same share an answer.
 
 mod api;
 mod changes;
@@ -14,7 +14,9 @@ mod filter;
 mod fuzz_tests;
 mod history;
 mod hosts;
+mod lag_history;
 mod page;
+mod paging;
 mod records;
 mod schemas;
 mod sharing;
@@ -23,12 +25,16 @@ mod shown;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::http::StatusCode;
 use axum::middleware::from_fn_with_state;
+use axum::routing::get;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tracing::warn;
 
 use self::history::History;
+use self::hosts::Forged;
+use self::lag_history::LagHistory;
 use self::schemas::Schemas;
 use self::sharing::Answers;
 use crate::broker::Broker;
@@ -44,51 +50,87 @@ struct Console {
     broker: Arc<Broker>,
     answers: Arc<Answers>,
     older: Older,
+    forged: Arc<Forged>,
     /// A permit for each search.
     searches: Arc<Semaphore>,
     schemas: Schemas,
 }
 
-/// Whether browsers see the cluster here. Who need not log in does so only where clients need not either: else the page would show
-/// everybody what clients keep for themselves.
-fn is_on(config: &Config, has_login: bool, is_loopback: bool) -> bool {
+/// Why browsers don't see the cluster here; `None` if they do. Who need not log in does so only where clients need not either: else
+/// the page would show everybody what clients keep for themselves.
+fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'static str> {
     let listeners = listeners::of(config).unwrap_or_default();
-    let shows_secrets = !has_login && listeners.iter().any(Listener::knows_clients);
-    if shows_secrets && config.console_enable == Some(true) {
-        warn!("no console: clients log in here, and browsers don't: http.security.protocol");
+    match config.console_enable {
+        Some(false) => Some("console.enable is false"),
+        wanted if !has_login && listeners.iter().any(Listener::knows_clients) => {
+            let why = "clients log in here, and browsers don't: http.security.protocol";
+            if wanted.is_some() {
+                warn!("no console: {why}");
+            }
+            Some(why)
+        }
+        None if !has_login && !is_loopback => Some(
+            "whoever reaches this port would see all records, without a login; if that is meant, set console.enable = true \
+             (DRAVE_CONSOLE_ENABLE=true)",
+        ),
+        _ => None,
     }
-    let default = has_login || is_loopback;
-    !shows_secrets && config.console_enable.unwrap_or(default)
 }
 
-/// Registers what other brokers ask for their consoles. Returns this broker's, which is empty if it has none, and the task that
-/// remembers what it does.
+/// The console of a broker.
+pub(crate) struct Started {
+    /// Says only why, if browsers see nothing here.
+    pub router: Router,
+    /// They remember what the broker does, also for the consoles of others.
+    pub tasks: [JoinHandle<()>; 2],
+    pub forged: Arc<Forged>,
+}
+
+/// Registers what other brokers ask for their consoles, and starts this broker's.
 pub(crate) fn start(
     broker: &Arc<Broker>,
     access: &Access,
     is_loopback: bool,
-) -> anyhow::Result<(Router, JoinHandle<()>)> {
-    let history = Arc::new(History::default());
+) -> anyhow::Result<Started> {
+    let forged = Arc::<Forged>::default();
+    let router = match why_off(&broker.config, access.knows_visitors(), is_loopback) {
+        None => routes(broker, &forged)?,
+        Some(why) => {
+            let said = (
+                StatusCode::NOT_FOUND,
+                format!("This broker has no console: {why}\n"),
+            );
+            Router::new().route("/", get(|| async { said }))
+        }
+    };
+    let (history, lags) = (Arc::<History>::default(), Arc::<LagHistory>::default());
     history::serve(&broker.raft, &history);
-    let sampling = tokio::spawn(history.sample(broker.clone()));
-    if !is_on(&broker.config, access.knows_visitors(), is_loopback) {
-        return Ok((Router::new(), sampling));
-    }
+    lag_history::serve(&broker.raft, &lags);
+    let tasks = [
+        tokio::spawn(history.sample(broker.clone())),
+        tokio::spawn(lags.sample(broker.clone())),
+    ];
+    Ok(Started {
+        router,
+        tasks,
+        forged,
+    })
+}
+
+fn routes(broker: &Arc<Broker>, forged: &Arc<Forged>) -> anyhow::Result<Router> {
     let console = Console {
         broker: broker.clone(),
         answers: Arc::default(),
         older: Arc::default(),
+        forged: forged.clone(),
         searches: Arc::new(Semaphore::new(CONSOLE_SEARCHES_MAX)),
         schemas: Schemas::of(&broker.config)?,
     };
     let check = from_fn_with_state(console.clone(), hosts::check);
-    let share = from_fn_with_state(console.clone(), sharing::share);
     let renew = from_fn_with_state(console.clone(), sharing::renew);
-    let state = api::state_routes().layer(share);
-    let router = state
-        .merge(api::record_routes())
+    let router = api::routes()
         .merge(changes::routes().layer(renew))
         .merge(page::routes())
         .layer(check);
-    Ok((router.with_state(console), sampling))
+    Ok(router.with_state(console))
 }

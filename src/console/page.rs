@@ -33,7 +33,7 @@ macro_rules! file {
     };
 }
 
-static FILES: [File; 13] = [
+static FILES: [File; 15] = [
     file!("/", "index.html", "text/html"),
     file!("/console/style.css", "style.css", "text/css"),
     file!("/console/main.js", "main.js", "text/javascript"),
@@ -44,6 +44,8 @@ static FILES: [File; 13] = [
     file!("/console/topics.js", "topics.js", "text/javascript"),
     file!("/console/records.js", "records.js", "text/javascript"),
     file!("/console/groups.js", "groups.js", "text/javascript"),
+    file!("/console/lag.js", "lag.js", "text/javascript"),
+    file!("/console/settings.js", "settings.js", "text/javascript"),
     file!(
         "/console/vendor/preact.js",
         "vendor/preact.js",

@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use drave_client::{
-    ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, list_offsets,
+    ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, Record,
+    available_offsets,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::cursor::{Cursor, Ranges};
+use super::cursor::{Cursor, Ranges, UNAVAILABLE};
 use super::failure::Failure;
 use super::filter::{Filter, Unread};
 use super::schemas::Schemas;
@@ -58,6 +60,9 @@ pub(super) struct Found {
     searched: i64,
     /// Offsets that are left.
     left: i64,
+    /// Partitions that are left out, since they have no leader that answers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable: Vec<i32>,
     /// What an expression could not be asked about.
     #[serde(skip_serializing_if = "Option::is_none")]
     unread: Option<Unread>,
@@ -79,7 +84,7 @@ pub(super) async fn find(
         Some(text) => {
             let cursor = Cursor::parse(text);
             let cursor = cursor.ok_or_else(|| Failure::bad("next: not what was answered"))?;
-            follow(cluster, topic, cursor).await?
+            follow(cluster, topic, cursor, wanted).await?
         }
     };
     if cursor.ranges.len() > CONSOLE_PARTITIONS_MAX {
@@ -100,12 +105,14 @@ pub(super) async fn find(
         found
     };
     let left = cursor.left();
+    let unavailable = cursor.ranges.iter().filter(|(_, it)| **it == UNAVAILABLE);
     Ok(Found {
         records,
         next: cursor.text(),
         done: left == 0,
         searched: before - left,
         left,
+        unavailable: unavailable.map(|(partition, _)| *partition).collect(),
         unread: Some(filter.unread()).filter(|unread| unread.count > 0),
     })
 }
@@ -121,6 +128,8 @@ pub(super) async fn one(
     let offsets = BTreeMap::from([(partition, offset)]);
     let mut consumer = Consumer::start(cluster.clone(), topic, &offsets, config()).await?;
     let Ok(Some(fetched)) = timeout_at(Instant::now() + TIME, consumer.next()).await else {
+        let ends = available_offsets(cluster, topic, LATEST).await?;
+        check_available(cluster, topic, partition, ends.contains_key(&partition)).await?;
         return Ok(None);
     };
     for batch in fetched?.batches.iter().filter(|batch| !batch.is_control()) {
@@ -145,34 +154,68 @@ async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor
         from.parse()
             .map_err(|why| Failure::bad(format!("from: {why}")))?
     };
-    let starts = position.offsets(cluster, topic).await?;
-    let ends = list_offsets(cluster, topic, LATEST).await?;
-    let is_wanted = |partition: &i32| wanted.partition.is_none_or(|it| it == *partition);
-    let ranges = ends.into_iter().filter(|(it, _)| is_wanted(it));
+    let starts = position.available_offsets(cluster, topic).await?;
+    let ends = available_offsets(cluster, topic, LATEST).await?;
+    let range = |it: i32| Some((*starts.get(&it)?.min(ends.get(&it)?), *ends.get(&it)?));
+    let partitions = match wanted.partition {
+        Some(it) => {
+            check_available(cluster, topic, it, range(it).is_some()).await?;
+            it..it + 1
+        }
+        None => 0..cluster.leaders(topic, false).await?.len() as i32,
+    };
+    let ranges = partitions.map(|it| (it, range(it).unwrap_or(UNAVAILABLE)));
     Ok(Cursor {
         newest_first,
         window: 0,
-        ranges: ranges
-            .map(|(it, end)| {
-                (
-                    it,
-                    (starts.get(&it).map_or(end, |from| (*from).min(end)), end),
-                )
-            })
-            .collect(),
+        ranges: ranges.collect(),
     })
 }
 
-/// Whoever has come to the end goes on with what was written since then.
-async fn follow(cluster: &Cluster, topic: &str, mut cursor: Cursor) -> Result<Cursor, Failure> {
+/// Says why the leader of a partition has not answered, unless it has.
+async fn check_available(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    has_answered: bool,
+) -> Result<(), Failure> {
+    if has_answered {
+        return Ok(());
+    }
+    let count = cluster.leaders(topic, false).await?.len();
+    let (status, why) = if usize::try_from(partition).is_ok_and(|it| it < count) {
+        (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "has no leader that answers",
+        )
+    } else {
+        (StatusCode::NOT_FOUND, "does not exist")
+    };
+    let reason = format!("{topic}-{partition} {why}");
+    Err(Failure { status, reason })
+}
+
+/// Whoever has come to the end goes on with what was written since then, also to partitions that are new, or are back.
+async fn follow(
+    cluster: &Cluster,
+    topic: &str,
+    mut cursor: Cursor,
+    wanted: &Wanted,
+) -> Result<Cursor, Failure> {
     if !cursor.newest_first && cursor.left() == 0 {
-        let ends = list_offsets(cluster, topic, LATEST).await?;
-        for (partition, (_, to)) in &mut cursor.ranges {
-            *to = ends.get(partition).map_or(*to, |end| (*end).max(*to));
+        for (partition, end) in available_offsets(cluster, topic, LATEST).await? {
+            match cursor.ranges.get_mut(&partition) {
+                Some(range) if *range == UNAVAILABLE => *range = (end, end),
+                Some((_, to)) => *to = end.max(*to),
+                None if wanted.partition.is_none() => {
+                    cursor.ranges.insert(partition, (0, end));
+                }
+                None => {}
+            }
         }
     } else if cursor.newest_first {
         // Meanwhile retention may have deleted some.
-        let firsts = list_offsets(cluster, topic, EARLIEST).await?;
+        let firsts = available_offsets(cluster, topic, EARLIEST).await?;
         for (partition, (from, to)) in &mut cursor.ranges {
             *from = firsts.get(partition).map_or(*from, |it| (*it).max(*from));
             *from = (*from).min(*to);
@@ -191,19 +234,20 @@ fn config() -> ConsumerConfig {
 }
 
 /// Reads on until everything is read, or the time is over, or `add`, which gets the records that pass, wants no more. What is read
-/// leaves `ranges`.
+/// leaves `ranges`. Returns the timestamp of the first record that was read in each partition.
 async fn read(
     cluster: &Cluster,
     topic: &str,
     ranges: &mut Ranges,
     filter: &Filter,
     mut add: impl FnMut(Shown) -> bool,
-) -> Result<(), ClientError> {
+) -> Result<BTreeMap<i32, i64>, ClientError> {
     let until = Instant::now() + TIME;
+    let mut first_times = BTreeMap::new();
     let unread = ranges.iter().filter(|(_, (from, to))| from < to);
     let unread: BTreeMap<i32, i64> = unread.map(|(it, (from, _))| (*it, *from)).collect();
     if unread.is_empty() {
-        return Ok(());
+        return Ok(first_times);
     }
     let mut consumer = Consumer::start(cluster.clone(), topic, &unread, config()).await?;
     let mut wants_more = true;
@@ -216,22 +260,27 @@ async fn read(
             continue;
         };
         // Unpacking megabytes takes a while, in which others need this thread.
-        let taken = tokio::task::block_in_place(|| take(&fetched, range, filter, until, &mut add));
+        let mut look_at = |record: &Record| {
+            first_times
+                .entry(fetched.partition)
+                .or_insert(record.timestamp);
+            filter.show(fetched.partition, record).is_none_or(&mut add)
+        };
+        let taken = tokio::task::block_in_place(|| take(&fetched, range, until, &mut look_at));
         wants_more = taken.map_err(|error| ClientError::Malformed {
             address: format!("{topic}-{}", fetched.partition),
             reason: format!("{error:#}"),
         })?;
     }
-    Ok(())
+    Ok(first_times)
 }
 
-/// Adds those records that pass, and moves the start of the range behind what was looked at. Returns whether more are wanted.
+/// Looks at the records in the range, and moves its start behind them. Returns whether more are wanted.
 fn take(
     fetched: &Fetched,
     range: &mut (i64, i64),
-    filter: &Filter,
     until: Instant,
-    add: &mut impl FnMut(Shown) -> bool,
+    look_at: &mut impl FnMut(&Record) -> bool,
 ) -> anyhow::Result<bool> {
     for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
         for record in drave_client::records(batch)? {
@@ -246,9 +295,7 @@ fn take(
                 return Ok(false);
             }
             range.0 = record.offset + 1;
-            if let Some(shown) = filter.show(fetched.partition, &record)
-                && !add(shown)
-            {
+            if !look_at(&record) {
                 return Ok(false);
             }
         }
@@ -282,6 +329,8 @@ async fn newest(
         .max(1);
     let kept_max = (CONSOLE_CANDIDATES_MAX / unread).clamp(1, count);
     let mut found = ByPartition::new();
+    // Each partition is searched back to this time.
+    let mut reached: BTreeMap<i32, i64> = BTreeMap::new();
     let mut window = match *last_window {
         0 => kept_max as i64,
         window => window,
@@ -304,7 +353,7 @@ async fn newest(
             }
             true
         };
-        read(cluster, topic, &mut rest, filter, add).await?;
+        let first_times = read(cluster, topic, &mut rest, filter, add).await?;
         let mut is_behind = false;
         for (partition, (from, to)) in rest {
             if from < to {
@@ -312,6 +361,7 @@ async fn newest(
                 is_behind = true;
                 continue;
             }
+            reached.extend(first_times.get_key_value(&partition));
             let older = caught.remove(&partition).unwrap_or_default();
             if let Some(range) = ranges.get_mut(&partition) {
                 let first = older.front().filter(|_| older.len() == kept_max);
@@ -328,9 +378,17 @@ async fn newest(
             window = (window / 8).max(1);
         }
         *last_window = window;
-        let total: usize = found.values().map(VecDeque::len).sum();
-        let is_over = ranges.values().all(|(from, to)| from >= to);
-        if total >= count || is_over || began.elapsed() > TIME {
+        // A busy partition may have newer ones than those that were found in a quiet one.
+        let is_open = |it: &i32| found.get(it).is_none_or(|records| records.len() < kept_max);
+        let open = (ranges.iter()).filter(|(it, (from, to))| from < to && is_open(it));
+        let unsure_before = open
+            .map(|(it, _)| reached.get(it).copied().unwrap_or(i64::MAX))
+            .max();
+        let is_enough = unsure_before.is_none_or(|time| {
+            let sure = found.values().flatten().filter(|it| it.timestamp >= time);
+            sure.count() >= count
+        });
+        if is_enough || began.elapsed() > TIME {
             return Ok(merge(found, ranges, count));
         }
         if !is_behind && step.elapsed() < TIME / 8 {

@@ -48,10 +48,11 @@ impl<'a> Contents<'a> {
         }
     }
 
-    /// Why something with a schema can't be read.
-    pub(super) fn problem(&self) -> Option<&str> {
-        let mut both = self.key.iter().chain(&self.value);
-        both.find_map(|read| read.by.problem.as_deref())
+    /// Why `key` or `value` has a schema and can't be read, if it `is_needed`.
+    pub(super) fn problem(&self, is_needed: impl Fn(&str) -> bool) -> Option<&str> {
+        let both = [("key", &self.key), ("value", &self.value)].into_iter();
+        let mut needed = both.filter(|(name, _)| is_needed(name));
+        needed.find_map(|(_, read)| read.as_ref()?.by.problem.as_deref())
     }
 
     pub(super) fn key(&self) -> Option<&Bytes> {

@@ -1,6 +1,6 @@
 //! DescribeCluster, DescribeLogDirs and AlterReplicaLogDirs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_protocol::{
@@ -81,8 +81,8 @@ pub(crate) async fn describe_cluster(
         .with_cluster_id(StrBytes::from_string(kafka_uuid(view.image.cluster_id)))
         .with_controller_id(controller)
         .with_brokers(brokers);
-    // For `drave cluster`; other tools skip these fields.
-    if include_fenced {
+    // For `drave cluster`; other tools skip these fields. They take time in proportion to the partitions.
+    if include_fenced && (context.rights).have(Operation::Describe, Resource::Cluster) {
         let fields = &mut response.unknown_tagged_fields;
         fields.insert(metadata_state::TAG, broker.metadata.state().encode());
         fields.insert(
@@ -121,23 +121,27 @@ pub(crate) async fn describe_log_dirs(
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
     let image = broker.metadata.image();
-    let requested: Option<BTreeMap<String, Vec<i32>>> = request.topics.map(|topics| {
+    let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
         topics
             .into_iter()
-            .map(|topic| (topic.topic.to_string(), topic.partitions))
+            .map(|topic| {
+                (
+                    topic.topic.to_string(),
+                    topic.partitions.into_iter().collect(),
+                )
+            })
             .collect()
     });
-    let is_requested = |topic: &str, partition: i32| match &requested {
-        None => true,
-        Some(topics) => topics
-            .get(topic)
-            .is_some_and(|list| list.contains(&partition)),
-    };
     let me = broker.raft.replica();
     let mut groups: Vec<(String, i32, GroupId)> = Vec::new();
     for topic in image.all_topics() {
+        let listed = match requested.as_ref().map(|topics| topics.get(&topic.name)) {
+            Some(None) => continue,
+            listed => listed.flatten(),
+        };
         for (index, placement) in topic.partitions.iter().enumerate() {
-            if placement.replica_on(me).is_some() && is_requested(&topic.name, index as i32) {
+            let is_requested = listed.is_none_or(|listed| listed.contains(&(index as i32)));
+            if is_requested && placement.replica_on(me).is_some() {
                 groups.push((topic.name.clone(), index as i32, GroupId(placement.group)));
             }
         }

@@ -31,9 +31,11 @@ use crate::audit::topic::is_protected;
 use crate::broker::Broker;
 use crate::limits::DESCRIBE_PARTITIONS_MAX;
 use crate::metadata::broker::view::{ClusterView, PartitionInfo};
+use crate::metadata::state::acls::Operation;
 use crate::metadata::state::feature_level::LISTENERS;
 use crate::metadata::state::image::{BrokerRegistration, Topic};
 use crate::metadata::state::names::kafka_uuid;
+use crate::security::authorizer::Resource;
 use crate::security::protocol::ClientListener;
 use crate::server::CloseConnection;
 
@@ -174,7 +176,11 @@ pub(crate) async fn metadata(
             .with_is_internal(is_internal(&broker, topic))
     };
     let topics = if all {
+        // The guard would drop the others: a tenant's request costs what the tenant has.
+        let is_seen =
+            |name: &str| (context.rights).have(Operation::Describe, Resource::Topic(name));
         (view.image.all_topics())
+            .filter(|topic| is_seen(&topic.name))
             .map(|topic| describe(topic))
             .collect()
     } else {

@@ -46,8 +46,8 @@ fn requests_over_http() {
         user.unwrap_or_default() + &body
     };
     let router = routes(
-        Arc::new(move || health.clone()),
-        Arc::new(|_, _| String::new()),
+        Arc::new(move |_| health.clone()),
+        Arc::new(|_, _| Box::pin(async { Some(String::new()) })),
         Router::new().route("/user", any(user)),
         Access::default(),
     );

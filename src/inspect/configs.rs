@@ -51,17 +51,18 @@ pub(crate) enum Source {
     Broker,
     AllBrokers,
     ConfigFile,
+    Default,
 }
 
 impl Source {
-    /// By Kafka's number; `None` for defaults.
-    fn of(number: i8) -> Option<Source> {
+    /// By Kafka's number.
+    fn of(number: i8) -> Source {
         match number {
-            1 => Some(Source::Topic),
-            2 => Some(Source::Broker),
-            3 => Some(Source::AllBrokers),
-            4 => Some(Source::ConfigFile),
-            _ => None,
+            1 => Source::Topic,
+            2 => Source::Broker,
+            3 => Source::AllBrokers,
+            4 => Source::ConfigFile,
+            _ => Source::Default,
         }
     }
 }
@@ -73,20 +74,28 @@ impl fmt::Display for Source {
             Source::Broker => "set for the broker",
             Source::AllBrokers => "set for all brokers",
             Source::ConfigFile => "from the broker's start",
+            Source::Default => "default",
         })
     }
 }
 
-/// A config that is not at its default.
+/// A config, with the value that holds.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Changed {
+pub(crate) struct InForce {
     pub(crate) name: String,
     pub(crate) value: String,
     pub(crate) source: Source,
 }
 
 /// All configs of `owner` that are not at their defaults, by name.
-pub(crate) async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<Changed>> {
+pub(crate) async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
+    let mut configs = all(cluster, owner).await?;
+    configs.retain(|config| config.source != Source::Default);
+    Ok(configs)
+}
+
+/// The same with those that are.
+pub(crate) async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
     let (kind, name) = owner.resource();
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -103,20 +112,16 @@ pub(crate) async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Resu
         }
         _ => cluster.call(&request).await?,
     };
-    let mut changed = Vec::new();
+    let mut all = Vec::new();
     for result in answer.results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
         check(result.error_code, || format!("configs of {owner}"), message)?;
-        changed.extend(result.configs.into_iter().filter_map(|config| {
-            Some(Changed {
-                source: Source::of(config.config_source)?,
-                name: config.name.to_string(),
-                value: config
-                    .value
-                    .map_or_else(String::new, |value| value.to_string()),
-            })
+        all.extend(result.configs.into_iter().map(|config| InForce {
+            source: Source::of(config.config_source),
+            name: config.name.to_string(),
+            value: (config.value).map_or_else(String::new, |value| value.to_string()),
         }));
     }
-    changed.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(changed)
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(all)
 }

@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod json_fields;
 pub(crate) mod json_record;
 pub(crate) mod moving;
+pub(crate) mod next_steps;
 pub(crate) mod overview;
 pub(crate) mod sizes;
 pub(crate) mod start_position;

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::controller::ASK_TIMEOUT;
-use super::overview::{State, overview};
+use super::overview::{Overview, State, overview};
 
 /// A partition that is being moved.
 #[derive(Debug, Default, Serialize)]
@@ -88,10 +88,14 @@ pub(crate) async fn of_first(
 ) -> anyhow::Result<(usize, BTreeMap<String, Vec<Moving>>)> {
     let topics = list(cluster).await?;
     let mut moving = BTreeMap::new();
+    if topics.is_empty() {
+        return Ok((0, moving));
+    }
+    let overview = overview(cluster).await?;
     for topic in topics.iter().take(topics_max) {
         let name = topic.name.to_string();
         let mut partitions = of(topic);
-        add_progress(cluster, &name, &mut partitions).await?;
+        add_sizes(cluster, &overview, &name, &mut partitions).await;
         moving.insert(name, partitions);
     }
     Ok((topics.len(), moving))
@@ -120,10 +124,13 @@ pub(crate) async fn add_progress(
     topic: &str,
     moving: &mut [Moving],
 ) -> anyhow::Result<()> {
-    if moving.is_empty() {
-        return Ok(());
+    if !moving.is_empty() {
+        add_sizes(cluster, &overview(cluster).await?, topic, moving).await;
     }
-    let overview = overview(cluster).await?;
+    Ok(())
+}
+
+async fn add_sizes(cluster: &Cluster, overview: &Overview, topic: &str, moving: &mut [Moving]) {
     let up = overview.brokers.iter();
     let up: BTreeSet<i32> = up
         .filter(|broker| broker.state == State::Up)
@@ -154,7 +161,6 @@ pub(crate) async fn add_progress(
                 .extend(reasons.map(|why| format!("broker {id}: {why}")));
         }
     }
-    Ok(())
 }
 
 /// Bytes of partitions by broker and partition.

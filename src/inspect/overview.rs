@@ -5,6 +5,7 @@
 //! and its age.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use anyhow::Context;
 use drave_client::{ClientError, Cluster, Connection, host_port, metadata_request};
@@ -204,6 +205,8 @@ impl Overview {
 
 /// Responses of one broker.
 struct Answer {
+    /// Where it was asked.
+    address: String,
     metadata: MetadataResponse,
     described: Option<DescribeClusterResponse>,
     /// The time here while that was described.
@@ -223,6 +226,7 @@ impl Answer {
             return Err(ClientError::NotReady(connection.address().to_owned()));
         }
         Ok(Answer {
+            address: connection.address().to_owned(),
             metadata,
             described,
             described_at_ms,
@@ -296,15 +300,21 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         Answer::of(&connection).await
     };
     let bootstrap = cluster.bootstrap().iter().cloned();
-    let first = preferred(bootstrap.map(ask).collect()).await?;
+    let first = Arc::new(preferred(bootstrap.map(ask).collect()).await?);
     let mut brokers = first.brokers();
     // Skip fenced brokers, which would only time out. Without a controller, that information
     // may be outdated.
     let others = brokers.values();
     let others = others.filter(|broker| broker.alive || first.controller().is_none());
-    let others = others.map(|broker| async move {
-        let answer = ask(broker.address.clone()).await;
-        (broker.id, answer)
+    let others = others.map(|broker| {
+        let known = (broker.address == first.address).then(|| first.clone());
+        async move {
+            let answer = match known {
+                Some(answer) => Ok(answer),
+                None => ask(broker.address.clone()).await.map(Arc::new),
+            };
+            (broker.id, answer)
+        }
     });
     let (mut answers, mut failures) = (HashMap::new(), HashMap::new());
     for (id, answer) in join_all(others).await {
@@ -323,7 +333,7 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     };
     brokers.append(&mut best.brokers());
     for (id, broker) in &mut brokers {
-        let answer = answers.get(id);
+        let answer = answers.get(id).map(Arc::as_ref);
         broker.state = match (broker.alive, answer) {
             (true, Some(_)) => State::Up,
             (true, None) => State::NoAnswer,
@@ -430,7 +440,7 @@ fn count_partitions(
     overview: &mut Overview,
     brokers: &mut BTreeMap<i32, BrokerLine>,
     metadata: &MetadataResponse,
-    answers: &HashMap<i32, Answer>,
+    answers: &HashMap<i32, Arc<Answer>>,
 ) {
     // Only the leader of a partition knows whether it reaches a majority and which replicas are
     // in sync.
@@ -438,9 +448,7 @@ fn count_partitions(
     for (id, answer) in answers {
         for topic in &answer.metadata.topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            for partition in &topic.partitions {
-                own.insert((*id, name, partition.partition_index), partition);
-            }
+            own.insert((*id, name), &topic.partitions);
         }
     }
     for topic in metadata
@@ -455,10 +463,14 @@ fn count_partitions(
         if replicas.any(|count| count < default) {
             overview.fewer_replicas.push(name.to_owned());
         }
-        for partition in &topic.partitions {
+        for (at, partition) in topic.partitions.iter().enumerate() {
             let index = partition.partition_index;
-            let known = own.get(&(*partition.leader_id, name, index));
-            let partition = known.copied().unwrap_or(partition);
+            // drave lists them in order. Kafka need not, and its brokers all say the same.
+            let known = own
+                .get(&(*partition.leader_id, name))
+                .and_then(|all| all.get(at));
+            let known = known.filter(|known| known.partition_index == index);
+            let partition = known.unwrap_or(partition);
             let leader = *partition.leader_id;
             overview.partitions += 1;
             let is_elsewhere = partition.error_code == ResponseError::ListenerNotFound.code();

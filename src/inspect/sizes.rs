@@ -15,6 +15,7 @@ pub(crate) async fn of_topics(
     metadata: &MetadataResponse,
     names: &[&str],
 ) -> BTreeMap<String, BTreeMap<i32, u64>> {
+    let names: BTreeSet<&str> = names.iter().copied().collect();
     let mut leaders: BTreeMap<i32, Vec<DescribableLogDirTopic>> = BTreeMap::new();
     for topic in &metadata.topics {
         let name = topic.name.as_ref().map_or("", |name| name.as_str());

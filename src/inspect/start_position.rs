@@ -1,6 +1,6 @@
 //! Start positions for `drave consume --from` and `drave group reset-offsets`.
 
-use drave_client::{ClientError, Cluster, EARLIEST, LATEST, list_offsets};
+use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, list_offsets};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -45,29 +45,46 @@ impl StartPosition {
         cluster: &Cluster,
         topic: &str,
     ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        self.resolve(|timestamp| list_offsets(cluster, topic, timestamp))
+            .await
+    }
+
+    /// The same without the partitions whose leaders don't answer.
+    pub(crate) async fn available_offsets(
+        self,
+        cluster: &Cluster,
+        topic: &str,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        self.resolve(|timestamp| available_offsets(cluster, topic, timestamp))
+            .await
+    }
+
+    async fn resolve<F>(self, list: impl Fn(i64) -> F) -> Result<BTreeMap<i32, i64>, ClientError>
+    where
+        F: Future<Output = Result<BTreeMap<i32, i64>, ClientError>>,
+    {
         let wanted = match self {
-            StartPosition::Beginning => return list_offsets(cluster, topic, EARLIEST).await,
-            StartPosition::End => return list_offsets(cluster, topic, LATEST).await,
-            StartPosition::Time(time) => list_offsets(cluster, topic, time).await?,
-            StartPosition::Offset(_) | StartPosition::Last(_) => BTreeMap::new(),
+            StartPosition::Beginning => return list(EARLIEST).await,
+            StartPosition::End => return list(LATEST).await,
+            StartPosition::Time(time) => Some(list(time).await?),
+            StartPosition::Offset(_) | StartPosition::Last(_) => None,
         };
-        let first = list_offsets(cluster, topic, EARLIEST).await?;
-        let end = list_offsets(cluster, topic, LATEST).await?;
+        let first = list(EARLIEST).await?;
+        let end = list(LATEST).await?;
         let offset = |(partition, end): (i32, i64)| {
-            let first = first.get(&partition).copied().unwrap_or(0).min(end);
+            let first = (*first.get(&partition)?).min(end);
             let offset = match self {
                 StartPosition::Offset(offset) => offset,
                 StartPosition::Last(count) => end.saturating_sub(count),
-                // -1: there is no such record.
-                _ => wanted
-                    .get(&partition)
-                    .copied()
-                    .filter(|at| *at >= 0)
-                    .unwrap_or(end),
+                _ => match *wanted.as_ref()?.get(&partition)? {
+                    // There is no such record.
+                    ..0 => end,
+                    offset => offset,
+                },
             };
-            (partition, offset.clamp(first, end))
+            Some((partition, offset.clamp(first, end)))
         };
-        Ok(end.into_iter().map(offset).collect())
+        Ok(end.into_iter().filter_map(offset).collect())
     }
 }
 

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use serde::{Serialize, Serializer};
 
 use super::cleaning::{self, Cleaning};
-use super::configs::{self, Changed, Source};
+use super::configs::{self, InForce, Source};
 use crate::metadata::state::names::kafka_uuid;
 
 /// A topic, in a line.
@@ -78,17 +78,17 @@ pub(crate) struct TopicDescription {
     pub(crate) internal: bool,
     /// What is set for the topic.
     #[serde(serialize_with = "by_name")]
-    pub(crate) configs: Vec<Changed>,
+    pub(crate) configs: Vec<InForce>,
     /// What is set elsewhere, and holds for it.
     #[serde(serialize_with = "by_name")]
-    pub(crate) defaults: Vec<Changed>,
+    pub(crate) defaults: Vec<InForce>,
     pub(crate) partitions: Vec<PartitionLine>,
     /// Negative if the cluster has none: then this may be outdated.
     #[serde(skip)]
     pub(crate) controller_id: i32,
 }
 
-fn by_name<S: Serializer>(configs: &[Changed], serializer: S) -> Result<S::Ok, S::Error> {
+fn by_name<S: Serializer>(configs: &[InForce], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(configs.iter().map(|config| (&config.name, &config.value)))
 }
 
@@ -127,7 +127,7 @@ pub(crate) async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<To
         known => known?,
     };
     let (own, defaults) =
-        (known.into_iter()).partition(|config: &Changed| config.source == Source::Topic);
+        (known.into_iter()).partition(|config: &InForce| config.source == Source::Topic);
     Ok(TopicDescription {
         topic: name.to_owned(),
         id: kafka_uuid(topic.topic_id),

@@ -119,6 +119,20 @@ pub const SERIES: &[Series] = &[
         samples: |now| one(Value::Counter(now.denials)),
     },
     Series {
+        name: "console_refusals",
+        kind: MetricType::Counter,
+        labels: &["header"],
+        help: "Requests to the console that another page had a browser send (origin), or that name another machine (host): console.hosts.",
+        samples: |now| {
+            let sample = |(header, count)| Sample {
+                labels: vec![Cow::Borrowed(header)],
+                value: Value::Counter(count),
+            };
+            let (origin, host) = now.forged;
+            [("origin", origin), ("host", host)].map(sample).into()
+        },
+    },
+    Series {
         name: "audit_records",
         kind: MetricType::Counter,
         labels: &["outcome"],
@@ -342,14 +356,14 @@ pub const SERIES: &[Series] = &[
         name: "group_lag_records",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Records that the group has not read; absent when the partition has no replica on that broker.",
+        help: "Records that the group has not read; absent while no replica of the partition answers.",
         samples: |now| per_lag(now, |lag| lag.records.map(Value::Gauge)),
     },
     Series {
         name: "group_lag_seconds",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Age of the oldest of them by its timestamp, 0 when all are read; absent when too many would be read from disk.",
+        help: "Age of the oldest of them by its timestamp, 0 when all are read; absent until it is read from disk, where very many have to be.",
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
     },
     Series {

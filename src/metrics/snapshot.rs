@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use drave_protocol::cleaning_status::CleaningStatus;
-use drave_raft::GroupStatus;
 use drave_storage::{DiskSpace, StoreActivity};
 
 use super::process::Process;
 use crate::broker::Broker;
-use crate::limits::METRICS_DISK_READS_MAX;
+use crate::lag::Lag;
 use crate::memory::Memory;
 use crate::metadata::broker::progress;
 use crate::metadata::broker::view::PartitionInfo;
-use crate::metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
+use crate::metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use crate::partition::compaction::pace::Cleaned;
-use crate::partition::log::ReadError;
 use crate::partition::traffic::{self, Totals};
 use crate::quotas::ThrottledUser;
 use crate::server::Budget;
@@ -41,6 +39,8 @@ pub(crate) struct Snapshot {
     pub connections: usize,
     /// Times that ACLs denied something.
     pub denials: u64,
+    /// Requests that the console has refused for their Origin, and for their Host.
+    pub forged: (u64, u64),
     /// Records of the audit that are written, and lost.
     pub audit: (u64, u64),
     /// Listeners for clients that let in whoever reaches them from other machines.
@@ -115,10 +115,9 @@ pub(crate) struct GroupLag {
     pub partition: Option<usize>,
     /// Committed offset: the next one that the group reads.
     pub committed: i64,
-    /// Unread records; `None` if this broker has no replica of the partition.
+    /// Unread records; `None` if no replica of the partition says it.
     pub records: Option<i64>,
-    /// Age of the oldest unread record, 0 without any; `None` if it would have to be read from disk
-    /// and [`METRICS_DISK_READS_MAX`] is reached.
+    /// Age of the oldest unread record, 0 without any; `None` if it is not known yet.
     pub seconds: Option<f64>,
 }
 
@@ -149,7 +148,7 @@ pub(crate) struct PartitionMetrics {
 
 impl Snapshot {
     /// Takes time in proportion to the partitions with a replica on this broker.
-    pub(crate) fn of(broker: &Broker, budget: &Budget) -> Snapshot {
+    pub(crate) fn of(broker: &Broker, budget: &Budget, lags: Vec<Lag>) -> Snapshot {
         let mut snapshot = Snapshot {
             requests: broker.request_metrics.by_api(),
             denials: broker.authorizer.denied(),
@@ -168,7 +167,7 @@ impl Snapshot {
             metadata_age_ms: broker.metadata.age_ms(),
             errors: broker.request_metrics.errors.by_api_and_code(),
             throttled: broker.quotas.throttled.by_user(),
-            lags: lags(broker),
+            lags: named(&broker.metadata.image(), lags),
             dead_letters: {
                 let counts = &broker.partitions.dead_letters;
                 [("written", &counts.written), ("dropped", &counts.dropped)]
@@ -185,20 +184,22 @@ impl Snapshot {
         let brokers = cluster.image.brokers.values();
         let brokers = brokers.map(|it| (it.replica.broker, usize::from(cluster.is_up(it))));
         snapshot.brokers_up = brokers.collect();
-        for topic in broker.partitions.registry().topics() {
+        let registry = broker.partitions.registry();
+        let mut topics: Vec<_> = registry.topics().collect();
+        topics.sort_unstable_by_key(|topic| &topic.topic.name);
+        for topic in topics {
             let placements = topic.topic.partitions.iter();
             for (number, (slot, placement)) in topic.partitions.iter().zip(placements).enumerate() {
                 let Some(replica) = slot.replica() else {
                     continue;
                 };
-                let shown = cluster.partition(placement);
-                if replica.serving_epoch().is_some() || shown.leader.is_none() {
+                if replica.serving_epoch().is_some() || cluster.leader(placement).is_none() {
+                    let shown = cluster.partition(placement);
                     let in_sync = shown.in_sync.len();
                     snapshot.replicas_behind += shown.replication_factor.saturating_sub(in_sync);
                     let needed = topic.settings.replicas_needed(shown.replication_factor);
                     snapshot.unhealthy.count(&shown, needed);
                 }
-                let status = broker.raft.group(slot.group).map(|group| group.status());
                 snapshot.partitions.push(PartitionMetrics {
                     topic: topic.topic.name.clone(),
                     partition: Some(number),
@@ -207,69 +208,30 @@ impl Snapshot {
                     log_start: replica.view.log_start_offset(),
                     compacted: replica.log.compacted_offset(),
                     cleaning: (topic.settings.compaction).and_then(|_| replica.cleaning_status()),
-                    pending_entries: status.as_ref().map_or(0, pending_entries),
+                    pending_entries: replica.pending_entries(),
                     received_bytes: replica.traffic.received_bytes(),
                     received_records: replica.traffic.received_records(),
                     sent_bytes: replica.traffic.sent_bytes(),
                 });
             }
         }
-        let place = |offsets: &PartitionMetrics| (offsets.topic.clone(), offsets.partition);
-        snapshot.partitions.sort_by_cached_key(place);
         snapshot
     }
 }
 
-/// Lags of the consumer groups that this broker coordinates, and of the share groups in the partitions that it leads.
-/// Timestamps that are not in memory are read from disk up to [`METRICS_DISK_READS_MAX`], to keep a scrape cheap.
-fn lags(broker: &Broker) -> Vec<GroupLag> {
-    let (image, registry) = (broker.metadata.image(), broker.partitions.registry());
-    let now_ms = broker.partitions.now_ms();
-    let committed = broker.groups.coordinators().into_iter();
-    let committed = committed.flat_map(|coordinator| coordinator.committed());
-    let committed = committed.map(|it| (it.group, (it.topic, it.partition), it.offset));
-    let shared = broker.partitions.led_share_groups();
-    let mut from_disk = 0;
-    let mut lags = Vec::new();
-    for (group, (topic_id, partition), committed) in committed.chain(shared) {
-        let Some(topic) = image.topic_names.get(&topic_id) else {
-            continue;
-        };
-        let handle = registry.by_id(&topic_id);
-        let slot = handle.and_then(|topic| topic.partition(partition));
-        let replica = slot.and_then(|slot| slot.replica());
-        let records = replica.as_ref().map(|replica| {
-            let unread = committed.max(replica.view.log_start_offset());
-            (replica.view.high_watermark() - unread).max(0)
-        });
-        let seconds = match (&replica, records) {
-            (Some(replica), Some(1..)) => {
-                let unread = committed.max(replica.view.log_start_offset());
-                let written = match replica.log.timestamp_at(unread, false) {
-                    Err(ReadError::NotInMemory) if from_disk < METRICS_DISK_READS_MAX => {
-                        from_disk += 1;
-                        replica.log.timestamp_at(unread, true)
-                    }
-                    written => written,
-                };
-                let age_ms = |written_ms| now_ms.saturating_sub(written_ms).max(0);
-                written
-                    .ok()
-                    .flatten()
-                    .map(|written_ms| age_ms(written_ms) as f64 / 1_000.0)
-            }
-            (_, records) => records.map(|_| 0.0),
-        };
-        lags.push(GroupLag {
-            group,
-            topic: topic.clone(),
-            partition: usize::try_from(partition).ok(),
-            committed,
-            records,
-            seconds,
-        });
-    }
-    lags
+/// Without those in topics that are deleted.
+fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
+    let named = lags.into_iter().filter_map(|lag| {
+        Some(GroupLag {
+            topic: image.topic_names.get(&lag.position.topic)?.clone(),
+            group: lag.group.to_string(),
+            partition: usize::try_from(lag.position.partition).ok(),
+            committed: lag.position.offset,
+            records: lag.unread.map(|it| it.records),
+            seconds: lag.unread.and_then(|it| it.seconds),
+        })
+    });
+    named.collect()
 }
 
 fn groups_led(broker: &Broker) -> BTreeMap<&'static str, usize> {
@@ -283,11 +245,6 @@ fn groups_led(broker: &Broker) -> BTreeMap<&'static str, usize> {
         *led.entry(kind).or_default() += 1;
     }
     led
-}
-
-fn pending_entries(status: &GroupStatus) -> u64 {
-    let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
-    end(status.last_index).saturating_sub(end(status.applied))
 }
 
 #[cfg(test)]
@@ -315,21 +272,5 @@ mod tests {
             under_min_isr: 1,
         };
         assert_eq!(unhealthy, expected);
-    }
-
-    #[test]
-    fn stored_entries_that_are_not_applied_are_pending() {
-        let pending = |last_index, applied| {
-            pending_entries(&GroupStatus {
-                last_index,
-                applied,
-                ..GroupStatus::default()
-            })
-        };
-        assert_eq!(pending(None, None), 0);
-        assert_eq!(pending(Some(0), None), 1);
-        assert_eq!(pending(Some(9), Some(6)), 3);
-        // Both are read one after the other, so `applied` can be ahead.
-        assert_eq!(pending(Some(6), Some(9)), 0);
     }
 }

@@ -32,6 +32,7 @@ mod retention;
 pub(crate) mod share;
 pub(crate) mod traffic;
 pub(crate) mod transactions;
+pub(crate) mod unread;
 pub(crate) mod view;
 mod waiters;
 mod withheld;
@@ -105,6 +106,7 @@ pub(crate) struct Partition {
     pub traffic: Traffic,
     /// Clients that fetch.
     pub readers: Readers,
+    unread_times: unread::Times,
     closed: AtomicBool,
 }
 
@@ -141,6 +143,7 @@ impl Partition {
             retention: retention::Progress::default(),
             compaction: compaction::progress::Progress::default(),
             readers: Readers::default(),
+            unread_times: unread::Times::default(),
             closed: AtomicBool::new(false),
         })
     }
@@ -156,6 +159,11 @@ impl Partition {
         }
         let served = (self.group.ready_term()).filter(|term| self.appender.serves(*term));
         served.map(|term| i32::try_from(term).unwrap_or(i32::MAX))
+    }
+
+    /// Raft entries in the log that are not applied yet.
+    pub(crate) fn pending_entries(&self) -> u64 {
+        self.group.pending_entries()
     }
 
     /// Waits until a quorum has confirmed that this replica still leads. It then has every offset that clients know.
@@ -355,7 +363,7 @@ impl Partitions {
         acks_all: bool,
     ) -> Option<Lacking> {
         let moving = if slot.is_moving {
-            slot.replica().map(|moving| moving.group.status().voters)
+            slot.replica().map(|moving| moving.group.voters())
         } else {
             None
         };
@@ -443,8 +451,8 @@ impl Partitions {
             let slots = topic.partitions.iter().enumerate();
             let lacking = slots.filter(move |(_, slot)| {
                 let leads = |replica: Arc<Partition>| replica.serving_epoch().is_some();
-                slot.replica().is_some_and(leads)
-                    && !self.has_enough_replicas(&topic.settings, slot, true)
+                !self.has_enough_replicas(&topic.settings, slot, true)
+                    && slot.replica().is_some_and(leads)
             });
             lacking.map(|(index, _)| format!("{}-{index}", topic.topic.name))
         });

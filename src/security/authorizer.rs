@@ -248,6 +248,21 @@ impl Rights {
         authorizer.mode == AuthorizerMode::Audit || authorizer.allows_any_topic(subject, operation)
     }
 
+    /// Whether the operation is allowed to all topics that there are, or may be.
+    pub(crate) fn have_every_topic(&self, operation: Operation) -> bool {
+        let Some(Limited {
+            authorizer,
+            subject,
+        }) = &self.0
+        else {
+            return true;
+        };
+        let image = authorizer.image.borrow();
+        let roles = image.roles.of(&subject.principal);
+        authorizer.mode == AuthorizerMode::Audit
+            || (image.acls).allow_every(subject, roles, operation, ResourceType::Topic)
+    }
+
     fn decide(&self, operation: Operation, resource: Resource<'_>, is_asked: bool) -> bool {
         let Some(Limited {
             authorizer,

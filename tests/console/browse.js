@@ -18,13 +18,26 @@ const drave = (arguments_, input = '') =>
 const hostile = '<img src=x onerror="document.title=1">';
 drave(['topic', 'create', 'orders', '--partitions', '6']);
 drave(['topic', 'create', 'payments', '--partitions', '1', '--config', 'retention.ms=86400000']);
-const lines = Array.from({ length: 2000 }, (_, at) => `k${at % 50}:{"order":${at},"note":"${at % 500 ? 'ok' : hostile.replaceAll('"', "'")}"}`);
+const lines = Array.from({ length: 2000 }, (_, at) => `k${at % 50}:{"order":${at},"note":"${at % 500 ? 'ok' : hostile.replaceAll('"', "'") + '.'.repeat(3_000)}"}`);
 drave(['produce', 'orders', '--key-separator', ':'], `${lines.join('\n')}\n`);
+drave(['topic', 'create', 'clicks', '--partitions', '120']);
+drave(['group', 'reset-offsets', hostile, '--topic', 'orders', '--to-earliest']);
+// A group that reads, but more slowly than is written.
+const load = spawn(DRAVE, ['produce', 'payments', ...bootstrap], { stdio: ['pipe', 'ignore', 'ignore'] });
+let payments = 0;
+const writing = setInterval(() => {
+  const count = 40 + Math.round(30 * Math.sin(payments / 900));
+  load.stdin.write(Array.from({ length: count }, () => `{"payment":${payments++},"currency":"EUR"}\n`).join(''));
+}, 200);
+const reading = setInterval(() => {
+  spawn(DRAVE, ['group', 'reset-offsets', 'ledger', '--topic', 'payments', '--to-offset', String(payments >> 1), ...bootstrap], { stdio: 'ignore' });
+}, 7_000);
 const reader = spawn(DRAVE, ['consume', 'orders', '--group', 'billing', '--from-beginning', ...bootstrap], { stdio: 'ignore' });
 
-const browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--no-sandbox', '--disable-quic'] });
+const browser = await chromium.launch({ executablePath: CHROMIUM, args: ['--disable-quic', '--disable-background-networking'] });
 const problems = [];
 let expected = false;
+let passed = 0;
 
 async function open(colorScheme, width) {
   const context = await browser.newContext({ colorScheme, viewport: { width, height: 800 }, acceptDownloads: true });
@@ -38,33 +51,40 @@ async function open(colorScheme, width) {
   return page;
 }
 
+/** Takes a picture, and notes what is in the way of keyboards, screen readers and narrow screens. */
+async function look(page, name) {
+  await page.waitForTimeout(300);
+  await page.screenshot({ path: `${SHOTS}/${name}.png`, fullPage: true });
+  await page.evaluate(axe);
+  const { violations } = await page.evaluate(() => window.axe.run());
+  for (const { id, impact, nodes } of violations) {
+    if (impact === 'serious' || impact === 'critical') problems.push(`${name}: ${id} at ${nodes[0].target}`);
+  }
+  const wider = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  if (wider > 0) problems.push(`${name}: ${wider} px too wide`);
+  assert.equal(await page.locator('main img').count(), 0);
+  passed += 1;
+}
+
 const VIEWS = {
-  overview: ['', 'Brokers'],
+  overview: ['', 'Records not read'],
   topics: ['#/topics', 'payments'],
   topic: ['#/topics/payments', 'retention.ms'],
   records: ['#/topics/orders/records', 'found'],
   groups: ['#/groups', 'billing'],
-  group: ['#/groups/billing', 'Committed'],
-  broker: ['#/brokers/2', 'Settings'],
+  group: ['#/groups/ledger', 'Age of the oldest'],
+  broker: ['#/brokers/2', 'at their defaults'],
 };
 
 try {
   // Curves need two samples.
-  await new Promise((wake) => setTimeout(wake, 16_000));
+  await new Promise((wake) => setTimeout(wake, 26_000));
   for (const [scheme, width] of [['light', 1280], ['dark', 1280], ['light', 390]]) {
     const page = await open(scheme, width);
     for (const [name, [hash, text]] of Object.entries(VIEWS)) {
       await page.goto(`${site}${hash}`);
       await page.getByText(text).first().waitFor({ timeout: 10_000 });
-      await page.waitForTimeout(300);
-      await page.screenshot({ path: `${SHOTS}/${name}-${scheme}-${width}.png` });
-      await page.evaluate(axe);
-      const { violations } = await page.evaluate(() => window.axe.run());
-      for (const { id, impact, nodes } of violations) {
-        if (impact === 'serious' || impact === 'critical') problems.push(`${name} ${scheme} ${width}: ${id} at ${nodes[0].target}`);
-      }
-      const wider = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-      if (wider > 0) problems.push(`${name} ${width}: ${wider} px too wide`);
+      await look(page, `${name}-${scheme}-${width}`);
     }
     await page.context().close();
   }
@@ -77,17 +97,31 @@ try {
   await page.getByText('Searched 2,000 of 2,000, 4 found').waitFor();
   await page.locator('.records button').first().click();
   await page.locator('dd pre').nth(1).getByText("onerror='document.title=1'").waitFor();
-  assert.equal(await page.locator('main img').count(), 0);
+  await look(page, 'found');
   const saving = page.waitForEvent('download');
   await page.getByRole('button', { name: 'Save 4 records' }).click();
   const saved = readFileSync(await (await saving).path(), 'utf8').trim().split('\n').map((line) => JSON.parse(line));
   assert.deepEqual(saved.map((record) => record.topic), Array(4).fill('orders'));
+  drave(['produce', 'clicks', '--input', 'json'], saved.map((record) => `${JSON.stringify(record)}\n`).join(''));
+  const copies = drave(['consume', 'clicks', '--from-beginning', '--max-messages', '4']).trim().split('\n');
+  assert.deepEqual(copies.sort(), lines.filter((line) => line.includes('onerror')).map((line) => line.slice(line.indexOf(':') + 1)).sort());
 
   // New records come by themselves.
   await page.goto(`${site}#/topics/orders/records?from=end`);
   await page.getByText('0 found').waitFor();
   drave(['produce', 'orders'], 'just now\n');
   await page.getByText('just now').waitFor({ timeout: 5_000 });
+
+  await look(page, 'live');
+
+  // Long tables come in pages, sorted by the broker.
+  await page.goto(`${site}#/topics/clicks`);
+  await page.getByRole('link', { name: 'Next', exact: true }).click();
+  await page.getByRole('link', { name: '119', exact: true }).waitFor();
+  assert.equal(await page.getByRole('region', { name: 'Partitions' }).getByRole('row').count(), 21);
+  await page.goto(`${site}#/groups?sort=lag_seconds&descending=true`);
+  await page.getByRole('row').nth(1).getByText(hostile).waitFor();
+  await look(page, 'sorted');
 
   // What the broker allows is changed here, and seen at once.
   await page.goto(`${site}#/topics`);
@@ -103,15 +137,35 @@ try {
   await page.getByText('offset 0').waitFor();
   await page.getByRole('button', { name: 'Search' }).click();
   await page.locator('.records').getByText('<b>typed</b>').waitFor();
-  await page.screenshot({ path: `${SHOTS}/written.png` });
+  await look(page, 'written');
   await page.goto(`${site}#/topics/made-here`);
   await form('Change a setting', { Setting: 'retention.ms', 'Value, or nothing for the default': '3600000' }, 'Set');
   await page.getByText('retention.ms is 3600000.').waitFor();
   await page.getByRole('cell', { name: '3600000' }).waitFor();
-  await page.screenshot({ path: `${SHOTS}/changed.png` });
+  await look(page, 'changed');
+  // A refusal says why.
+  expected = true;
+  await form('Add partitions', { 'Partitions that there are to be': '2' }, 'Add');
+  await page.getByRole('alert').getByText('already has 2').waitFor();
+  await look(page, 'refused');
+  expected = false;
   await form('Delete the topic', { 'Type made-here': 'made-here' }, 'Delete it and its records');
   await page.getByRole('heading', { name: 'Topics' }).waitFor();
   assert.equal(drave(['topic', 'list']).includes('made-here'), false);
+
+  // A move has a bar, while a throttle keeps it from ending, and can be cancelled.
+  drave(['topic', 'create', 'archive', '--partitions', '1', '--replication-factor', '1', '--config', 'leader.replication.throttled.replicas=*']);
+  drave(['produce', 'archive'], `${'x'.repeat(100_000)}\n`.repeat(300));
+  drave(['cluster', 'config', '--config', 'leader.replication.throttled.rate=500000']);
+  const [{ replicas: [holder] }] = JSON.parse(drave(['topic', 'describe', 'archive', '--output', 'json'])).partitions;
+  await page.goto(`${site}#/topics/archive`);
+  await form('Move a partition', { Partition: '0', 'Brokers, the leader first': String((holder % 3) + 1) }, 'Move');
+  await page.getByRole('link', { name: 'the overview' }).click();
+  await page.waitForFunction(() => document.querySelector('progress[aria-label=Copied]')?.position > 0.1, null, { timeout: 40_000 });
+  await look(page, 'moving');
+  await form('Cancel the moves of a topic', {}, 'Cancel');
+  await page.getByRole('heading', { name: 'Moves' }).waitFor({ state: 'detached' });
+  drave(['topic', 'delete', 'archive']);
 
   // A broker dies, which everybody sees, and comes back.
   await page.goto(site);
@@ -120,7 +174,8 @@ try {
   process.kill(processes.find((broker) => broker.node === 3).pid, 'SIGKILL');
   await page.locator('header .degraded, header .not_available').waitFor({ timeout: 20_000 });
   await page.getByText('broker 3 is down').waitFor({ timeout: 30_000 });
-  await page.screenshot({ path: `${SHOTS}/broker-down.png` });
+  await page.getByText('Start broker 3 again;').waitFor({ timeout: 30_000 });
+  await look(page, 'broker-down');
   execFileSync(DRAVE, ['up', '--detach', '--nodes', '3', '--data', DATA, '--base-port', PORT], { stdio: 'ignore' });
   await page.locator('header .healthy').waitFor({ timeout: 30_000 });
 
@@ -129,8 +184,11 @@ try {
   const refused = await page.request.get(`${site}api/v1/cluster`, { headers: { Origin: 'http://elsewhere.example' } });
   assert.equal(refused.status(), 403);
 } finally {
+  clearInterval(writing);
+  clearInterval(reading);
+  load.kill();
   reader.kill();
   await browser.close();
 }
 assert.deepEqual(problems, []);
-console.log(`outcomes: ${Object.keys(VIEWS).length * 3 + 5} passed, 0 failed, 0 skipped`);
+console.log(`outcomes: ${passed} passed, 0 failed, 0 skipped`);

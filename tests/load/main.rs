@@ -4,6 +4,7 @@
 #[path = "../cluster/mod.rs"]
 mod cluster;
 
+mod consoles;
 mod groups;
 mod growth;
 mod hostile;

@@ -274,6 +274,6 @@ fn cpu_seconds(cluster: &Cluster) -> f64 {
 }
 
 /// To standard error, since the test runner hides the output of a test that passes.
-fn say(line: &str) {
+pub(crate) fn say(line: &str) {
     writeln!(io::stderr(), "{line}").expect("standard error");
 }

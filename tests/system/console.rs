@@ -2,12 +2,13 @@
 
 use std::process::Output;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::cluster::batch::now_ms;
 use crate::cluster::{self, Cluster, kafka::eventually};
 use crate::security::{Secured, run, succeeds};
 
-fn ask(address: &str, path: &str, more: &[&str]) -> (Value, String) {
+pub(crate) fn ask(address: &str, path: &str, more: &[&str]) -> (Value, String) {
     let url = format!("{address}/api/v1/{path}");
     let output: Output = run(
         "curl",
@@ -95,6 +96,36 @@ fn every_broker_shows_the_records_and_groups_of_all() {
     ] {
         assert_eq!(ask(&http, "cluster", &["-H", header]).1, "403", "{header}");
     }
+    let metrics = cluster.node(1).metrics();
+    for header in ["origin", "host"] {
+        let counted = format!("drave_console_refusals_total{{header=\"{header}\"}} 1\n");
+        assert!(metrics.contains(&counted), "{counted}");
+    }
+
+    // Partitions come in pages, and settings with where they are from.
+    let (topic, _) = ask(&http, "topics/orders?sort=bytes&per_page=4", &[]);
+    let sizes = topic["partitions"].as_array().unwrap().iter();
+    let sizes: Vec<u64> = sizes.map(|it| it["bytes"].as_u64().unwrap()).collect();
+    assert!(
+        topic["all"] == 6 && sizes.len() == 4 && sizes.is_sorted(),
+        "{topic}"
+    );
+    drave(
+        &[
+            "topic",
+            "alter",
+            "orders",
+            "--config",
+            "retention.ms=86400000",
+        ],
+        "",
+    );
+    let configs = eventually("the setting", || {
+        let (configs, _) = ask(&http, "topics/orders/configs", &[]);
+        (configs["configs"][0]["source"] == "topic").then_some(configs)
+    });
+    let mut defaults = configs["defaults"].as_array().unwrap().iter();
+    assert!(defaults.any(|it| it["name"] == "cleanup.policy" && it["value"] == "delete"));
 }
 
 #[test]
@@ -123,6 +154,47 @@ fn a_user_sees_in_the_console_what_acls_allow() {
     assert_eq!(records(&seen), ["seen"]);
     let (hidden, status) = as_alice("topics/secrets/records");
     assert!(status != "200" && hidden["records"].is_null(), "{hidden}");
+
+    // Groups that she may not describe are in no curve.
+    let reset = [
+        "group",
+        "reset-offsets",
+        "spies",
+        "--topic",
+        "secrets",
+        "--to-earliest",
+    ];
+    succeeds(&cluster.drave(&reset, ""));
+    succeeds(&cluster.drave(&["user", "add", "bob"], "builder\n"));
+    for rule in [
+        ["allow", "bob", "describe", "cluster"],
+        ["allow", "bob", "describe", "topic:*"],
+    ] {
+        succeeds(&cluster.drave(&[&["acl"], &rule[..]].concat(), ""));
+    }
+    let as_bob = |path: &str| ask(&http, path, &["--cacert", &ca, "-u", "bob:builder"]).0;
+    eventually("the curve", || {
+        (as_bob("lag")["groups"][0]["group"] == "spies").then_some(())
+    });
+    assert_eq!(as_alice("lag").0["groups"], Value::Array(Vec::new()));
+    assert_eq!(as_alice("groups/spies/lag").1, "403");
+
+    // She shares no answer with somebody who sees all, as long as one topic is kept from her.
+    for rule in [
+        ["deny", "alice", "describe", "topic:secrets"],
+        ["allow", "alice", "describe", "topic:*"],
+        ["allow", "alice", "describe", "cluster"],
+    ] {
+        succeeds(&cluster.drave(&[&["acl"], &rule[..]].concat(), ""));
+    }
+    eventually("her rights", || {
+        (as_alice("history").1 == "200").then_some(())
+    });
+    for _ in 0..5 {
+        assert_eq!(as_bob("topics?contains=secrets")["found"], 1);
+        assert_eq!(as_alice("topics?contains=secrets").0["found"], 0);
+        assert_eq!(as_bob("cluster")["user"], "User:bob");
+    }
 }
 
 #[test]
@@ -273,4 +345,64 @@ fn a_console_changes_nothing_unless_it_is_told_to() {
         ask(&http, "cluster", &[]).0["allows"],
         serde_json::json!([])
     );
+}
+
+#[test]
+fn a_search_has_the_newest_first_and_goes_on_without_a_dead_partition_and_with_a_new_one() {
+    let mut cluster = Cluster::start();
+    let bootstrap = cluster.bootstrap();
+    let drave = |arguments: &str, input: &str| {
+        let arguments: Vec<&str> =
+            (arguments.split(' ').chain(["--bootstrap", &bootstrap])).collect();
+        succeeds(&run(cluster::drave(), &arguments, input))
+    };
+    let write = |records: &[(i32, i64, &str)]| {
+        let line = |(partition, second, value): &(i32, i64, &str)| {
+            let timestamp = now_ms() - 60_000 + second * 1_000;
+            format!(
+                "{}\n",
+                json!({ "partition": partition, "timestamp": timestamp, "value": value })
+            )
+        };
+        drave(
+            "produce t --input json",
+            &records.iter().map(line).collect::<String>(),
+        );
+    };
+    drave("topic create t --partitions 3 --replication-factor 1", "");
+    let mut all = vec![(0, 1, "old hit"), (1, 20, "new hit")];
+    all.extend([(1, 40, "other"); 500]);
+    write(&all);
+    let dead = cluster.kafka().leaders("t").unwrap()[&2];
+    let http = cluster.node(dead % 3 + 1).http();
+    let (found, _) = ask(&http, "topics/t/records?value=hit&count=1", &[]);
+    assert_eq!(records(&found), ["new hit"]);
+
+    let (tail, _) = ask(&http, "topics/t/records?from=end", &[]);
+    drave("topic alter t --partitions 4", "");
+    write(&[(3, 50, "in a new one")]);
+    let path = format!("topics/t/records?next={}", tail["next"].as_str().unwrap());
+    eventually("the record", || {
+        let (found, status) = ask(&http, &path, &[]);
+        (status == "200" && records(&found) == ["in a new one"]).then_some(())
+    });
+
+    cluster.node_mut(dead).kill();
+    let found = eventually("the other partitions", || {
+        let (found, _) = ask(&http, "topics/t/records?value=hit", &[]);
+        (found["unavailable"][0] == 2).then_some(found)
+    });
+    assert_eq!(records(&found), ["new hit", "old hit"]);
+    for (path, status) in [
+        ("?partition=0", "200"),
+        ("?partition=2", "503"),
+        ("/2/0", "503"),
+        ("?partition=9", "404"),
+    ] {
+        assert_eq!(
+            ask(&http, &format!("topics/t/records{path}"), &[]).1,
+            status,
+            "{path}"
+        );
+    }
 }

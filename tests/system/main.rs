@@ -27,6 +27,7 @@ mod fetch_sessions;
 mod full_disk;
 mod growth;
 mod java_members;
+mod lag;
 mod listeners;
 mod local_cluster;
 mod lost_disk;

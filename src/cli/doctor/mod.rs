@@ -28,6 +28,7 @@ use super::output::{
 };
 use crate::inspect::controller::ASK_TIMEOUT;
 use crate::inspect::health::health_of;
+use crate::inspect::next_steps;
 use crate::inspect::overview::{Overview, State, load_free_disk_space, overview};
 
 /// Time for a hint to a command that has failed.
@@ -315,7 +316,16 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) {
         found.note(format!("disk of broker {}", broker.id), free, advice);
     }
     let (_, reasons) = health_of(&overview);
-    let worst = reasons.first().cloned();
+    // Other reasons say themselves what mends them.
+    let is_missing = overview.brokers.iter().any(|it| it.state == State::Down);
+    let step = next_steps::of(&overview)
+        .into_iter()
+        .next()
+        .filter(|_| is_missing);
+    let worst = reasons.first().map(|reason| match step {
+        Some(step) => format!("{reason}. {}", step.trim_end_matches('.')),
+        None => reason.clone(),
+    });
     let said = if reasons.is_empty() {
         "healthy".to_owned()
     } else {

@@ -91,6 +91,7 @@ mod tests {
                 committed: None,
                 end: Some(5),
                 lag: None,
+                leader: None,
                 lag_seconds: None,
                 owner: owner.cloned(),
                 fetched_seconds_ago,

@@ -50,7 +50,7 @@ async function answerOf(response) {
  */
 export function useAnswer(path, parameters = {}, seconds = 5) {
   const asked = JSON.stringify([path, parameters]);
-  const [known, setKnown] = useState({ asked });
+  const [known, setKnown] = useState({ path });
   const now = useRef(async () => {});
   useEffect(() => {
     const stop = new AbortController();
@@ -60,11 +60,11 @@ export function useAnswer(path, parameters = {}, seconds = 5) {
       if (document.visibilityState === 'visible') {
         try {
           const answer = await ask(path, parameters, stop.signal);
-          setKnown({ asked, answer });
+          setKnown({ path, answer });
         } catch (error) {
           if (stop.signal.aborted) return;
           const reason = error instanceof TypeError ? 'this broker does not answer' : error.message;
-          setKnown((before) => ({ ...(before.asked === asked ? before : { asked }), error: reason }));
+          setKnown((before) => ({ ...(before.path === path ? before : { path }), error: reason }));
         }
       }
       if (!stop.signal.aborted) timer = setTimeout(again, seconds * 1000);
@@ -78,5 +78,6 @@ export function useAnswer(path, parameters = {}, seconds = 5) {
       document.removeEventListener('visibilitychange', again);
     };
   }, [asked, seconds]);
-  return { ...(known.asked === asked ? known : {}), again: () => now.current() };
+  // Another part of the same list takes the place of this one when it is there: what somebody is typing into stays.
+  return { ...(known.path === path ? known : {}), again: () => now.current() };
 }

@@ -2,8 +2,10 @@
 // The overview, and a broker.
 
 import { change, useAnswer } from './ask.js';
-import { Change, ChangeSetting, Field, allows } from './change.js';
-import { Plot, Problem, Table, address, bytes, counted, number, rate } from './parts.js';
+import { Change, Field, allows } from './change.js';
+import { FurthestBehind } from './lag.js';
+import { Plot, Problem, Sentence, Table, address, bytes, counted, number, rate } from './parts.js';
+import { Settings } from './settings.js';
 import { html, useMemo } from './vendor/preact.js';
 
 const STATES = { up: 'up', down: 'down', no_answer: 'does not answer' };
@@ -22,10 +24,17 @@ const broker = [
     kind: 'number',
     cell: (it) =>
       it.catching_up
-        ? html`<progress max=${it.groups} value=${it.groups - it.catching_up}></progress> ${number(it.catching_up)}`
+        ? html`<progress aria-label="Replicas that have caught up" max=${it.groups} value=${it.groups - it.catching_up}></progress> ${number(it.catching_up)}`
         : number(it.catching_up),
   },
-  { title: 'Disk free', kind: 'number', cell: (it) => bytes(it.disk_free_bytes) },
+  {
+    title: 'Disk free',
+    kind: 'number',
+    cell: (it) =>
+      it.disk_bytes
+        ? html`${bytes(it.disk_free_bytes)} <progress aria-label="Disk in use" max=${it.disk_bytes} value=${it.disk_bytes - it.disk_free_bytes}></progress>`
+        : '–',
+  },
   { title: 'Rack', cell: (it) => it.rack || '–' },
 ];
 
@@ -76,7 +85,7 @@ const moving = [
   { title: 'To', cell: (it) => it.adding.join(', ') || '–' },
   {
     title: 'Copied',
-    cell: (it) => html`<progress max=${it.total_bytes || 1} value=${it.copied_bytes}></progress>
+    cell: (it) => html`<progress aria-label="Copied" max=${it.total_bytes || 1} value=${it.copied_bytes}></progress>
       ${bytes(it.copied_bytes)} of ${bytes(it.total_bytes)}`,
   },
   { title: 'Waits for', cell: (it) => it.waits_for.join('; ') || '–' },
@@ -100,19 +109,24 @@ function Moves({ known }) {
     <//>`}`;
 }
 
+const Sentences = ({ title, all }) => html`<div>
+  <h2>${title}</h2>
+  <ul>
+    ${all.map((text) => html`<li><${Sentence} text=${text} /></li>`)}
+  </ul>
+</div>`;
+
 export function Overview({ known }) {
   const { answer } = known;
   if (!answer) return html`<p class="quiet">Asking the brokers …</p>`;
-  const { cluster, reasons } = answer;
+  const { cluster, reasons, next_steps: steps } = answer;
   const up = cluster.brokers.filter((it) => it.state === 'up').length;
   return html`
     <h1>Overview</h1>
-    ${reasons.length > 0 &&
-    html`<section class=${`reasons ${answer.health}`} aria-label="What is wrong">
-      <h2>${HEALTH[answer.health]}</h2>
-      <ul>
-        ${reasons.map((reason) => html`<li>${reason}</li>`)}
-      </ul>
+    ${reasons.length + steps.length > 0 &&
+    html`<section class=${`reasons ${answer.health}`} aria-label="What is wrong, and what to do">
+      ${reasons.length > 0 && html`<${Sentences} title=${HEALTH[answer.health]} all=${reasons} />`}
+      ${steps.length > 0 && html`<${Sentences} title="What to do" all=${steps} />`}
     </section>`}
     <ul class="facts">
       <${Fact} value=${`${up} of ${cluster.brokers.length}`} of="brokers up" bad=${up < cluster.brokers.length} />
@@ -130,34 +144,21 @@ export function Overview({ known }) {
     <h2>Brokers</h2>
     <${Table} label="Brokers" columns=${broker} rows=${cluster.brokers} />
     <${Moves} known=${known} />
+    <${FurthestBehind} />
   `;
 }
 
-const SOURCES = { broker: 'set for the broker', all_brokers: 'set for all brokers', config_file: 'from its start' };
-
-export const config = [
-  { title: 'Setting', cell: (it) => it.name },
-  { title: 'Value', cell: (it) => html`<code>${it.value}</code>` },
-  { title: 'Source', cell: (it) => SOURCES[it.source] || it.source },
-];
-
 export function Broker({ route, known }) {
   const id = route.path[1];
-  const { answer, error, again } = useAnswer(`brokers/${encodeURIComponent(id)}`, {}, 30);
-  const alter = async (configs) => {
-    await change('PATCH', `brokers/${encodeURIComponent(id)}`, { configs });
-    again();
-  };
+  const path = `brokers/${encodeURIComponent(id)}`;
+  const alter = allows(known, 'configs') && ((configs) => change('PATCH', path, { configs }));
   const line = known.answer?.cluster.brokers.find((it) => String(it.id) === id);
   return html`
     <h1>Broker ${id}</h1>
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
     ${line?.refuses_because.map((reason) => html`<${Problem} text=${`It refuses records: ${reason}`} />`)}
     <${Plots} only=${id} />
-    <h2>Settings that are not at their defaults</h2>
-    <${Problem} text=${error} />
-    ${answer && html`<${Table} label="Settings" columns=${config} rows=${answer.configs} empty="All are." />`}
-    ${allows(known, 'configs') && html`<${ChangeSetting} send=${alter} />`}
+    <${Settings} path=${path} alter=${alter} />
     ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, with those that keep groups and metadata.</p>`}
   `;
 }

@@ -7,6 +7,11 @@ const count = new Intl.NumberFormat('en');
 
 export const number = (value) => (value === null || value === undefined ? '–' : count.format(value));
 
+const short = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+
+/** A number for an axis: `1.2M`. */
+export const brief = (value) => short.format(value);
+
 /** A number with its noun: `1 topic`, `2 topics`. */
 export const counted = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
 
@@ -55,6 +60,9 @@ export function address(path, query = {}) {
   const text = new URLSearchParams(kept.map(([name, value]) => [name, String(value)])).toString();
   return `#/${path.map(encodeURIComponent).join('/')}${text && '?'}${text}`;
 }
+
+/** What a broker says, with its commands as code. */
+export const Sentence = ({ text }) => text.split('`').map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
 
 export const Problem = ({ text }) => text && html`<p class="problem" role="alert">${text}</p>`;
 
@@ -105,9 +113,15 @@ export function Finder({ route, label }) {
     defaultValue=${route.query.contains || ''} onInput=${find} />`;
 }
 
-export function Pages({ route, found, size }) {
+/** Lines of a list that are shown at a time. */
+const PAGE = 100;
+
+/** What the broker is asked for the part of a list that an address names. */
+export const paged = ({ query: { contains, sort, descending, page } }) => ({ contains, sort, descending, page, per_page: PAGE });
+
+export function Pages({ route, found }) {
   const page = Number(route.query.page || 0);
-  const last = Math.max(0, Math.ceil(found / size) - 1);
+  const last = Math.max(0, Math.ceil(found / PAGE) - 1);
   if (last === 0) return null;
   const to = (at) => address(route.path, { ...route.query, page: at || '' });
   return html`<nav class="pages" aria-label="Pages">
@@ -137,8 +151,14 @@ const clock = (_, times) => {
   return times.map((at) => moment(at * 1000).slice(11, end));
 };
 
+const alone = (plot, line) => {
+  const values = plot.data[line];
+  const has = (at) => values[at] !== null && values[at] !== undefined;
+  return [...values.keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1));
+};
+
 /**
- * A curve for each broker: `lines` has a name and its values at `times`, in seconds since 1970.
+ * Curves: each of `lines` has a name and its values at `times`, in seconds since 1970.
  */
 export function Plot({ title, times, lines, show }) {
   const place = useRef(null);
@@ -148,12 +168,17 @@ export function Plot({ title, times, lines, show }) {
   const plot = useRef(null);
   useEffect(() => {
     const axis = { stroke: style('--quiet'), grid: { stroke: style('--line'), width: 1 }, ticks: { show: false } };
-    const value = (_, it) => (it === null || it === undefined ? '–' : show(it));
+    // Without a pointer on the plot, the legend has the newest values.
+    const value = (self, pointed, line, at) => {
+      const it = at === null || at === undefined ? self.data?.[line]?.at(-1) : pointed;
+      return it === null || it === undefined ? '–' : show(it);
+    };
     const series = lines.map((line, at) => ({
       label: line.name,
       stroke: style(`--curve-${at % 6}`),
       width: 1.5,
-      points: { show: false },
+      // A value between two gaps makes no line.
+      points: { show: false, size: 4, filter: alone },
       value,
     }));
     const width = () => Math.max(200, place.current.clientWidth);
@@ -169,7 +194,7 @@ export function Plot({ title, times, lines, show }) {
           { ...axis, size: 24, space: 70, values: clock },
           { ...axis, size: 64, space: 32, values: (_, all) => all.map(show) },
         ],
-        series: [{ label: 'At', value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : '–') }, ...series],
+        series: [{ label: 'At', value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : 'present') }, ...series],
       },
       data,
       place.current,

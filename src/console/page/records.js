@@ -8,12 +8,14 @@ import { html, useEffect, useRef, useState } from './vendor/preact.js';
 
 const SHOWN_MAX = 1000;
 
+/** Numbers as Java writes them happen to be text, of letters that nobody can read. */
+const isReadable = (content) => typeof content === 'string' && !/[^\P{Cc}\t\n\r]/u.test(content);
+
 /** Bytes that are no text come as base64. */
 function text(content) {
-  if (content === null) return null;
-  if (typeof content === 'string') return content;
-  const raw = atob(content.base64);
-  return Array.from(raw, (letter) => letter.charCodeAt(0).toString(16).padStart(2, '0')).join(' ');
+  if (content === null || isReadable(content)) return content;
+  const raw = typeof content === 'string' ? new TextEncoder().encode(content) : Array.from(atob(content.base64), (it) => it.charCodeAt(0));
+  return Array.from(raw, (byte) => byte.toString(16).padStart(2, '0')).join(' ');
 }
 
 /** JSON with a line for each value. Numbers stay as they are written: JavaScript would round long ones. */
@@ -52,7 +54,7 @@ function place(typed) {
 
 function Value({ content }) {
   if (content === null) return html`<i class="quiet">null</i>`;
-  return html`<span class=${typeof content === 'string' ? '' : 'hex'}>${text(content)}</span>`;
+  return html`<span class=${isReadable(content) ? '' : 'hex'}>${text(content)}</span>`;
 }
 
 /** By which schema something was written, and why it can't be shown. */
@@ -63,8 +65,7 @@ function Details({ topic, record }) {
   const [problem, setProblem] = useState('');
   useEffect(() => {
     if (!record.cut) return;
-    const path = `topics/${encodeURIComponent(topic)}/records/${record.partition}/${record.offset}`;
-    ask(path).then(setWhole, (error) => setProblem(error.message));
+    wholeOf(topic, record).then(setWhole, (error) => setProblem(error.message));
   }, []);
   return html`<dl>
     <dt>Key${bySchema(whole.key_schema)}</dt>
@@ -97,8 +98,16 @@ function Row({ topic, record }) {
     </tr>`}`;
 }
 
-function save(topic, records) {
-  const lines = records.map((record) => JSON.stringify({ topic, ...record }));
+/** The record by itself, which has what a list leaves out. */
+const wholeOf = (topic, { partition, offset }) => ask(`topics/${encodeURIComponent(topic)}/records/${partition}/${offset}`);
+
+/** As `drave produce --input json` reads it. That refuses a record that is still `cut`, instead of writing a part of it. */
+async function save(topic, records) {
+  const lines = [];
+  for (const shown of records) {
+    const { partition, offset, timestamp, key, value, headers, cut } = shown.cut ? await wholeOf(topic, shown) : shown;
+    lines.push(JSON.stringify({ topic, partition, offset, timestamp, key, value, headers, cut: cut || undefined }));
+  }
   const link = document.createElement('a');
   link.href = URL.createObjectURL(new Blob([`${lines.join('\n')}\n`], { type: 'application/x-ndjson' }));
   link.download = `${topic}.ndjson`;
@@ -150,8 +159,9 @@ export function Records({ route, known }) {
         const start = state.next ? { next: state.next } : { from };
         const answer = await ask(`topics/${encodeURIComponent(topic)}/records`, { ...asked, ...start }, own.signal);
         const records = isLive ? [...answer.records.reverse(), ...state.records] : [...state.records, ...answer.records];
+        const { unread } = state;
         state = { ...answer, records: isLive ? records.slice(0, SHOWN_MAX) : records, searched: state.searched + answer.searched };
-        if (answer.unread) state.unread = { ...answer.unread, count: answer.unread.count + (before.unread?.count ?? 0) };
+        state.unread = answer.unread ? { ...answer.unread, count: answer.unread.count + (unread?.count ?? 0) } : unread;
         setFound(state);
         if (isLive && answer.done) await new Promise((wake) => setTimeout(wake, 1000));
       }
@@ -209,8 +219,9 @@ export function Records({ route, known }) {
       ${isRunning && html`<button class="plain" onClick=${stop}>Stop</button>`}
       ${!isRunning && !found.done && html`<button class="plain" onClick=${() => run(found, 50)}>Go on</button>`}
       ${found.records.length > 0 &&
-      html`<button class="plain" onClick=${() => save(topic, found.records)}>Save ${counted(found.records.length, 'record')}</button>`}
+      html`<button class="plain" onClick=${() => save(topic, found.records).catch((error) => setProblem(error.message))}>Save ${counted(found.records.length, 'record')}</button>`}
     </p>
+    <${Problem} text=${found.unavailable && `Not searched, for want of a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
     ${found.unread && html`<p class="quiet">${counted(found.unread.count, 'record')} could not be asked: ${found.unread.because}</p>`}
     <div class="scroll" tabindex="0" role="region" aria-label="Records">
       <table class="records">

@@ -2,11 +2,10 @@
 // All topics, and one.
 
 import { change, useAnswer } from './ask.js';
-import { Change, ChangeSetting, Field, allows, typed } from './change.js';
-import { Finder, Pages, Problem, Table, address, bytes, counted, number } from './parts.js';
+import { Change, Field, allows, typed } from './change.js';
+import { Finder, Pages, Problem, Table, address, bytes, counted, number, paged } from './parts.js';
+import { Settings } from './settings.js';
 import { html } from './vendor/preact.js';
-
-const SIZE = 100;
 
 const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` : '0');
 
@@ -14,7 +13,7 @@ const topics = [
   { title: 'Topic', sort: 'name', cell: (it) => html`<a href=${address(['topics', it.name])}>${it.name}</a>` },
   { title: 'Partitions', sort: 'partitions', kind: 'number', cell: (it) => number(it.partitions) },
   { title: 'Replicas', sort: 'replication_factor', kind: 'number', cell: (it) => it.replication_factor },
-  { title: 'Size', kind: 'number', cell: (it) => bytes(it.bytes) },
+  { title: 'Size', sort: 'bytes', kind: 'number', cell: (it) => bytes(it.bytes) },
   { title: 'Without leader', sort: 'without_leader', kind: 'number', cell: (it) => flag(it.without_leader) },
   { title: 'Under-replicated', sort: 'under_replicated', kind: 'number', cell: (it) => flag(it.under_replicated) },
   {
@@ -37,8 +36,7 @@ function NewTopic({ again }) {
 }
 
 export function Topics({ route, known }) {
-  const { contains, sort, descending, page } = route.query;
-  const { answer, error, again } = useAnswer('topics', { contains, sort, descending, page, per_page: SIZE });
+  const { answer, error, again } = useAnswer('topics', paged(route));
   return html`
     <div class="head">
       <h1>Topics</h1>
@@ -48,25 +46,21 @@ export function Topics({ route, known }) {
     ${allows(known, 'topics') && html`<${NewTopic} again=${again} />`}
     <${Problem} text=${error} />
     ${answer && html`<${Table} label="Topics" columns=${topics} rows=${answer.topics} route=${route} />`}
-    ${answer && html`<${Pages} route=${route} found=${answer.found} size=${SIZE} />`}
+    ${answer && html`<${Pages} route=${route} found=${answer.found} />`}
   `;
 }
 
-const setting = (source) => [
-  { title: 'Setting', cell: ([name]) => name },
-  { title: 'Value', cell: ([, value]) => html`<code>${value}</code>` },
-  { title: 'Source', cell: () => source },
-];
-
 function TopicChanges({ name, known, again }) {
   const path = `topics/${encodeURIComponent(name)}`;
-  const alter = async (wanted) => {
-    await change('PATCH', path, wanted);
-    again();
-  };
   const enlarge = async ({ partitions }) => {
-    await alter({ partitions: typed(partitions) });
+    await change('PATCH', path, { partitions: typed(partitions) });
+    again();
     return `There are ${counted(typed(partitions), 'partition')}.`;
+  };
+  const move = async ({ partition, brokers }) => {
+    await change('POST', `${path}/moves`, { partitions: { [partition]: brokers.match(/\d+/g).map(Number) } });
+    again();
+    return html`Partition ${partition} is on its way: <a href="#/">the overview</a> shows how far.`;
   };
   const remove = async () => {
     await change('DELETE', path);
@@ -74,7 +68,11 @@ function TopicChanges({ name, known, again }) {
     return '';
   };
   return html`
-    ${allows(known, 'configs') && html`<${ChangeSetting} send=${(configs) => alter({ configs })} />`}
+    ${allows(known, 'moves') &&
+    html`<${Change} title="Move a partition" button="Move" send=${move}>
+      <${Field} label="Partition" name="partition" type="number" min="0" required />
+      <${Field} label="Brokers, the leader first" name="brokers" required pattern="[0-9]+([, ]+[0-9]+)*" placeholder="4, 2, 3" />
+    <//>`}
     ${allows(known, 'topics') &&
     html`<${Change} title="Add partitions" button="Add" send=${enlarge}>
         <${Field} label="Partitions that there are to be" name="partitions" type="number" min="2" required />
@@ -87,22 +85,25 @@ function TopicChanges({ name, known, again }) {
 
 export function Topic({ route, known }) {
   const name = route.path[1];
-  const { answer, error, again } = useAnswer(`topics/${encodeURIComponent(name)}`);
+  const path = `topics/${encodeURIComponent(name)}`;
+  const { answer, error, again } = useAnswer(path, paged(route));
+  const alter = allows(known, 'configs') && !answer?.internal && ((configs) => change('PATCH', path, { configs }));
   const look = (partition) => address(['topics', name, 'records'], { partition });
   const partitions = [
-    { title: 'Partition', cell: (it) => html`<a href=${look(it.partition)}>${it.partition}</a>` },
-    { title: 'Leader', kind: 'number', cell: (it) => it.leader ?? html`<b class="bad">none</b>` },
+    { title: 'Partition', sort: 'partition', cell: (it) => html`<a href=${look(it.partition)}>${it.partition}</a>` },
+    { title: 'Leader', sort: 'leader', kind: 'number', cell: (it) => it.leader ?? html`<b class="bad">none</b>` },
     {
       title: 'Replicas',
+      sort: 'in_sync',
       cell: (it) =>
         it.replicas.map((id) => {
           const behind = !it.in_sync.includes(id);
           return html`<span class=${behind ? 'replica bad' : 'replica'} title=${behind ? 'not in sync' : 'in sync'}>${id}</span>`;
         }),
     },
-    { title: 'First offset', kind: 'number', cell: (it) => number(it.first_offset) },
-    { title: 'Next offset', kind: 'number', cell: (it) => number(it.next_offset) },
-    { title: 'Size', kind: 'number', cell: (it) => bytes(answer.bytes?.[it.partition]) },
+    { title: 'First offset', sort: 'first_offset', kind: 'number', cell: (it) => number(it.first_offset) },
+    { title: 'Next offset', sort: 'next_offset', kind: 'number', cell: (it) => number(it.next_offset) },
+    { title: 'Size', sort: 'bytes', kind: 'number', cell: (it) => bytes(it.bytes) },
   ];
   return html`
     <div class="head">
@@ -112,17 +113,10 @@ export function Topic({ route, known }) {
     <${Problem} text=${error} />
     ${answer &&
     html`
-      <p class="quiet">${counted(answer.partitions.length, 'partition')}${answer.internal ? ', internal' : ''}, id ${answer.id}</p>
-      <${Table} label="Partitions" columns=${partitions} rows=${answer.partitions} />
-      <h2>Settings</h2>
-      <${Table}
-        label="Settings of the topic"
-        columns=${setting('set for the topic')}
-        rows=${Object.entries(answer.configs)}
-        empty="None is set for the topic."
-      />
-      ${Object.keys(answer.defaults).length > 0 &&
-      html`<${Table} label="Settings of the cluster" columns=${setting('set for the cluster')} rows=${Object.entries(answer.defaults)} />`}
+      <p class="quiet">${counted(answer.all, 'partition')}${answer.internal ? ', internal' : ''}, id ${answer.id}</p>
+      <${Table} label="Partitions" columns=${partitions} rows=${answer.partitions} route=${route} />
+      <${Pages} route=${route} found=${answer.found} />
+      <${Settings} path=${`${path}/configs`} alter=${alter} />
       ${!answer.internal && html`<${TopicChanges} name=${name} known=${known} again=${again} />`}
     `}
   `;

@@ -21,6 +21,7 @@ use crate::limits::CONSOLE_RECORD_BYTES_MAX;
 
 const MAGIC: u8 = 0;
 const HEAD: usize = 5;
+const PROBLEM_CHARS_MAX: usize = 300;
 
 /// A schema that was read.
 enum Schema {
@@ -65,6 +66,10 @@ impl Schemas {
         }
         let (head, content) = bytes.split_at(HEAD);
         let id = u32::from_be_bytes(head[1..].try_into().ok()?);
+        // No registry gives it, and numbers of eight bytes begin so.
+        if id == 0 {
+            return None;
+        }
         if content.len() > CONSOLE_RECORD_BYTES_MAX {
             let problem = Some("it is too large to be shown".to_owned());
             let by = WrittenBy { id, problem };
@@ -81,7 +86,11 @@ impl Schemas {
         });
         let (json, problem) = match json {
             Ok(json) => (Some(json.into()), None),
-            Err(problem) => (None, Some(problem)),
+            // It may repeat the schema, and is sent with each record.
+            Err(problem) => (
+                None,
+                Some(problem.chars().take(PROBLEM_CHARS_MAX).collect()),
+            ),
         };
         let by = WrittenBy { id, problem };
         Some(Read { json, by })

@@ -6,7 +6,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::FileDescriptorProto;
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{ChainFileResolver, File, FileResolver, GoogleFileResolver};
@@ -27,9 +31,16 @@ struct Files(BTreeMap<String, String>);
 
 impl FileResolver for Files {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match self.0.get(name) {
-            Some(source) => File::from_source(name, source),
-            None => Err(protox::Error::file_not_found(name)),
+        let schema = self.0.get(name);
+        let schema = schema.ok_or_else(|| protox::Error::file_not_found(name))?;
+        // Clients in Python and Go register what the compiler has made of it, and some registries give that back as it is.
+        let compiled = BASE64_STANDARD.decode(schema.trim()).ok();
+        match compiled.and_then(|it| FileDescriptorProto::decode(&it[..]).ok()) {
+            Some(mut file) => {
+                file.name = Some(name.to_owned());
+                Ok(File::from_file_descriptor_proto(file))
+            }
+            None => File::from_source(name, schema),
         }
     }
 }
@@ -371,6 +382,22 @@ mod tests {
         assert_eq!(read(b"\x02\x08\x08\x07"), None, "there is no fifth message");
         assert_eq!(read(b"\x00\x12\x7fshort"), None);
         assert_eq!(read(b""), None);
+    }
+
+    #[test]
+    fn a_schema_may_be_compiled_already() {
+        let file = orders().0;
+        let money = file.parent_pool().get_file_by_name("money.proto").unwrap();
+        let compiled = |file: &FileDescriptor| {
+            let mut file = file.file_descriptor_proto().clone();
+            file.name = Some("protos/named_otherwise.proto".to_owned());
+            BASE64_STANDARD.encode(file.encode_to_vec())
+        };
+        let references = BTreeMap::from([("money.proto".to_owned(), compiled(&money))]);
+        let schema = Protobuf::parse(&compiled(&file), references).unwrap();
+        let order = b"\x00\x08\x05\x1a\x02\x08\x64\x22\x02\x08\x3c";
+        assert!(schema.read(order).is_some());
+        assert_eq!(schema.read(order), orders().read(order));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Commits, reads and deletes offsets.
 
+use std::sync::Arc;
+
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
@@ -12,7 +14,7 @@ use crate::groups::stored_group::GroupState;
 /// A committed offset, for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Committed {
-    pub group: String,
+    pub group: Arc<str>,
     pub topic: Uuid,
     pub partition: i32,
     pub offset: i64,
@@ -73,6 +75,7 @@ impl Coordinator {
         }
         let mut committed = Vec::new();
         for (group, known) in self.state().groups.iter() {
+            let group: Arc<str> = group.as_str().into();
             for (topic, offsets) in &known.offsets.topics {
                 committed.extend(offsets.partitions.iter().map(|(partition, at)| Committed {
                     group: group.clone(),

@@ -39,6 +39,8 @@ pub(crate) struct Line {
     pub(crate) lag: Option<i64>,
     /// Age of the first record that is not committed.
     pub(crate) lag_seconds: Option<f64>,
+    #[serde(skip)]
+    pub(crate) leader: Option<i32>,
     pub(crate) owner: Option<Member>,
     /// `None` if the owner has not fetched since the partition has its leader, or the broker does not tell.
     pub(crate) fetched_seconds_ago: Option<f64>,
@@ -54,8 +56,24 @@ struct Topic {
     readers: BTreeMap<i32, Vec<Reader>>,
 }
 
-/// Asks the group's coordinator, and the leaders of what it reads.
+/// Asks the group's coordinator, and the leaders of what it reads. Fetches a batch of each partition in which it is behind.
 pub(crate) async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> {
+    let mut read = without_ages(cluster, name).await?;
+    let fetching = cluster.with_client_id(CLIENT_ID);
+    // It has to know the brokers' addresses.
+    fetching.metadata_with_retry(Some(&[])).await?;
+    let ages = read.offsets.iter_mut().map(async |line| {
+        if let (Some(1..), Some(leader), Some(offset)) = (line.lag, line.leader, line.committed) {
+            let time = record_time(&fetching, leader, &line.topic, line.partition, offset).await;
+            line.lag_seconds = time.ok().flatten().map(seconds_since);
+        }
+    });
+    join_all(ages).await;
+    Ok(read)
+}
+
+/// The same without the fetches: [`Line::lag_seconds`] is only known where all is read.
+pub(crate) async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> {
     let group = members::describe(cluster, name).await?;
     let owners = group.owners();
     let mut committed: BTreeMap<(String, i32), Option<i64>> =
@@ -82,25 +100,13 @@ pub(crate) async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<Re
         // Leaders tell who fetches for itself, not who fetches for a share group.
         topics.values_mut().for_each(|topic| topic.readers.clear());
     }
-    let reading = cluster.with_client_id(CLIENT_ID);
-    // It has to know the brokers' addresses.
-    reading.metadata_with_retry(Some(&[])).await?;
-    let lines = committed
-        .into_iter()
-        .map(async |((topic, partition), offset)| {
-            let known = &topics[&topic];
-            let at = (topic.clone(), partition);
-            let owner = owners.get(&at).copied();
-            let line = known.line(&reading, topic, partition, offset, owner);
-            let line = line.await;
-            Line {
-                lag: lags.get(&at).copied().or(line.lag),
-                ..line
-            }
-        });
+    let lines = committed.into_iter().map(|(at, offset)| {
+        let (owner, told) = (owners.get(&at).copied(), lags.get(&at).copied());
+        topics[&at.0].line(at, offset, told, owner)
+    });
     Ok(Reading {
         group: name.to_owned(),
-        offsets: join_all(lines).await,
+        offsets: lines.collect(),
         state: group.state.clone(),
         protocol: group.protocol,
         members: group.members.len(),
@@ -141,25 +147,17 @@ async fn ask_leaders(cluster: &Cluster, topic: &str) -> Topic {
 }
 
 impl Topic {
-    async fn line(
+    /// `told_lag` is what the leader says of a share group, which may have settled records behind its offset.
+    fn line(
         &self,
-        cluster: &Cluster,
-        topic: String,
-        partition: i32,
+        (topic, partition): (String, i32),
         committed: Option<i64>,
+        told_lag: Option<i64>,
         owner: Option<&Member>,
     ) -> Line {
         let end = self.ends.get(&partition).copied();
         let lag = end.zip(committed).map(|(end, committed)| end - committed);
-        let leader = self.leaders.get(partition as usize).copied();
-        let lag_seconds = match (lag, leader, committed) {
-            (Some(0), ..) => Some(0.0),
-            (Some(1..), Some(leader), Some(offset)) => {
-                let time = record_time(cluster, leader, &topic, partition, offset).await;
-                time.ok().flatten().map(seconds_since)
-            }
-            _ => None,
-        };
+        let lag = told_lag.or(lag);
         let readers = self.readers.get(&partition);
         let fetched = readers.into_iter().flatten().find(|reader| {
             owner.is_some_and(|owner| {
@@ -172,7 +170,8 @@ impl Topic {
             committed,
             end,
             lag,
-            lag_seconds,
+            lag_seconds: (lag == Some(0)).then_some(0.0),
+            leader: self.leaders.get(partition as usize).copied(),
             owner: owner.cloned(),
             fetched_seconds_ago: fetched.map(|reader| reader.fetched_ms_ago as f64 / 1_000.0),
             is_watched: readers.is_some(),

@@ -379,6 +379,35 @@ impl Acls {
         }
     }
 
+    /// Whether the operation is allowed to every resource of the type, whatever its name.
+    pub(crate) fn allow_every(
+        &self,
+        subject: &Subject,
+        roles: &[String],
+        operation: Operation,
+        of: ResourceType,
+    ) -> bool {
+        let is_denied = |entries: &Arc<Entries>| {
+            let mut said = subject
+                .names(roles)
+                .filter_map(|it| entries.get(it))
+                .flatten();
+            said.any(|it| it.permission == Permission::Deny && it.is_about(subject.host, operation))
+        };
+        let patterns = [PatternType::Literal, PatternType::Prefixed].into_iter();
+        let names = patterns.filter_map(|pattern| self.by_type.get(&(of, pattern)));
+        let wildcard = self.by_type.get(&(of, PatternType::Literal));
+        let wildcard = wildcard.and_then(|names| names.get(ANY));
+        let is_allowed = wildcard.is_some_and(|(_, entries)| {
+            let mut said = subject
+                .names(roles)
+                .filter_map(|it| entries.get(it))
+                .flatten();
+            said.any(|it| it.is_about(subject.host, operation))
+        });
+        is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
+    }
+
     /// Whether there may be a resource of the type to which the operation is allowed.
     pub(crate) fn allow_any(
         &self,

@@ -138,6 +138,31 @@ fn a_role_allows_and_denies_what_it_is_named_for() {
 }
 
 #[test]
+fn every_resource_takes_the_wildcard_and_no_denial() {
+    let every = |lines: &[&str]| {
+        let (describe, topic) = (Operation::Describe, ResourceType::Topic);
+        acls(lines).allow_every(&subject("alice"), &[], describe, topic)
+    };
+    assert!(every(&["allow literal * alice read"]));
+    assert!(every(&["allow literal * * all", "deny literal t bob all"]));
+    assert!(every(&["allow literal * * all", "deny literal t * write"]));
+    assert!(!every(&[
+        "allow prefixed * alice all",
+        "allow literal * bob all"
+    ]));
+    for denied in [
+        "literal t alice describe",
+        "prefixed t * all",
+        "literal * * all",
+    ] {
+        assert!(!every(&[
+            "allow literal * alice all",
+            &format!("deny {denied}")
+        ]));
+    }
+}
+
+#[test]
 fn any_resource_will_do_unless_a_denial_covers_it() {
     let any = |lines: &[&str]| {
         acls(lines).allow_any(

@@ -1,0 +1,111 @@
+//! The cluster as a whole, and its brokers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Extension, Path, State};
+use drave_storage::Unpoisoned;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::console::failure::Failure;
+use crate::console::{Console, history};
+use crate::http::Visitor;
+use crate::inspect::configs::{self, Owner, Source};
+use crate::inspect::health::health_of;
+use crate::inspect::overview::{BrokerLine, State as BrokerState, load_free_disk_space, overview};
+use crate::inspect::{moving, next_steps};
+use crate::metadata::state::acls::Operation;
+use crate::security::authorizer::Resource;
+use crate::version;
+
+/// Topics whose moves are told.
+const MOVING_TOPICS_MAX: usize = 20;
+
+pub(super) async fn state(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Value> {
+    let asked = ask_state(&console, &visitor);
+    let shared = console.shared(&visitor, "cluster".to_owned(), None, asked);
+    let mut answer = Value::clone(&*shared.await?);
+    answer["user"] = json!(visitor.is_known.then_some(&*visitor.principal));
+    Ok(Fresh(answer))
+}
+
+async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failure> {
+    let cluster = console.cluster(visitor);
+    let mut overview = overview(&cluster).await?;
+    load_free_disk_space(&cluster, &mut overview.brokers).await;
+    // A broker that is still to be upgraded serves clients, and can't answer here.
+    let older = console.older.lock().unpoisoned().clone();
+    let is_older = |it: &&mut BrokerLine| u32::try_from(it.id).is_ok_and(|id| older.contains(&id));
+    let mut notes = Vec::new();
+    for broker in overview.brokers.iter_mut().filter(is_older) {
+        if broker.state == BrokerState::NoAnswer {
+            broker.state = BrokerState::Up;
+            broker.no_answer_because = None;
+            notes.push(format!(
+                "broker {} runs an older program, which can't be asked here",
+                broker.id
+            ));
+        }
+    }
+    let (health, mut reasons) = health_of(&overview);
+    reasons.append(&mut notes);
+    Ok(json!({
+        "this_broker": console.broker.config.node_id,
+        "version": version::text(),
+        "allows": console.broker.config.console_allow.names(),
+        "health": health,
+        "reasons": reasons,
+        "next_steps": next_steps::of(&overview),
+        "cluster": overview,
+    }))
+}
+
+pub(super) async fn history(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Arc<Value>> {
+    if !(visitor.rights).have(Operation::Describe, Resource::Cluster) {
+        return Err(Failure::lacks_acl("describe on the cluster"));
+    }
+    let asked = async {
+        let (image, raft) = (console.broker.metadata.image(), &console.broker.raft);
+        let brokers = image.brokers_here().map(|it| it.replica.broker);
+        let asked = brokers.map(async |id| (id, history::of_broker(raft, id).await));
+        let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
+        Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
+    };
+    let shared = console.shared(&visitor, "history".to_owned(), None, asked);
+    shared.await.map(Fresh)
+}
+
+/// Partitions that are on their way to other brokers.
+pub(super) async fn moves(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Arc<Value>> {
+    let asked = async {
+        let cluster = console.cluster(&visitor);
+        let (topics, moving) = moving::of_first(&cluster, MOVING_TOPICS_MAX).await?;
+        Ok(json!({ "topics": topics, "moving": moving }))
+    };
+    let shared = console.shared(&visitor, "moves".to_owned(), None, asked);
+    shared.await.map(Fresh)
+}
+
+pub(super) async fn broker(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Path(broker): Path<u32>,
+) -> Answer<Value> {
+    let all = configs::all(&console.cluster(&visitor), Owner::Broker(broker)).await?;
+    let (defaults, set): (Vec<_>, Vec<_>) =
+        (all.into_iter()).partition(|config| config.source == Source::Default);
+    Ok(Fresh(
+        json!({ "broker": broker, "configs": set, "defaults": defaults }),
+    ))
+}

@@ -1,0 +1,67 @@
+//! `/api/v1`: what the console shows, as JSON. The same as commands print with `--output json`, where there is such a command.
+
+mod cluster;
+mod groups;
+mod topics;
+
+use axum::http::header::CACHE_CONTROL;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use drave_client::Cluster;
+use serde::Serialize;
+
+use super::Console;
+use super::failure::Failure;
+use crate::envelope::{self, Sender};
+use crate::http::Visitor;
+
+pub(super) fn routes() -> Router<Console> {
+    const RECORD: &str = "/api/v1/topics/{topic}/records/{partition}/{offset}";
+    Router::new()
+        .route("/api/v1/cluster", get(cluster::state))
+        .route("/api/v1/history", get(cluster::history))
+        .route("/api/v1/moves", get(cluster::moves))
+        .route("/api/v1/brokers/{broker}", get(cluster::broker))
+        .route("/api/v1/topics", get(topics::list))
+        .route("/api/v1/topics/{topic}", get(topics::describe))
+        .route("/api/v1/topics/{topic}/configs", get(topics::configs))
+        .route("/api/v1/topics/{topic}/records", get(topics::find_records))
+        .route(RECORD, get(topics::one_record))
+        .route("/api/v1/groups", get(groups::list))
+        .route("/api/v1/groups/{group}", get(groups::describe))
+        .route("/api/v1/groups/{group}/lag", get(groups::lag))
+        .route("/api/v1/lag", get(groups::furthest_behind))
+        .route("/api/{*path}", get(nothing))
+}
+
+async fn nothing() -> Failure {
+    Failure {
+        status: StatusCode::NOT_FOUND,
+        reason: "there is no such path".to_owned(),
+    }
+}
+
+/// What is true now, and may not be later.
+pub(super) struct Fresh<T>(pub(super) T);
+
+impl<T: Serialize> IntoResponse for Fresh<T> {
+    fn into_response(self) -> Response {
+        let no_store = HeaderValue::from_static("no-store");
+        ([(CACHE_CONTROL, no_store)], Json(self.0)).into_response()
+    }
+}
+
+pub(super) type Answer<T> = Result<Fresh<T>, Failure>;
+
+impl Console {
+    pub(super) fn cluster(&self, visitor: &Visitor) -> Cluster {
+        let sender = Sender {
+            principal: visitor.principal.clone(),
+            address: visitor.address,
+            client_id: "drave-console",
+        };
+        envelope::cluster_for(&self.broker, sender, &self.older)
+    }
+}

@@ -1,0 +1,105 @@
+//! What it costs to watch ten thousand partitions: the console of ten people, and `/metrics`.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
+
+use crate::cluster::kafka::code;
+use crate::cluster::{Cluster, Node};
+use crate::scale::say;
+
+const TOPICS: usize = 100;
+const PARTITIONS: i32 = 100;
+const PEOPLE: u8 = 10;
+/// As the page does.
+const REFRESH: Duration = Duration::from_secs(5);
+const REFRESHES: u32 = 8;
+/// What each view asks for.
+const VIEWS: [&[&str]; 4] = [
+    &["cluster", "history", "moves", "lag"],
+    &["cluster", "topics?per_page=100&sort=bytes"],
+    &["cluster", "topics/topic-7?per_page=100"],
+    &["cluster", "groups?per_page=100"],
+];
+
+const CORES_MAX: f64 = 0.05;
+const VIEW_MAX: Duration = Duration::from_secs(1);
+const SERIES_MAX: usize = 3_000;
+const SCRAPE_MAX: Duration = Duration::from_millis(100);
+
+/// Asks from the address 127.0.0.`person`. Returns the body, and the time that it took.
+fn get(node: &Node, person: u8, path: &str) -> (String, Duration) {
+    let began = Instant::now();
+    let to: SocketAddr = node.http().parse().expect("an address");
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    let from = SocketAddr::from(([127, 0, 0, person], 0));
+    socket.bind(&from.into()).expect("loopback");
+    socket.connect(&to.into()).expect("the broker");
+    let mut stream = TcpStream::from(socket);
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("a request");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("an answer");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a body");
+    assert!(head.starts_with("HTTP/1.1 200"), "{path}: {answer}");
+    (body.to_owned(), began.elapsed())
+}
+
+/// Of the busiest broker while `work` is done.
+fn cores(cluster: &Cluster, work: impl FnOnce()) -> f64 {
+    let used = || [1, 2, 3].map(|id| cluster.node(id).cpu_seconds());
+    let (began, before) = (Instant::now(), used());
+    work();
+    let spent = used().into_iter().zip(before).map(|(now, then)| now - then);
+    spent.fold(0.0, f64::max) / began.elapsed().as_secs_f64()
+}
+
+#[test]
+fn ten_consoles_and_a_scrape_cost_little_with_ten_thousand_partitions() {
+    let _alone = crate::alone();
+    let cluster = Cluster::start();
+    let (kafka, node) = (cluster.kafka(), cluster.node(1));
+    for topic in (0..TOPICS).map(|at| format!("topic-{at}")) {
+        let (error, message) = kafka.try_create(&topic, PARTITIONS, 3, &[]);
+        assert_eq!(error, code::NONE, "{message}");
+        kafka.wait_leaders(&topic, PARTITIONS as usize);
+    }
+    // Preferred replicas take over, and state is stored.
+    std::thread::sleep(Duration::from_secs(30));
+    let at_rest = cores(&cluster, || std::thread::sleep(REFRESH * 4));
+
+    let mut slowest = Duration::ZERO;
+    let watch = |person: u8| {
+        std::thread::sleep(REFRESH * u32::from(person) / u32::from(PEOPLE));
+        let mut slowest = Duration::ZERO;
+        for _ in 0..REFRESHES {
+            for path in VIEWS[usize::from(person) % VIEWS.len()] {
+                slowest = slowest.max(get(node, person + 1, &format!("/api/v1/{path}")).1);
+            }
+            std::thread::sleep(REFRESH);
+        }
+        slowest
+    };
+    let watched = cores(&cluster, || {
+        std::thread::scope(|scope| {
+            let people = (0..PEOPLE).map(|person| scope.spawn(move || watch(person)));
+            for person in people.collect::<Vec<_>>() {
+                slowest = slowest.max(person.join().expect("a console"));
+            }
+        });
+    });
+
+    let mut scrapes: Vec<_> = (0..9).map(|_| get(node, 1, "/metrics?by=topic")).collect();
+    scrapes.sort_by_key(|(_, took)| *took);
+    let (text, scrape) = &scrapes[scrapes.len() / 2];
+    let series = text.lines().filter(|line| !line.starts_with('#')).count();
+    say(&format!(
+        "the busiest broker: {at_rest:.3} cores at rest, {watched:.3} with ten consoles, of which the slowest answer took \
+         {slowest:.0?}; /metrics?by=topic: {series} series in {scrape:.0?}"
+    ));
+    assert!(watched <= CORES_MAX, "{watched:.3} cores");
+    assert!(slowest <= VIEW_MAX, "an answer took {slowest:?}");
+    assert!(series <= SERIES_MAX, "{series} series");
+    assert!(*scrape <= SCRAPE_MAX, "a scrape took {scrape:?}");
+}
