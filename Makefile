@@ -58,9 +58,11 @@ console: build
 monitoring: build
 	@DRAVE=$(DRAVE) tests/monitoring/run
 
-lint: tools
+lint:
+	@scripts/install-tools --tests
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
+	scripts/lint-scripts
 
 docs: tools
 	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --workspace --no-deps --locked
