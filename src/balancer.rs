@@ -292,12 +292,18 @@ async fn reach(
             let before = &it.replicas_before;
             it.replicas.iter().filter(|id| !before.contains(id))
         });
+        // It may have been drained since the plan was made.
+        let takes_more =
+            |id: &i32| is_up(id) && u32::try_from(*id).is_ok_and(|id| !image.is_cordoned(id));
         let is_enabled = || config_in_force(&image, &broker.config).balancer_enable;
         let has_majority = |it: &&Change| {
             let up = it.replicas_before.iter().filter(|id| is_up(id));
             up.count() * 2 > it.replicas_before.len()
         };
-        is_controller(broker) && is_enabled() && new.all(is_up) && changes.iter().all(has_majority)
+        is_controller(broker)
+            && is_enabled()
+            && new.all(takes_more)
+            && changes.iter().all(has_majority)
     };
     let is_done = carry_out(cluster, &planned, goes_on).await?;
     info!(

@@ -34,7 +34,7 @@ pub use self::value::{
 pub use self::value_type::ValueType;
 use crate::limits::PRODUCERS_MAX_DEFAULT;
 use crate::security::protocol::SecurityProtocol;
-use crate::text;
+use crate::{spelling, text};
 
 /// A row of the table of settings.
 pub struct Setting {
@@ -568,8 +568,12 @@ fn hint(key: &str) -> String {
     }
 }
 
-/// Key that shares the longest prefix with a mistyped one.
+/// Key that a few slips have turned into this one, or else that shares the longest prefix with it.
 fn nearest(key: &str) -> Option<&'static str> {
+    let keys = SETTINGS.iter().map(|setting| setting.key);
+    if let Some(near) = spelling::nearest(key, keys.chain(TopicDefaults::keys())) {
+        return Some(near);
+    }
     let key = canonical(key);
     let shared = |setting: &&Setting| {
         let pairs = canonical(setting.key)

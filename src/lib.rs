@@ -51,6 +51,7 @@ mod server;
 mod service_manager;
 #[cfg(feature = "simulation")]
 pub mod simulated_broker;
+mod spelling;
 mod text;
 mod transactions;
 mod utc;

@@ -16,5 +16,9 @@ if [ -d /run/systemd/system ]; then
   systemctl daemon-reload
   [ -n "$is_new" ] || systemctl try-restart drave.service
 fi
+# What was installed by hand comes first, so the earlier program would run on unnoticed.
+for own in /etc/systemd/system/drave.service /usr/local/bin/drave; do
+  [ ! -f "$own" ] || echo "drave: $own is used in the place of the package's; to change over, remove it and restart the service"
+done
 # A broker that starts alone forms a cluster of its own, so it does not start before somebody has seen its settings.
 [ -z "$is_new" ] || echo "drave: look at /etc/drave/node.toml, then: systemctl enable --now drave"

@@ -101,13 +101,19 @@ pub(super) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> 
         .map_err(unsafe_change::or_other)
 }
 
-/// Waits until no replica is leaving the broker. Returns how many were.
+/// Waits until the broker has no replicas. Returns how many have left it.
 pub(super) async fn follow(cluster: &Cluster, broker: i32) -> anyhow::Result<usize> {
-    let mut most = 0;
+    let (mut moved, mut most) = (0, 0);
     loop {
-        let leaving = moving::leaving(cluster, broker).await?;
+        let mut leaving = moving::leaving(cluster, broker).await?;
         if leaving == 0 {
-            return Ok(most);
+            moved += std::mem::take(&mut most);
+            // Meanwhile somebody may have cancelled a move, or begun one to this broker.
+            begin(cluster, broker).await?;
+            leaving = moving::leaving(cluster, broker).await?;
+        }
+        if leaving == 0 {
+            return Ok(moved);
         }
         most = most.max(leaving);
         sleep(POLL).await;

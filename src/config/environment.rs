@@ -29,8 +29,8 @@ pub(crate) fn unknown_variables(
     };
     let unknown = names.into_iter().filter_map(|name| {
         let key = name.strip_prefix("DRAVE_")?.to_lowercase();
-        let near = nearest(&key).and_then(super::find);
-        let near = near.map(|setting| setting.variable());
+        let near = nearest(&key.replace('_', "."));
+        let near = near.map(|key| format!("DRAVE_{}", super::canonical(key).to_uppercase()));
         (!is_known(&name)).then_some((name, near))
     });
     unknown.collect()

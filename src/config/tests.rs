@@ -67,6 +67,11 @@ fn an_unknown_key_is_refused_by_name_in_one_line() {
     assert!(error.contains("unknown key `num.partition`"), "{error}");
     assert!(error.contains("did you mean `num.partitions`?"), "{error}");
     assert_eq!(error.lines().count(), 1);
+    let error = load(Some("log.retention.huors = 1\n"), &[]).unwrap_err();
+    assert!(
+        error.to_string().contains("`log.retention.hours`?"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -47,6 +47,12 @@ impl TopicDefaults {
         Ok(defaults)
     }
 
+    pub(super) fn keys() -> impl Iterator<Item = &'static str> {
+        let rows = TOPIC_CONFIGS.iter().map(|row| row.broker_name);
+        let coarser = COARSER.iter().map(|(name, ..)| *name);
+        rows.filter(|name| !name.is_empty()).chain(coarser)
+    }
+
     /// Whether a default has this key.
     pub(super) fn has(key: &str) -> bool {
         TopicDefaults::default().set(key, "").is_some()

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::controller::ASK_TIMEOUT;
-use super::overview::{Overview, State, overview};
+use super::overview::{BrokerLine, Overview, State, overview};
 
 /// A partition that is being moved.
 #[derive(Debug, Default, Serialize)]
@@ -131,13 +131,8 @@ pub(crate) async fn add_progress(
 }
 
 async fn add_sizes(cluster: &Cluster, overview: &Overview, topic: &str, moving: &mut [Moving]) {
-    let up = overview.brokers.iter();
-    let up: BTreeSet<i32> = up
-        .filter(|broker| broker.state == State::Up)
-        .map(|broker| broker.id)
-        .collect();
     let partitions = moving.iter().map(|it| it.partition).collect();
-    let sizes = sizes(cluster, topic, partitions, &up).await;
+    let sizes = sizes(cluster, topic, partitions, &overview.brokers).await;
     for it in moving {
         let of = |broker: &i32| sizes.get(&(*broker, it.partition)).copied().unwrap_or(0);
         let others = it.replicas.iter().chain(&it.removing);
@@ -168,15 +163,16 @@ async fn sizes(
     cluster: &Cluster,
     topic: &str,
     partitions: Vec<i32>,
-    brokers: &BTreeSet<i32>,
+    brokers: &[BrokerLine],
 ) -> BTreeMap<(i32, i32), u64> {
     let asked = DescribableLogDirTopic::default()
         .with_topic(topic_name(topic))
         .with_partitions(partitions);
     let request = &DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
-    let answers = brokers.iter().map(|id| async move {
-        let connection = cluster.broker(*id).await.ok()?;
-        Some((*id, connection.call(request, ASK_TIMEOUT).await.ok()?))
+    let up = brokers.iter().filter(|broker| broker.state == State::Up);
+    let answers = up.map(|broker| async move {
+        let connection = cluster.connection(&broker.address).await.ok()?;
+        Some((broker.id, connection.call(request, ASK_TIMEOUT).await.ok()?))
     });
     let mut sizes = BTreeMap::new();
     for (id, answer) in join_all(answers).await.into_iter().flatten() {

@@ -163,3 +163,25 @@ fn a_partition_without_a_majority_holds_up_no_other_and_no_command() {
         "{refused:?}"
     );
 }
+
+#[test]
+fn a_broker_that_is_drained_while_it_gets_its_share_stays_empty() {
+    let mut cluster = Cluster::start_with(3, &["--balancer-new-broker-ms=1000"]);
+    let kafka = cluster.kafka();
+    kafka.create("orders", 48, &[]);
+    let held = || {
+        let all = partitions(&kafka, "orders").into_values();
+        all.filter(|it| it.replica_nodes.contains(&4.into()))
+            .count()
+    };
+    cluster.add(1);
+    eventually("its first replica", || (held() > 0).then_some(()));
+    let drain = ["cluster", "drain", "4", "--bootstrap", &cluster.address(1)];
+    succeeds(&run(cluster::drave(), &drain, ""));
+    eventually("the end of the balancing", || {
+        let log = |id| std::fs::read_to_string(cluster.node(id).log()).unwrap();
+        let has_ended = |id| log(id).contains("evening out the brokers has ended");
+        (1..=3).any(has_ended).then_some(())
+    });
+    eventually("an empty broker", || (held() == 0).then_some(()));
+}

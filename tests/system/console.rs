@@ -5,7 +5,9 @@ use std::process::Output;
 use serde_json::{Value, json};
 
 use crate::cluster::batch::now_ms;
+use crate::cluster::moves::throttle;
 use crate::cluster::{self, Cluster, kafka::eventually};
+use crate::moves::{FILLED, fill};
 use crate::security::{Secured, run, succeeds};
 
 pub(crate) fn ask(address: &str, path: &str, more: &[&str]) -> (Value, String) {
@@ -107,7 +109,7 @@ fn every_broker_shows_the_records_and_groups_of_all() {
     let sizes = topic["partitions"].as_array().unwrap().iter();
     let sizes: Vec<u64> = sizes.map(|it| it["bytes"].as_u64().unwrap()).collect();
     assert!(
-        topic["all"] == 6 && sizes.len() == 4 && sizes.is_sorted(),
+        topic["all"] == 6 && sizes.len() == 4 && sizes[0] > 0 && sizes.is_sorted(),
         "{topic}"
     );
     drave(
@@ -405,4 +407,33 @@ fn a_search_has_the_newest_first_and_goes_on_without_a_dead_partition_and_with_a
             "{path}"
         );
     }
+}
+
+#[test]
+fn a_move_says_how_much_of_it_is_copied() {
+    let cluster = Cluster::start();
+    let kafka = cluster.kafka();
+    assert_eq!(kafka.try_create(FILLED, 1, 1, &[]).0, 0);
+    kafka.wait_leaders(FILLED, 1);
+    fill(&kafka, 0, 40);
+    throttle(&kafka, FILLED, 500_000);
+    let to = (kafka.leaders(FILLED).unwrap()[&0] % 3 + 1).to_string();
+    let begin = [
+        "topic",
+        "reassign",
+        FILLED,
+        "--no-wait",
+        "--replicas",
+        &to,
+        "--bootstrap",
+        &cluster.bootstrap(),
+    ];
+    succeeds(&run(cluster::drave(), &begin, ""));
+    eventually("a part of it", || {
+        let (moves, _) = ask(&cluster.node(1).http(), "moves", &[]);
+        let bytes = |field: &str| moves["moving"][FILLED][0][field].as_u64();
+        (1..bytes("total_bytes")?)
+            .contains(&bytes("copied_bytes")?)
+            .then_some(())
+    });
 }

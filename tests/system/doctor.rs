@@ -268,6 +268,7 @@ fn a_command_that_fails_says_what_may_help() {
         ["consume", "orders"],
         ["topic", "list"],
     ] {
-        assert_eq!(hint(&command), advice, "{command:?}");
+        let said = format!("{}.", hint(&command));
+        assert!(said.eq_ignore_ascii_case(&advice), "{command:?}: {said}");
     }
 }

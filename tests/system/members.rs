@@ -177,10 +177,12 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     for (name, id, code, helps) in [
         ("remove-voter", "2", 4, "start a voter that is down"),
         ("remove", "2", 4, "start or remove broker 3 first"),
-        ("drain", "2", 4, "start one more broker"),
+        ("drain", "2", 4, "start those that are down"),
         ("remove-voter", "9", 1, "does not vote"),
     ] {
-        let ended = Command::new(cluster::drave())
+        let ended = Command::new("timeout")
+            .arg("60")
+            .arg(cluster::drave())
             .args(["cluster", name, id, "--bootstrap", &cluster.address(1)])
             .output()
             .expect("drave runs");

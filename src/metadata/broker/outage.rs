@@ -63,7 +63,10 @@ impl Missing {
                 name_brokers(lost)
             ),
             Missing::Election { voters } => {
-                format!("{} have not elected one yet", name_brokers(voters))
+                format!(
+                    "{} have not elected one yet, or the one that they have can't connect to this broker's peer address",
+                    name_brokers(voters)
+                )
             }
         }
     }

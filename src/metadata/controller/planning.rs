@@ -272,6 +272,13 @@ pub(crate) fn plan_drain(
                 return Err(Refusal::new(ResponseError::PolicyViolation, message));
             }
         }
+        if replicas.iter().filter(is_up).count() <= replicas.len() / 2 {
+            let group = image.describe(GroupId(placed.group));
+            let message = format!(
+                "without broker {broker} no majority of the replicas of {group} would be up: start those that are down, or one more broker"
+            );
+            return Err(Refusal::new(ResponseError::PolicyViolation, message));
+        }
         moves.push(RequestedMove {
             place,
             brokers: Some(replicas.iter().map(|it| it.broker as i32).collect()),

@@ -155,7 +155,7 @@ spec:
             {{- end }}
             - name: http
               containerPort: 9644
-          # /health does not wait for replicas. Until this has passed once the pod is not ready, so that updates and evictions
+          # As /health?in-sync, but `kubectl describe pod` shows what it says. Until this has passed once the pod is not ready, so that updates and evictions
           # leave the other brokers alone. Partitions without a leader don't count as behind.
           startupProbe:
             exec:
