@@ -43,7 +43,7 @@ static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("a pat
 static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let labels: Vec<&str> = NAMED.iter().map(|(label, _)| *label).collect();
     let labels = labels.join("|");
-    let texts = format!(r#"[{{\[]?\s*{QUOTED}(?:,\s*{QUOTED})*"#);
+    let texts = format!(r#"{QUOTED}|[{{\[]\s*{QUOTED}(?:,\s*{QUOTED})*"#);
     let pattern = format!(
         r#"(?:\b|"|%)({labels})"?\s*[=:]\s*(?:(?<texts>{texts})|(?<word>[^\s",;{{}}\[\]]+))"#
     );
@@ -254,10 +254,10 @@ mod tests {
     #[test]
     fn no_kind_of_name_is_left_and_our_own_words_are() {
         let log = r#"drave::node: erasing topics={"gone", "lost"} path=/home/carol/data group=17
-drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; group=say "hi" has left
+drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; group=say "boo" has left
 "a broker behind TLS, for alpha.example, beta.example, logged in as dora" "a broker, logged in as emil""#;
         let metrics = r#"a{topic="4711471",partition="0"} 1
-b{group="say \"hi\""} 2"#;
+b{group="say \"boo\""} 2"#;
         let mut files = Files::from(
             [("log.txt", log), ("metrics.txt", metrics)]
                 .map(|(name, text)| (name.to_owned(), text.to_owned())),
@@ -265,7 +265,7 @@ b{group="say \"hi\""} 2"#;
         anonymize(&mut files);
         let all = format!("{} {}", files["log.txt"], files["metrics.txt"]);
         for name in [
-            "gone", "lost", "carol", "fe80", "db8", "10.1", "4711471", "hi", "alpha", "beta",
+            "gone", "lost", "carol", "fe80", "db8", "10.1", "4711471", "boo", "alpha", "beta",
             "dora", "emil",
         ] {
             assert!(!all.contains(name), "{name}: {all}");
