@@ -16,6 +16,7 @@ use super::Console;
 use super::failure::Failure;
 use crate::http::Visitor;
 use crate::metadata::state::acls::Operation;
+use crate::metadata::state::image::Image;
 use crate::security::authorizer::{Resource, Rights};
 
 /// An answer is shared for so long for each partition of the cluster, since that is what it costs …
@@ -23,6 +24,35 @@ const SHARED_PER_PARTITION: Duration = Duration::from_micros(500);
 /// … within these bounds. Pages ask every five seconds.
 const SHARED_MIN: Duration = Duration::from_secs(1);
 const SHARED_MAX: Duration = Duration::from_secs(5);
+/// Answers about all partitions are shared so many times as long while nothing happens to the cluster.
+const CALM_TIMES: u32 = 3;
+
+/// What is asked.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) enum Question {
+    Cluster,
+    History,
+    Moves,
+    Topics,
+    Topic(String),
+    Groups,
+    Group(String),
+    Lag,
+}
+
+impl Question {
+    /// Whether brokers hide nothing of the answer from somebody.
+    fn is_all_seen_with(&self, rights: &Rights) -> bool {
+        let has_own_right = match self {
+            Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
+            Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
+            _ => true,
+        };
+        has_own_right
+            && rights.have(Operation::Describe, Resource::Cluster)
+            && rights.have_every_topic(Operation::Describe)
+    }
+}
 
 /// Who shares an answer.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -34,13 +64,15 @@ enum Viewers {
 }
 
 struct Shared {
-    until: Instant,
+    asked: Instant,
+    /// The metadata then, if the cluster was calm and the answer is about all partitions.
+    calm_with: Option<Arc<Image>>,
     answer: OnceCell<Result<Arc<Value>, Failure>>,
 }
 
 /// The answers of the last moments, by what was asked.
 #[derive(Default)]
-pub(super) struct Answers(Mutex<HashMap<(Viewers, String), Arc<Shared>>>);
+pub(super) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
 
 impl Console {
     /// What the brokers allow somebody, also who has not logged in.
@@ -48,34 +80,37 @@ impl Console {
         (self.broker.authorizer).rights_of(visitor.principal.clone(), visitor.address)
     }
 
-    /// What `ask` answers, or has answered a moment ago. `needs` names the right, if any, without which brokers would leave out
-    /// something besides what they hide of the cluster and its topics.
+    /// What `ask` answers, or has answered a moment ago.
     pub(super) async fn shared(
         &self,
         visitor: &Visitor,
-        question: String,
-        needs: Option<(Operation, Resource<'_>)>,
+        question: Question,
         ask: impl Future<Output = Result<Value, Failure>>,
     ) -> Result<Arc<Value>, Failure> {
-        let rights = self.rights(visitor);
-        let sees_all = rights.have(Operation::Describe, Resource::Cluster)
-            && rights.have_every_topic(Operation::Describe)
-            && needs.is_none_or(|(operation, resource)| rights.have(operation, resource));
-        let viewers = if sees_all {
+        let viewers = if question.is_all_seen_with(&self.rights(visitor)) {
             Viewers::Unrestricted
         } else {
             Viewers::Person(visitor.principal.clone(), visitor.address)
         };
         let shared = {
-            let now = Instant::now();
+            let (calm_with, time) = (self.calm_image(), self.shared_for());
+            let is_fresh = |answer: &Shared| {
+                let images = answer.calm_with.as_ref().zip(calm_with.as_ref());
+                let is_calm = images.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
+                    && !matches!(answer.answer.get(), Some(Err(_)));
+                let times = if is_calm { CALM_TIMES } else { 1 };
+                answer.asked.elapsed() < (time * times).max(SHARED_MIN)
+            };
+            let mut answers = self.answers.0.lock().unpoisoned();
+            answers.retain(|_, answer| is_fresh(answer));
+            let is_about_all = matches!(question, Question::Cluster | Question::Topics);
             let new = || {
                 Arc::new(Shared {
-                    until: now + self.shared_for(),
+                    asked: Instant::now(),
+                    calm_with: calm_with.filter(|_| is_about_all),
                     answer: OnceCell::new(),
                 })
             };
-            let mut answers = self.answers.0.lock().unpoisoned();
-            answers.retain(|_, answer| now < answer.until);
             let shared = answers.entry((viewers, question)).or_insert_with(new);
             shared.clone()
         };
@@ -87,7 +122,16 @@ impl Console {
         let image = self.broker.metadata.image();
         let partitions: usize = image.topics.values().map(|it| it.partitions.len()).sum();
         let time = SHARED_PER_PARTITION.mul_f64(partitions as f64);
-        time.clamp(SHARED_MIN, SHARED_MAX)
+        time.min(SHARED_MAX)
+    }
+
+    /// The metadata, if there is a controller, all brokers are alive, and no leader has found a replica out of sync.
+    fn calm_image(&self) -> Option<Arc<Image>> {
+        let metadata = &self.broker.metadata;
+        let is_calm = metadata.controller().is_some()
+            && metadata.is_all_in_sync()
+            && self.broker.raft.peers().iter().all(|peer| peer.alive);
+        is_calm.then(|| metadata.image())
     }
 }
 

@@ -174,6 +174,11 @@ impl Metadata {
         self.in_sync.is_behind(group, replica)
     }
 
+    /// Whether all replicas are in sync, as far as their leaders have told.
+    pub(crate) fn is_all_in_sync(&self) -> bool {
+        self.in_sync.is_nobody_behind()
+    }
+
     /// Subscribes to new images.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Image>> {
         self.image.clone()

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::console::failure::Failure;
+use crate::console::sharing::Question;
 use crate::console::{Console, history};
 use crate::http::Visitor;
 use crate::inspect::configs::{self, Owner, Source};
@@ -28,7 +29,7 @@ pub(super) async fn state(
     Extension(visitor): Extension<Visitor>,
 ) -> Answer<Value> {
     let asked = ask_state(&console, &visitor);
-    let shared = console.shared(&visitor, "cluster".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::Cluster, asked);
     let mut answer = Value::clone(&*shared.await?);
     answer["user"] = json!(visitor.is_known.then_some(&*visitor.principal));
     Ok(Fresh(answer))
@@ -79,7 +80,7 @@ pub(super) async fn history(
         let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
         Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
     };
-    let shared = console.shared(&visitor, "history".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::History, asked);
     shared.await.map(Fresh)
 }
 
@@ -93,7 +94,7 @@ pub(super) async fn moves(
         let (topics, moving) = moving::of_first(&cluster, MOVING_TOPICS_MAX).await?;
         Ok(json!({ "topics": topics, "moving": moving }))
     };
-    let shared = console.shared(&visitor, "moves".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::Moves, asked);
     shared.await.map(Fresh)
 }
 

@@ -10,6 +10,7 @@ use super::{Answer, Fresh};
 use crate::broker::Broker;
 use crate::console::failure::{Asked, Failure};
 use crate::console::paging::Page;
+use crate::console::sharing::Question;
 use crate::console::{Console, history, lag_history};
 use crate::http::Visitor;
 use crate::inspect::groups::reading::{self, Reading};
@@ -49,7 +50,7 @@ pub(super) async fn list(
         let lacks = listed.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&visitor, "groups".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::Groups, asked);
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
 }
 
@@ -68,8 +69,7 @@ pub(super) async fn describe(
         answer["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
         Ok(answer)
     };
-    let needs = (Operation::Describe, Resource::Group(&group));
-    let shared = console.shared(&visitor, format!("group {group}"), Some(needs), asked);
+    let shared = console.shared(&visitor, Question::Group(group.clone()), asked);
     Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn furthest_behind(
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
         Ok(curves(&console.broker, &groups).await)
     };
-    let shared = console.shared(&visitor, "lag".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::Lag, asked);
     shared.await.map(Fresh)
 }
 

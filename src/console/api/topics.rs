@@ -10,13 +10,12 @@ use crate::console::Console;
 use crate::console::failure::{Asked, Failure};
 use crate::console::paging::Page;
 use crate::console::records::{self, Wanted};
+use crate::console::sharing::Question;
 use crate::console::shown::Shown;
 use crate::http::Visitor;
 use crate::inspect::configs::{self, Owner, Source};
 use crate::inspect::sizes;
 use crate::inspect::topics::{self, TopicLine};
-use crate::metadata::state::acls::Operation;
-use crate::security::authorizer::Resource;
 
 #[derive(Serialize)]
 struct SizedTopic<'a> {
@@ -43,7 +42,7 @@ pub(super) async fn list(
         });
         Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&visitor, "topics".to_owned(), None, asked);
+    let shared = console.shared(&visitor, Question::Topics, asked);
     Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
 }
 
@@ -65,8 +64,7 @@ pub(super) async fn describe(
         }
         Ok(answer)
     };
-    let needs = (Operation::DescribeConfigs, Resource::Topic(&topic));
-    let shared = console.shared(&visitor, format!("topic {topic}"), Some(needs), asked);
+    let shared = console.shared(&visitor, Question::Topic(topic.clone()), asked);
     let answer = shared.await?;
     Ok(Fresh(page.or_all_of(&answer, "partitions", "partition")))
 }

@@ -60,6 +60,13 @@ impl InSync {
         self.here.load().out_of_sync.contains(&(group.0, replica))
     }
 
+    /// Whether no broker has found any replica out of sync.
+    pub(in crate::metadata) fn is_nobody_behind(&self) -> bool {
+        let told = self.told.load();
+        let mut findings = told.values().map(|(_, told)| &told.findings);
+        self.here.load().out_of_sync.is_empty() && findings.all(|it| it.out_of_sync.is_empty())
+    }
+
     /// Whether another broker has found a replica out of sync, when it last led the group.
     pub(in crate::metadata) fn was_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
         let told = self.told.load();
