@@ -122,6 +122,8 @@ try {
   await page.goto(`${site}#/groups?sort=lag_seconds&descending=true`);
   await page.getByRole('row').nth(1).getByText(hostile).waitFor();
   await look(page, 'sorted');
+  drave(['group', 'delete', hostile]);
+  drave(['group', 'reset-offsets', 'search-index', '--topic', 'payments', '--to-latest']);
 
   // What the broker allows is changed here, and seen at once.
   await page.goto(`${site}#/topics`);
