@@ -58,7 +58,7 @@ fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> 
     let is_it = |voter: &u32| i64::from(*voter) == i64::from(broker);
     let is_up = |voter: &u32| {
         let mut brokers = overview.brokers.iter();
-        brokers.any(|it| i64::from(it.id) == i64::from(*voter) && it.alive)
+        brokers.any(|it| i64::from(it.id) == i64::from(*voter) && it.state == State::Up)
     };
     let others = overview.voters.iter().copied().filter(|it| !is_it(it));
     let (up, down): (Vec<u32>, Vec<u32>) = others.partition(is_up);

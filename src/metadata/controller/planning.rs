@@ -1,7 +1,7 @@
 //! Validates and places new topics and partitions, before the controller proposes them. Pure functions of an
 //! image.
 
-use drave_raft::{GroupId, ReplicaId};
+use drave_raft::{GroupId, PeerStatus, ReplicaId};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -238,7 +238,14 @@ pub(crate) fn plan_drain(
     image: &Image,
     candidates: &mut [Candidate],
     broker: u32,
+    peers: &[PeerStatus],
 ) -> Result<Vec<RequestedMove>, Refusal> {
+    // A broker that has just died is not fenced yet.
+    let is_up = |it: &&ReplicaId| {
+        peers
+            .iter()
+            .any(|peer| peer.broker == it.broker && peer.alive)
+    };
     if !image.brokers.contains_key(&broker) {
         let message = format!("broker {broker} is not registered");
         return Err(Refusal::new(ResponseError::BrokerIdNotRegistered, message));
@@ -249,7 +256,6 @@ pub(crate) fn plan_drain(
         let Some(position) = replicas.iter().position(|it| it.broker == broker) else {
             continue;
         };
-        let is_up = |it: &&ReplicaId| image.brokers.get(&it.broker).is_some_and(|it| !it.fenced);
         let voters = placed.origin().unwrap_or(&placed.replicas);
         let up = voters.iter().filter(is_up).count();
         if up <= voters.len() / 2 {

@@ -101,7 +101,8 @@ pub(in crate::metadata) async fn handle(
             };
             let image = metadata.image();
             load.update(&image);
-            match planning::plan_drain(&image, &mut load.candidates(), broker) {
+            let peers = metadata.raft.peers();
+            match planning::plan_drain(&image, &mut load.candidates(), broker, &peers) {
                 Ok(moves) => match cordon(metadata, &group, broker, timeout).await {
                     Response::Reply { .. } => move_replicas(metadata, &group, moves, timeout).await,
                     failed => failed,
