@@ -42,7 +42,7 @@ let passed = 0;
 async function open(colorScheme, width) {
   const context = await browser.newContext({ colorScheme, viewport: { width, height: 800 }, acceptDownloads: true });
   const page = await context.newPage();
-  page.on('console', (message) => message.type() === 'error' && !expected && problems.push(message.text()));
+  page.on('console', (message) => message.type() === 'error' && !expected && problems.push(`${message.text()}: ${message.location().url}`));
   page.on('pageerror', (error) => problems.push(String(error)));
   page.on('request', (request) => {
     const url = request.url();
@@ -151,9 +151,12 @@ try {
   await page.getByRole('alert').getByText('already has 2').waitFor();
   await look(page, 'refused');
   expected = false;
+  // The page may ask for it once more meanwhile.
+  expected = true;
   await form('Delete the topic', { 'Type made-here': 'made-here' }, 'Delete it and its records');
   await page.getByRole('heading', { name: 'Topics' }).waitFor();
   assert.equal(drave(['topic', 'list']).includes('made-here'), false);
+  expected = false;
 
   // A move has a bar, while a throttle keeps it from ending, and can be cancelled.
   drave(['topic', 'create', 'archive', '--partitions', '1', '--replication-factor', '1', '--config', 'leader.replication.throttled.replicas=*']);

@@ -5,7 +5,7 @@
 //! writes a blank entry if a live replica stays behind without moving: that restarts replication to
 //! every replica.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ const BLANK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Restarts stalled replication of the groups led here, for as long as the node runs.
 pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut before: HashMap<GroupId, u64> = HashMap::new();
-    let mut incomplete = Vec::new();
+    // Also while this node does not serve them for a moment.
+    let mut incomplete = HashSet::new();
     for round in 0u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let resynced = std::mem::take(&mut *node.resyncs.resynced());
@@ -42,13 +43,15 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
         } else {
             node.activity.groups()
         };
-        groups.add(std::mem::take(&mut incomplete));
+        incomplete.retain(|group| node.group(*group).is_some());
+        groups.add(incomplete.iter().copied());
         for group in node.led_groups(&groups) {
             if group.raft.slowest_follower(|_| true).is_none() {
+                incomplete.remove(&group.id);
                 continue;
             }
             // Also for a replica that is dead now.
-            incomplete.push(group.id);
+            incomplete.insert(group.id);
             if node.learner_pace.has_waiting(group.id) {
                 continue;
             }
