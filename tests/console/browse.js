@@ -151,12 +151,12 @@ try {
   await page.getByRole('alert').getByText('already has 2').waitFor();
   await look(page, 'refused');
   expected = false;
-  // The page may ask for it once more meanwhile.
-  expected = true;
+  const before = problems.length;
   await form('Delete the topic', { 'Type made-here': 'made-here' }, 'Delete it and its records');
   await page.getByRole('heading', { name: 'Topics' }).waitFor();
   assert.equal(drave(['topic', 'list']).includes('made-here'), false);
-  expected = false;
+  // The page may have asked for it once more meanwhile.
+  problems.push(...problems.splice(before).filter((it) => !/404.*\/api\/v1\/topics\/made-here/.test(it)));
 
   // A move has a bar, while a throttle keeps it from ending, and can be cancelled.
   drave(['topic', 'create', 'archive', '--partitions', '1', '--replication-factor', '1', '--config', 'leader.replication.throttled.replicas=*']);
