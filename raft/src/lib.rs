@@ -47,6 +47,7 @@ pub use replica::group::Group;
 pub use replica::handle::{GroupStatus, Replica};
 pub use replica::proposal::{PendingProposal, Proposed};
 pub use replica::synced::Synced;
+pub use replica::tenure::Tenure;
 pub use replication::past::{ComparedPasts, LostPast};
 pub use transport::secured::{Duplex, Proved, Secured, Security, hang_up};
 pub use transport::sockets::{TcpListener as PeerListener, TcpStream as PeerStream};

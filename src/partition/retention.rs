@@ -90,9 +90,10 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
+        let may_delete = partitions.registry().has_caught_up();
         let round = Round {
-            by_size: round.is_multiple_of(SIZE_CHECK_ROUNDS),
-            by_time: time_checks.take(Instant::now()),
+            by_size: may_delete && round.is_multiple_of(SIZE_CHECK_ROUNDS),
+            by_time: may_delete && time_checks.take(Instant::now()),
             is_full: round.is_multiple_of(FULL_CHECK_ROUNDS),
         };
         let groups = if round.is_full || round.by_time {

@@ -34,6 +34,7 @@ mod lost_disk;
 mod members;
 mod min_insync;
 mod moves;
+mod old_metadata;
 mod operations;
 mod peer_tls;
 mod programs;

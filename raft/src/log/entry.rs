@@ -18,7 +18,7 @@ use crate::types::{RawCommand, ReplicaId};
 /// Leader as a vote names it: term and replica.
 pub(crate) type LeaderId = leader_id_std::LeaderId<u64, ReplicaId>;
 /// Leader as a log id names it: the term only.
-type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
+pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 
 /// Tag of a new leader's first entry. Persisted: never reuse.
 pub(crate) const TAG_BLANK: u8 = 0;

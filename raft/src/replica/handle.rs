@@ -1,19 +1,13 @@
-//! [`Replica`]: status, log and membership of one replica, whatever its state machine.
+//! [`Replica`]: status and log of one replica, whatever its state machine.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_storage::{Entry, GroupId, SharedLog, StorageError};
-use futures_util::future::BoxFuture;
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason};
-use openraft::impls::EmptyNode;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::debug;
 
 use crate::replica::inner::ReplicaInner;
 use crate::types::{Leadership, ProposeError, ReplicaId};
@@ -193,120 +187,5 @@ impl Replica {
     /// stand for election. It does not change the voters.
     pub fn set_placement(&self, replicas: Vec<ReplicaId>) {
         self.inner.set_placement(replicas);
-    }
-
-    /// Makes `voters` the voters of the group. New ones first catch up as learners, then the old
-    /// ones are removed.
-    pub async fn change_voters(
-        &self,
-        voters: Vec<ReplicaId>,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        let known: BTreeSet<ReplicaId> = self.members();
-        let new = voters
-            .iter()
-            .filter(|replica| !known.contains(replica))
-            .copied()
-            .collect();
-        self.add_learners(new, timeout).await?;
-        let voters: BTreeSet<ReplicaId> = voters.into_iter().collect();
-        self.change_membership(ChangeMembers::ReplaceAllVoters(voters), false, timeout)
-            .await
-    }
-
-    /// Makes a voter a learner.
-    pub async fn demote_voter(
-        &self,
-        voter: ReplicaId,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        let voters = BTreeSet::from([voter]);
-        self.change_membership(ChangeMembers::RemoveVoters(voters), true, timeout)
-            .await
-    }
-
-    /// Adds replicas that receive the log and don't vote.
-    pub async fn add_learners(
-        &self,
-        learners: Vec<ReplicaId>,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        if learners.is_empty() {
-            return Ok(());
-        }
-        let nodes: BTreeMap<_, _> = learners
-            .into_iter()
-            .map(|replica| (replica, EmptyNode::new()))
-            .collect();
-        self.change_membership(ChangeMembers::AddNodes(nodes), false, timeout)
-            .await
-    }
-
-    /// Removes learners from the group.
-    pub async fn remove_learners(
-        &self,
-        learners: Vec<ReplicaId>,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        let learners: BTreeSet<ReplicaId> = learners.into_iter().collect();
-        self.change_membership(ChangeMembers::RemoveNodes(learners), false, timeout)
-            .await
-    }
-
-    fn members(&self) -> BTreeSet<ReplicaId> {
-        let metrics = self.inner.raft.core.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics
-            .membership_config
-            .membership()
-            .nodes()
-            .map(|(replica, _)| *replica)
-            .collect()
-    }
-
-    async fn change_membership(
-        &self,
-        change: ChangeMembers<ReplicaId, EmptyNode>,
-        keep_as_learners: bool,
-        timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        let changed = self.change_membership_with_retry(change, keep_as_learners);
-        let changed = tokio::time::timeout(timeout, changed).await;
-        changed.unwrap_or(Err(ProposeError::Unknown))
-    }
-
-    /// Repeats a change that openraft has refused or left half done because its lease had expired. A change of voters
-    /// takes two entries, and the lease counts from when the first one was sent: with a busy disk it is over by the time
-    /// that one is committed.
-    fn change_membership_with_retry(
-        &self,
-        change: ChangeMembers<ReplicaId, EmptyNode>,
-        keep_as_learners: bool,
-    ) -> BoxFuture<'_, Result<(), ProposeError>> {
-        Box::pin(self.try_to_change_membership(change, keep_as_learners))
-    }
-
-    async fn try_to_change_membership(
-        &self,
-        change: ChangeMembers<ReplicaId, EmptyNode>,
-        keep_as_learners: bool,
-    ) -> Result<(), ProposeError> {
-        loop {
-            self.inner.confirm_quorum().await?;
-            let core = &self.inner.raft.core;
-            let changed = core.change_membership(change.clone(), keep_as_learners);
-            let Err(error) = changed.await else {
-                return Ok(());
-            };
-            debug!(group = %self.inner.id, %error, "membership not changed");
-            let forward = match error.api_error() {
-                Some(ClientWriteError::ForwardToLeader(forward)) => Some(forward.reason),
-                _ => None,
-            };
-            if forward != Some(ForwardReason::LeaseExpired) {
-                return Err(self.inner.not_leader());
-            }
-            self.inner.leadership.expire_quorum();
-        }
     }
 }

@@ -8,4 +8,5 @@ pub(crate) mod leadership_cell;
 pub(crate) mod openraft_group;
 pub(crate) mod proposal;
 pub(crate) mod synced;
+pub(crate) mod tenure;
 pub(crate) mod votes;

@@ -220,8 +220,8 @@ impl Cluster {
         loop {
             for node in self.running() {
                 let open = node.raft.group_of::<Recorder>(GroupId(group)).unwrap();
-                if open.status().ready {
-                    let changed = open.change_voters(voters.clone(), LONG).await;
+                if let Ok(tenure) = open.tenure() {
+                    let changed = tenure.change_voters(voters.clone(), LONG).await;
                     let status = open.status();
                     if changed.is_ok() && status.voters == voters {
                         assert_eq!(status.learners, []);

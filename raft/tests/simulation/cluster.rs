@@ -385,11 +385,11 @@ async fn change_voters(cluster: Arc<Cluster>, group: Group<Machine>, node: usize
         sleep(cluster.random_ms(100, 4_000)).await;
         let may_change =
             cluster.moving.load(Ordering::Relaxed) && cluster.groups.voters < cluster.shape.nodes;
-        if !may_change || group.ready_term().is_none() {
+        let Some(tenure) = group.tenure().ok().filter(|_| may_change) else {
             continue;
-        }
+        };
         let voters = cluster.choose_voters();
-        let moved = group.change_voters(voters.clone(), PROPOSE_TIMEOUT).await;
+        let moved = tenure.change_voters(voters.clone(), PROPOSE_TIMEOUT).await;
         let (group, ok) = (group.id().0, moved.is_ok());
         info!(target: "simulation", node, group, ?voters, ok, "moved");
     }

@@ -1,5 +1,5 @@
 //! Replicas of groups that have a placement. Each node opens, closes and erases its own as src/partition/manager.rs
-//! does; a leader makes the members follow as src/metadata/broker/reconcile.rs and src/metadata/broker/replacement.rs do.
+//! does; a leader makes the members follow as src/metadata/broker/turn.rs and src/metadata/broker/replacement.rs do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_raft::{
-    DataAfterClose, Group, GroupId, GroupStatus, RaftNode, Replica, ReplicaId, StoredLog, Throttle,
+    DataAfterClose, Group, GroupId, GroupStatus, RaftNode, Replica, ReplicaId, StoredLog, Tenure,
+    Throttle,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -186,21 +187,31 @@ async fn lead(
     cluster: Arc<Cluster>,
     raft: Arc<RaftNode>,
     group: Group<Machine>,
-    images: watch::Receiver<Image>,
+    mut images: watch::Receiver<Image>,
 ) {
-    let mut recent_end = 0;
     loop {
         sleep(cluster.random_ms(10, 100)).await;
-        let status = group.status();
-        if status.ready {
+        let Ok(tenure) = group.tenure() else {
+            continue;
+        };
+        // Earlier leaders may have gone by any of these.
+        let before = cluster.placements.end();
+        if images.wait_for(|it| it.entries >= before).await.is_err() {
+            return;
+        }
+        let mut recent_end = 0;
+        while let Some(status) = tenure.status() {
             let placement = cluster.placements.at(group.id().0, images.borrow().entries);
             let end = std::mem::replace(&mut recent_end, status.applied.map_or(0, |it| it + 1));
-            if take_step(&raft, &group, &placement, &status, end).await
+            if take_step(&raft, &group, &tenure, &placement, &status, end).await
                 && let Some(since) = placement.moving
+                && let Ok(confirmed) = tenure.confirmed_status(CHANGE_TIMEOUT).await
+                && take_step(&raft, &group, &tenure, &placement, &confirmed, end).await
             {
                 sleep(cluster.random_ms(0, 100)).await;
                 cluster.placements.end_move(group.id().0, since);
             }
+            sleep(cluster.random_ms(10, 100)).await;
         }
     }
 }
@@ -210,6 +221,7 @@ async fn lead(
 async fn take_step(
     raft: &RaftNode,
     group: &Replica,
+    tenure: &Tenure,
     placement: &Placement,
     status: &GroupStatus,
     recent_end: u64,
@@ -231,7 +243,7 @@ async fn take_step(
         .filter(|replica| !is_member(replica) && is_alive(replica));
     let new: Vec<_> = new.copied().collect();
     if !new.is_empty() {
-        group.add_learners(new, CHANGE_TIMEOUT).await.ok();
+        tenure.add_learners(new, CHANGE_TIMEOUT).await.ok();
         return false;
     }
     // All go together.
@@ -246,7 +258,7 @@ async fn take_step(
     let present: BTreeSet<_> = status.voters.iter().copied().collect();
     if status.next_voters.is_some() || next != present {
         let next = next.into_iter().collect();
-        group.change_voters(next, CHANGE_TIMEOUT).await.ok();
+        tenure.change_voters(next, CHANGE_TIMEOUT).await.ok();
         return false;
     }
     if leaves {
@@ -258,7 +270,7 @@ async fn take_step(
     let is_old = |learner: &&ReplicaId| !placed.contains(learner);
     let old: Vec<_> = status.learners.iter().filter(is_old).copied().collect();
     if !old.is_empty() {
-        group.remove_learners(old, CHANGE_TIMEOUT).await.ok();
+        tenure.remove_learners(old, CHANGE_TIMEOUT).await.ok();
         return false;
     }
     placed.iter().all(is_voter) && status.members_committed

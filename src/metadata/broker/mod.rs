@@ -17,4 +17,5 @@ pub(in crate::metadata) mod replacement;
 pub(crate) mod replica_ends;
 pub(in crate::metadata) mod throttle;
 pub(in crate::metadata) mod topic_creation;
+mod turn;
 pub(crate) mod view;

@@ -3,53 +3,31 @@
 //! One task on every broker. Placements change in two ways: replicas are moved to other brokers ([`crate::metadata::state::moves`]),
 //! or a broker comes back on an empty disk and is another replica, which takes the old one's place (see
 //! [`crate::metadata::state::image::Placement`]). The group's leader then adds the new replicas as learners, makes them voters when
-//! they have caught up, and removes the old ones. Only groups whose placement has ever changed are checked: one when
+//! they have caught up, and removes the old ones ([`crate::metadata::broker::turn`]). Only groups whose placement has ever changed are checked: one when
 //! its placement changes or this broker becomes its leader, all when a broker comes or goes. Without such changes
 //! the task sleeps.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_raft::{GroupId, GroupStatus, PeerStatus, Replica, ReplicaId};
+use drave_raft::{GroupId, PeerStatus, ReplicaId};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{debug, error, info, warn};
+use tokio::time::{Instant, sleep_until};
+use tracing::{error, info};
 
 use crate::limits::{MOVED_GROUPS_MAX, RECONCILED_GROUPS_MAX};
 use crate::metadata::Metadata;
 use crate::metadata::broker::replacement::{Step, is_lost, log_end, next_step};
 use crate::metadata::broker::throttle;
-use crate::metadata::state::command::{Command, Reply};
+use crate::metadata::broker::turn::{RETRY, Turn, TurnEnd};
 use crate::metadata::state::image::{Image, Place, Placement};
 
 /// Changes come in bursts, so groups are checked this long after the first one.
 const CHECK_DELAY: Duration = Duration::from_millis(100);
-/// Pause before a group is checked or changed again.
-const RETRY: Duration = Duration::from_secs(1);
-/// Interval of checks whether a replica has caught up.
-const POLL: Duration = Duration::from_millis(50);
-/// A learner that has all that was committed before this time may become a voter: producers may then wait for about so
-/// much longer.
-const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
-/// On slow disks nobody is that close. So it may lag by this part of the time that its turn takes, if that is more.
-const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
-/// A group whose replica has come no closer for so long lets other groups go first.
-const TURN_MAX: Duration = Duration::from_secs(30);
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Result of a turn.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum TurnEnd {
-    /// The members are as placed.
-    Complete,
-    /// A peer, the image or the leader has to change first, which makes the group due again.
-    Blocked,
-    Retry,
-}
 
 /// Follows placements until the task is aborted.
 pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
@@ -351,105 +329,6 @@ fn take_next(queue: &mut BTreeSet<GroupId>, last: &mut GroupId) -> Option<GroupI
     queue.remove(&next);
     *last = next;
     Some(next)
-}
-
-/// By how many entries the replicas that catch up are behind, the furthest. More than anything if there are none yet.
-fn lag(status: &GroupStatus) -> u64 {
-    let learners = status.matched.iter();
-    let learners = learners.filter(|(replica, _)| status.learners.contains(replica));
-    let has = learners.map(|(_, index)| index.map_or(0, |index| index + 1));
-    let end = status.last_index.map_or(0, |index| index + 1);
-    has.min().map_or(u64::MAX, |has| end.saturating_sub(has))
-}
-
-/// The changes of one group's members, step by step.
-struct Turn {
-    metadata: Arc<Metadata>,
-    group: Replica,
-    place: Place,
-    placement: Placement,
-    /// The placement has changed since.
-    is_outdated: Arc<AtomicBool>,
-}
-
-impl Turn {
-    /// Goes on until the members are as placed, nothing more can be done, or the turn is over.
-    async fn run(&self) -> TurnEnd {
-        let began = Instant::now();
-        let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
-        let (group, raft) = (&self.group, &self.metadata.raft);
-        // How much was committed, and when. Entries that no voter may have yet don't count: the busier the disks, the
-        // more of them there are.
-        let mut ends = VecDeque::new();
-        loop {
-            let status = group.status();
-            if !status.ready {
-                return TurnEnd::Blocked;
-            }
-            let now = Instant::now();
-            let lag = lag(&status);
-            if lag < closest {
-                (turn_ends, closest) = (now + TURN_MAX, lag);
-            }
-            ends.push_back((now, status.applied.map_or(0, |index| index + 1)));
-            let lag_max = CAUGHT_UP_LAG.max((now - began) / CAUGHT_UP_LAG_DIVISOR);
-            while ends.get(1).is_some_and(|(at, _)| now - *at >= lag_max) {
-                ends.pop_front();
-            }
-            let recent_end = ends[0].1;
-            let here = group.replica();
-            let step = next_step(&self.placement, here, &raft.peers(), &status, recent_end);
-            if !matches!(step, Step::CatchUp) {
-                debug!(group = %group.id(), ?step, "changing a group's members");
-            }
-            let done = match step {
-                Step::Complete => return self.complete().await,
-                Step::ReplicaDown => return TurnEnd::Blocked,
-                Step::CatchUp => {
-                    sleep(POLL).await;
-                    Ok(())
-                }
-                Step::AddLearners(new) => group.add_learners(new, CHANGE_TIMEOUT).await,
-                Step::ChangeVoters(voters) => group.change_voters(voters, CHANGE_TIMEOUT).await,
-                Step::HandOver(to) => {
-                    let handed = raft.hand_over_group(group.id(), Some(to), CHANGE_TIMEOUT);
-                    handed.await;
-                    // It ends at once if the group has just gone to somebody else, which its status may not tell yet.
-                    sleep(POLL).await;
-                    Ok(())
-                }
-                Step::RemoveLearners(old) => group.remove_learners(old, CHANGE_TIMEOUT).await,
-            };
-            if let Err(error) = done {
-                warn!(group = %group.id(), %error, "can't change a group's members, trying again");
-                sleep(RETRY).await;
-                return TurnEnd::Retry;
-            }
-            if Instant::now() >= turn_ends || self.is_outdated.load(Ordering::Relaxed) {
-                return TurnEnd::Retry;
-            }
-        }
-    }
-
-    /// Ends the move, after which the old replicas delete their data.
-    async fn complete(&self) -> TurnEnd {
-        let Some(moving) = &self.placement.moving else {
-            return TurnEnd::Complete;
-        };
-        let end = Command::EndMove {
-            place: self.place,
-            since: moving.since,
-        };
-        match self.metadata.submit(end).await {
-            Ok(Reply::Done) => TurnEnd::Complete,
-            // It was replaced by another one, or the partition is gone.
-            Ok(_) => TurnEnd::Blocked,
-            Err(error) => {
-                warn!(group = %self.group.id(), %error, "can't end a move, trying again");
-                TurnEnd::Retry
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -126,6 +126,9 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     let Ok(_changing) = metadata.changing_members.try_lock() else {
         return;
     };
+    let Ok(tenure) = group.tenure() else {
+        return;
+    };
     let status = group.status();
     if !metadata.image().voters_follow() || status.next_voters.is_some() {
         return;
@@ -155,10 +158,10 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     info!(voters = ?wanted, "changing the voters of the metadata as the cluster has changed");
     let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
     let all = status.voters.iter().copied().chain(new).collect();
-    let mut changed = group.change_voters(all, CHANGE_TIMEOUT).await;
+    let mut changed = tenure.change_voters(all, CHANGE_TIMEOUT).await;
     for voter in status.voters.iter().filter(leaving) {
         if changed.is_ok() {
-            changed = group.demote_voter(*voter, CHANGE_TIMEOUT).await;
+            changed = tenure.demote_voter(*voter, CHANGE_TIMEOUT).await;
         }
     }
     if let Err(error) = changed {

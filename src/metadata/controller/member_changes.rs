@@ -126,9 +126,8 @@ impl Members<'_> {
                 format!("broker {broker} votes already"),
             );
         }
-        self.group
-            .add_learners(vec![replica], self.time_left())
-            .await?;
+        let tenure = self.group.tenure()?;
+        tenure.add_learners(vec![replica], self.time_left()).await?;
         while !has_caught_up(&replica, &self.group.status()) {
             if self.time_left().is_zero() {
                 return refuse(
@@ -142,7 +141,7 @@ impl Members<'_> {
         }
         voters.retain(|voter| voter.broker != broker);
         voters.push(replica);
-        Ok(self.group.change_voters(voters, self.time_left()).await?)
+        Ok(tenure.change_voters(voters, self.time_left()).await?)
     }
 
     async fn remove_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
@@ -180,10 +179,11 @@ impl Members<'_> {
             handed_over.await;
             return Err(Fault::NotLeader);
         }
+        let tenure = self.group.tenure()?;
         if self.live_replica(broker) == Some(voter) {
-            self.group.demote_voter(voter, self.time_left()).await?
+            tenure.demote_voter(voter, self.time_left()).await?
         } else {
-            self.group.change_voters(voters, self.time_left()).await?
+            tenure.change_voters(voters, self.time_left()).await?
         }
         Ok(())
     }
@@ -225,6 +225,7 @@ impl Members<'_> {
         let learners = replicas_of(&self.group.status().learners);
         if !learners.is_empty() {
             self.group
+                .tenure()?
                 .remove_learners(learners, self.time_left())
                 .await?;
         }

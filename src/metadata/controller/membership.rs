@@ -25,17 +25,19 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let Some(group) = metadata.leading() else {
+        let Some(Ok(tenure)) = metadata.leading().map(|group| group.tenure()) else {
             continue;
         };
         let Ok(_changing) = metadata.changing_members.try_lock() else {
             continue;
         };
         let peers = metadata.raft.peers();
-        let status = group.status();
+        let Some(status) = tenure.status() else {
+            continue;
+        };
         if let Some(voters) = new_voters(&peers, &status) {
             info!(?voters, "replacing a voter of the metadata group");
-            if let Err(error) = group.change_voters(voters, CHANGE_TIMEOUT).await {
+            if let Err(error) = tenure.change_voters(voters, CHANGE_TIMEOUT).await {
                 warn!(%error, "can't change the voters of the metadata group, trying again");
             }
             continue;
@@ -43,7 +45,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
         let learners = new_learners(&peers, &status);
         if !learners.is_empty() {
             info!(?learners, "adding learners to the metadata group");
-            if let Err(error) = group.add_learners(learners, CHANGE_TIMEOUT).await {
+            if let Err(error) = tenure.add_learners(learners, CHANGE_TIMEOUT).await {
                 warn!(%error, "can't add learners to the metadata group, trying again");
             }
         }
@@ -53,7 +55,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
                 ?replaced,
                 "removing learners on replaced disks from the metadata group"
             );
-            if let Err(error) = group.remove_learners(replaced, CHANGE_TIMEOUT).await {
+            if let Err(error) = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await {
                 warn!(%error, "can't remove learners from the metadata group, trying again");
             }
         }

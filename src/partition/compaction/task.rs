@@ -77,7 +77,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         if is_time {
             looked_at = Some(Instant::now());
         }
-        let may_order = is_time && partitions.image().feature_level >= COMPACTION;
+        let may_order = is_time
+            && partitions.registry().has_caught_up()
+            && partitions.image().feature_level >= COMPACTION;
         let uncompacted = if Instant::now() >= all_at {
             all_at = Instant::now() + AT_REST_INTERVAL;
             Selection::All

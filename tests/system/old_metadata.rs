@@ -1,0 +1,123 @@
+//! A broker that was away comes back while there is no controller, and leads partitions by the metadata that it has on its disk.
+//! It serves them, but does nothing by it that can't be undone.
+
+use std::net::TcpStream;
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use crate::cluster::batch::Batch;
+use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::moves::{held, held_bytes, start_move, throttle, try_move, wait_moved};
+use crate::cluster::{self, Cluster};
+use crate::moves::{FILLED, fill};
+use crate::topics::configs::alter;
+
+/// After this time a broker has noted on its disk that a change of the metadata is committed.
+const NOTED: Duration = Duration::from_secs(2);
+/// Time for a broker to act.
+const A_WHILE: Duration = Duration::from_secs(4);
+
+fn stop(cluster: &mut Cluster, brokers: &[i32]) {
+    for broker in brokers {
+        cluster.node_mut(*broker).terminate();
+    }
+}
+
+fn start(cluster: &mut Cluster, brokers: &[i32]) {
+    for broker in brokers {
+        cluster.node_mut(*broker).start();
+    }
+}
+
+fn remove_voter(cluster: &Cluster, broker: &str) {
+    let output = Command::new(cluster::drave())
+        .args(["cluster", "remove-voter", broker])
+        .args(["--bootstrap", &cluster.bootstrap()])
+        .output()
+        .expect("drave runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
+    const BATCHES: u64 = 8;
+    let mut cluster = Cluster::start_with(5, &[]);
+    remove_voter(&cluster, "4");
+    remove_voter(&cluster, "5");
+    let kafka = Kafka::new(&cluster.address(1));
+    kafka.create(FILLED, 1, &[]);
+    start_move(&kafka, FILLED, 1, &[3, 2, 5]);
+    wait_moved(&kafka, FILLED);
+    fill(&kafka, 0, BATCHES);
+
+    // Brokers 3 and 4 know a move that has begun, and could end at once if the partition had a leader.
+    throttle(&kafka, FILLED, 100_000);
+    start_move(&kafka, FILLED, 1, &[3, 4]);
+    eventually("a part of the log to be copied", || {
+        let copied = held_bytes(&cluster.address(4), FILLED).remove(&0)?;
+        (copied > 0).then_some(())
+    });
+    stop(&mut cluster, &[2, 5]);
+    throttle(&kafka, FILLED, 1 << 40);
+    sleep(NOTED);
+    stop(&mut cluster, &[4, 3]);
+
+    start(&mut cluster, &[2, 5]);
+    assert_eq!(try_move(&kafka, FILLED, &[(0, None)]), [code::NONE]);
+    // It is listed no more, and ends when the partition has a leader.
+    sleep(A_WHILE);
+
+    // Broker 3 is the preferred leader. Were 4 to get its vote now, it would take it along when it erases its replica.
+    stop(&mut cluster, &[1, 2]);
+    start(&mut cluster, &[3, 4]);
+    eventually("broker 3 to listen", || {
+        TcpStream::connect(cluster.node(3).http()).ok()
+    });
+    eventually("broker 3 to lead", || {
+        let metrics = cluster.node(3).metrics();
+        metrics
+            .contains(r#"drave_groups_led{kind="partition"} 1"#)
+            .then_some(())
+    });
+    sleep(A_WHILE);
+
+    cluster.node_mut(3).kill();
+    start(&mut cluster, &[1, 2]);
+    eventually("what was copied to be deleted", || {
+        held(&cluster.address(4), FILLED).is_empty().then_some(())
+    });
+    start(&mut cluster, &[3]);
+    cluster.wait_ready();
+    fill(&kafka, 0, 1);
+    assert_eq!(kafka.read_all(FILLED, 0).len() as u64, BATCHES + 1);
+}
+
+#[test]
+fn records_are_not_deleted_by_a_retention_that_was_raised_meanwhile() {
+    const TOPIC: &str = "kept";
+    let mut cluster = Cluster::start();
+    let kafka = Kafka::new(&cluster.address(1));
+    let (created, why) = kafka.try_create(TOPIC, 1, 1, &[("retention.ms", "60000")]);
+    assert_eq!(created, code::NONE, "{why}");
+    start_move(&kafka, TOPIC, 1, &[3]);
+    wait_moved(&kafka, TOPIC);
+    // A broker that has just started looks for old records after half a minute.
+    stop(&mut cluster, &[3]);
+    start(&mut cluster, &[3]);
+    cluster.wait_ready();
+    let mut old = Batch::of(&[("k", "v")]);
+    old.base_timestamp -= 120_000;
+    assert_eq!(kafka.produce(TOPIC, 0, old.encode()).error_code, code::NONE);
+
+    stop(&mut cluster, &[3]);
+    assert_eq!(alter(&kafka, TOPIC, "retention.ms", "-1").0, code::NONE);
+    stop(&mut cluster, &[1, 2]);
+    (cluster.node_mut(3)).set_flag("log-retention-check-interval-ms", "1000");
+    start(&mut cluster, &[3]);
+    sleep(A_WHILE);
+
+    start(&mut cluster, &[1, 2]);
+    cluster.wait_ready();
+    assert_eq!(kafka.read_all(TOPIC, 0).len(), 1);
+}
