@@ -130,6 +130,7 @@ fn a_stream_survives_loss_and_delay() {
         lost: 0.05,
         delay: Duration::from_millis(5),
         jitter: Duration::from_millis(3),
+        ..Link::default()
     });
     transfer(&network, 1 << 20);
     let traffic = network.all_traffic();

@@ -28,6 +28,12 @@ pub(crate) const FRAME_PREALLOCATED_BYTES_MAX: usize = MIB;
 pub(crate) const OUTBOX_BYTES_MAX: usize = 64 * MIB;
 /// Control frames may exceed [`OUTBOX_BYTES_MAX`] by this much, so that bulk frames can't shut them out.
 pub(crate) const OUTBOX_CONTROL_BYTES_EXTRA: usize = 8 * MIB;
+/// Bytes of large appends that are queued for one connection; more wait for their turn.
+pub(crate) const BACKLOG_BYTES_MAX: usize = 4 * APPEND_BYTES_MAX;
+/// Smaller appends don't wait for it.
+pub(crate) const BACKLOG_FRAME_BYTES_MIN: usize = APPEND_BYTES_MAX / 64;
+/// On a slower link, appends time out before they have arrived.
+pub(crate) const LINK_BYTES_PER_SECOND_MIN: usize = 100_000;
 /// A batch of frames is written once it has this many bytes: control frames wait for no more.
 pub(crate) const WRITE_BATCH_BYTES: usize = MIB;
 /// Frames of one such batch.
@@ -45,6 +51,7 @@ const _: () = assert!(FRAME_BYTES_MAX <= OUTBOX_BYTES_MAX);
 const _: () = assert!(SHARED_FRAME_BYTES_MAX + READ_BUFFER_FREE_BYTES_MIN <= READ_BUFFER_BYTES);
 const _: () = assert!(SHARED_FRAME_BYTES_MAX < FRAME_PREALLOCATED_BYTES_MAX);
 const _: () = assert!(WRITE_BATCH_BYTES <= OUTBOX_BYTES_MAX);
+const _: () = assert!(BACKLOG_BYTES_MAX <= OUTBOX_BYTES_MAX);
 
 // Replication.
 

@@ -46,6 +46,7 @@ mod revocation;
 mod rights;
 mod security;
 mod share_groups;
+mod slow_link;
 mod stalls;
 mod startup;
 mod streams_groups;

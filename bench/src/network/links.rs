@@ -13,6 +13,8 @@ use std::time::{Duration, Instant};
 /// Most packets in flight in one direction; further packets are dropped. Enough for 80 MB/s in
 /// packets of 1500 bytes with a delay of 70 ms.
 const IN_FLIGHT_MAX: usize = 4096;
+/// Longest wait of a packet for a link of limited bandwidth.
+const QUEUE_MAX: Duration = Duration::from_millis(200);
 
 /// A direction between two brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,8 @@ struct DirectionState {
     link: Link,
     chance: StdRng,
     in_flight: VecDeque<InFlight>,
+    /// When a link of limited bandwidth will have sent all that it has taken.
+    busy_until: Option<Instant>,
     traffic: Traffic,
 }
 
@@ -55,6 +59,7 @@ impl Links {
             // packets are dropped.
             chance: StdRng::seed_from_u64(seed.wrapping_add(number)),
             in_flight: VecDeque::new(),
+            busy_until: None,
             traffic: Traffic::default(),
         });
         Links {
@@ -112,12 +117,13 @@ impl Links {
 
     /// Counts a packet that was passed to the receiver's device; `taken` is `false` if the
     /// device refused it.
-    pub(super) fn count(&mut self, direction: Direction, taken: bool) {
+    pub(super) fn count(&mut self, direction: Direction, bytes: usize, taken: bool) {
         let state = self.state(direction).expect("brokers of this network");
         if taken {
-            state.traffic.passed += 1
+            state.traffic.passed += 1;
+            state.traffic.passed_bytes += bytes as u64;
         } else {
-            state.traffic.dropped += 1
+            state.traffic.dropped += 1;
         }
     }
 
@@ -138,7 +144,11 @@ impl DirectionState {
             self.traffic.lost += 1;
             return false;
         }
-        let due = now + self.delay();
+        let Some(sent) = self.sent_at(packet.len(), now) else {
+            self.traffic.dropped += 1;
+            return false;
+        };
+        let due = sent + self.delay();
         // Packets never overtake each other.
         let last = self.in_flight.back().map(|last| last.due);
         let due = last.map_or(due, |last| last.max(due));
@@ -152,6 +162,19 @@ impl DirectionState {
         let packet = packet.to_vec();
         self.in_flight.push_back(InFlight { due, packet });
         false
+    }
+
+    /// When the last byte of a packet has left; `None` if it would wait too long.
+    fn sent_at(&mut self, bytes: usize, now: Instant) -> Option<Instant> {
+        let Some(rate) = self.link.bytes_per_second else {
+            return Some(now);
+        };
+        let begins = self.busy_until.map_or(now, |until| until.max(now));
+        if begins > now + QUEUE_MAX {
+            return None;
+        }
+        self.busy_until = Some(begins + Duration::from_secs(bytes as u64).checked_div(rate)?);
+        self.busy_until
     }
 
     fn delay(&mut self) -> Duration {
@@ -206,8 +229,8 @@ mod tests {
         let now = Instant::now();
         assert_eq!(links.take(1, &packet(0), now), Some(DIRECTION));
         assert_eq!(links.next_due(), None);
-        links.count(DIRECTION, true);
-        links.count(DIRECTION, false);
+        links.count(DIRECTION, 24, true);
+        links.count(DIRECTION, 24, false);
         let traffic = links.traffic(DIRECTION);
         assert_eq!((traffic.passed, traffic.lost, traffic.dropped), (1, 0, 1));
     }
@@ -308,6 +331,23 @@ mod tests {
         assert_eq!(links.traffic(DIRECTION).dropped, 5);
         let arrived = std::iter::from_fn(|| links.due(now + delay)).count();
         assert_eq!(arrived, IN_FLIGHT_MAX);
+    }
+
+    #[test]
+    fn a_link_of_limited_bandwidth_sends_one_packet_after_the_other_and_queues_few() {
+        // A packet takes 10 ms.
+        let link = Link {
+            bytes_per_second: Some(2_400),
+            ..Link::default()
+        };
+        let mut links = links(0, link);
+        let now = Instant::now();
+        for number in 0..30 {
+            assert_eq!(links.take(1, &packet(number), now), None);
+        }
+        assert_eq!(links.traffic(DIRECTION).dropped, 9);
+        let arrived = std::iter::from_fn(|| links.due(now + milliseconds(55))).count();
+        assert_eq!(arrived, 5);
     }
 
     #[test]

@@ -90,6 +90,7 @@ impl Network {
         for direction in links.all_directions() {
             let traffic = links.traffic(direction);
             all.passed += traffic.passed;
+            all.passed_bytes += traffic.passed_bytes;
             all.lost += traffic.lost;
             all.dropped += traffic.dropped;
         }

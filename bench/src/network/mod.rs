@@ -7,7 +7,7 @@
 //! lack.
 //!
 //! Limits of the simulation: packets of one direction never overtake each other, so one with
-//! much jitter delays the following ones. Bandwidth is unlimited. Packets are neither corrupted
+//! much jitter delays the following ones. Packets are neither corrupted
 //! nor duplicated, which TCP would hide anyway.
 
 #[cfg(target_os = "linux")]
@@ -38,6 +38,8 @@ pub struct Link {
     pub delay: Duration,
     /// The delay varies by up to this time in both directions.
     pub jitter: Duration,
+    /// Bandwidth, if it is limited. Packets that would wait for more than 200 ms are dropped.
+    pub bytes_per_second: Option<u32>,
 }
 
 impl Link {
@@ -46,6 +48,7 @@ impl Link {
         lost: 1.0,
         delay: Duration::ZERO,
         jitter: Duration::ZERO,
+        bytes_per_second: None,
     };
 }
 
@@ -54,6 +57,8 @@ impl Link {
 pub struct Traffic {
     /// Delivered packets.
     pub passed: u64,
+    /// Their bytes, with the headers.
+    pub passed_bytes: u64,
     /// Packets dropped because of [`Link::lost`].
     pub lost: u64,
     /// Packets dropped because the queue or the receiver's device was full.

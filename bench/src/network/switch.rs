@@ -173,5 +173,5 @@ fn deliver(devices: &[Option<SyncDevice>], links: &mut Links, direction: Directi
     let device = devices[direction.to as usize - 1].as_ref();
     // Fails if the device is full or down; packets are never written in part.
     let taken = device.is_some_and(|device| device.send(packet).is_ok());
-    links.count(direction, taken);
+    links.count(direction, packet.len(), taken);
 }

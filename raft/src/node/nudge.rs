@@ -17,6 +17,7 @@ use crate::limits::NUDGES_PER_ROUND_MAX;
 use crate::log::activity::Selection;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
+use crate::types::ReplicaId;
 
 /// How often leaders check; a replica that stays where it is between two checks has stalled.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -55,10 +56,11 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
             if node.learner_pace.has_waiting(group.id) {
                 continue;
             }
-            let Some(position) = group
-                .raft
-                .slowest_follower(|replica| node.is_replica_alive(replica))
-            else {
+            // Behind a link that is full, a replica only waits for its turn.
+            let could_move = |replica: ReplicaId| {
+                node.is_replica_alive(replica) && !node.transport.is_backed_up(replica.broker)
+            };
+            let Some(position) = group.raft.slowest_follower(could_move) else {
                 continue;
             };
             if before.get(&group.id) == Some(&position) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_storage::GroupId;
 use futures_util::future::Either;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::EmptyNode;
@@ -37,9 +37,9 @@ use crate::replication::parts::split;
 use crate::transport::{Message, Transport, TransportError};
 use crate::types::ReplicaId;
 
-/// An append that is not answered in this time is sent again.
+/// An append that is not answered this long after it should have arrived is sent again.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// A snapshot that is not answered in this time is sent again.
+/// The same for a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the clients of one group.
@@ -91,6 +91,15 @@ impl Client {
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + 'static {
         self.transport.request(self.target.broker, message, timeout)
+    }
+
+    async fn request_in_turn(
+        &self,
+        message: Message,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
+        let to = self.target.broker;
+        self.transport.request_in_turn(to, message, timeout).await
     }
 
     /// Waits until entries of so many bytes may be sent, which those for voters may at once.
@@ -222,12 +231,8 @@ impl NetStreamAppend<Types> for Client {
                 let message = messages::encode_append(client.group.0, client.target, append);
                 let bytes = message.payload.iter().map(Bytes::len).sum();
                 let permit = client.admit(bytes, entries, committed).await;
-                client
-                    .transport
-                    .wait_for_room(client.target.broker, bytes)
-                    .await;
                 // Queued here, in order; only the reply is awaited later.
-                let reply = client.request(message, APPEND_TIMEOUT);
+                let reply = client.request_in_turn(message, APPEND_TIMEOUT).await;
                 async move {
                     let reply = match permit {
                         Some(permit) => permit.until(reply).await,
@@ -285,7 +290,7 @@ impl NetSnapshot<Types> for Client {
         let mut message = self.message(kind::SNAPSHOT, codec::encode_message(&header));
         message.payload.push(snapshot.snapshot);
         let reply = tokio::select! {
-            reply = self.request(message, SNAPSHOT_TIMEOUT) => reply,
+            reply = self.request_in_turn(message, SNAPSHOT_TIMEOUT).flatten() => reply,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let reply =

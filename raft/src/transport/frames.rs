@@ -98,11 +98,18 @@ pub(crate) enum WireError {
     Io(#[from] std::io::Error),
 }
 
+impl Message {
+    /// Bytes of its frame.
+    pub(crate) fn wire_bytes(&self) -> usize {
+        let payload: usize = self.payload.iter().map(Bytes::len).sum();
+        LENGTH_BYTES + HEAD_BYTES + self.header.len() + payload
+    }
+}
+
 impl Frame {
     /// Bytes on the wire, the length field included.
     pub(crate) fn wire_bytes(&self) -> usize {
-        let payload: usize = self.message.payload.iter().map(Bytes::len).sum();
-        LENGTH_BYTES + HEAD_BYTES + self.message.header.len() + payload
+        self.message.wire_bytes()
     }
 
     pub(crate) fn heartbeat(heartbeat: &Heartbeat) -> Frame {

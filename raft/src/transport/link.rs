@@ -1,10 +1,14 @@
 //! The two connections between a pair of nodes, as their senders hold them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::frames::{Frame, FrameType};
 use super::handshake::Identity;
-use super::outbox::Outbox;
-use super::pending::Pending;
+use super::outbox::{Outbox, Share};
+use super::pending::{Pending, ReplyReceiver};
+use super::{BULK_KIND_MIN, Message, TransportError};
+use crate::limits::LINK_BYTES_PER_SECOND_MIN;
 
 /// A connection dialed from here: requests out, replies in.
 pub(crate) struct Outgoing {
@@ -24,6 +28,40 @@ pub(crate) struct Incoming {
 }
 
 impl Outgoing {
+    /// Queues a request at once.
+    pub(crate) fn request(
+        &self,
+        message: Message,
+        share: Share,
+        timeout: Duration,
+    ) -> Result<ReplyReceiver, TransportError> {
+        let (id, receiver) = self.pending.add(timeout)?;
+        let control = message.kind < BULK_KIND_MIN;
+        let frame = Frame {
+            frame_type: FrameType::Request,
+            id,
+            message,
+        };
+        if let Err(error) = self.outbox.push_with(frame, share, control) {
+            self.pending.resolve(id, Err(error));
+        }
+        Ok(receiver)
+    }
+
+    /// Queues a request when it is its turn. It has `timeout` and the time that a slow link needs for it and all before it: a
+    /// request that has timed out is still sent, and with its repetitions the link would carry nothing else.
+    pub(crate) async fn request_in_turn(
+        &self,
+        message: Message,
+        timeout: Duration,
+    ) -> Result<ReplyReceiver, TransportError> {
+        let bytes = message.wire_bytes();
+        let share = self.outbox.wait_for_turn(bytes).await;
+        let on_its_way = (self.outbox.bytes() + bytes) / LINK_BYTES_PER_SECOND_MIN;
+        let timeout = timeout + Duration::from_secs(on_its_way as u64);
+        self.request(message, share, timeout)
+    }
+
     pub(crate) fn close(&self) {
         self.outbox.close();
         self.pending.close();

@@ -43,7 +43,9 @@ use tokio::time::Instant;
 use self::addresses::Addresses;
 use self::frames::{Frame, FrameType};
 use self::handshake::{Hello, Identity, PROTOCOL_VERSION};
+use self::link::Outgoing;
 use self::peer::Peer;
+use self::pending::ReplyReceiver;
 use self::secured::Security;
 use self::sockets::TcpListener;
 use crate::address::HostPort;
@@ -234,30 +236,28 @@ impl Transport {
         message: Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
-        let queued = self.queue_request(to, message, timeout);
-        async move { queued?.await.unwrap_or(Err(TransportError::Lost)) }
+        let link = self.outgoing(to);
+        reply(link.and_then(|link| link.request(message, None, timeout)))
     }
 
-    fn queue_request(
+    /// As [`Transport::request`], for what may be more than the link carries: resolves when the request is queued, which large
+    /// ones are in turn. The time that it takes to send does not count as part of `timeout`.
+    pub async fn request_in_turn(
         &self,
         to: u32,
         message: Message,
         timeout: Duration,
-    ) -> Result<pending::ReplyReceiver, TransportError> {
-        let peer = self.shared.peer(to).ok_or(TransportError::Unreachable)?;
-        let link = peer.outgoing.load();
-        let link = link.as_ref().ok_or(TransportError::Unreachable)?;
-        let (id, receiver) = link.pending.add(timeout)?;
-        let control = message.kind < BULK_KIND_MIN;
-        let frame = Frame {
-            frame_type: FrameType::Request,
-            id,
-            message,
-        };
-        if let Err(error) = link.outbox.push(frame, control) {
-            link.pending.resolve(id, Err(error));
-        }
-        Ok(receiver)
+    ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
+        reply(match self.outgoing(to) {
+            Ok(link) => link.request_in_turn(message, timeout).await,
+            Err(error) => Err(error),
+        })
+    }
+
+    fn outgoing(&self, to: u32) -> Result<Arc<Outgoing>, TransportError> {
+        let peer = self.shared.peer(to);
+        let link = peer.and_then(|peer| peer.outgoing.load_full());
+        link.ok_or(TransportError::Unreachable)
     }
 
     /// Queues a message that needs no reply. Returns whether it was queued.
@@ -277,17 +277,10 @@ impl Transport {
             .is_some_and(|link| link.outbox.push(frame, control).is_ok())
     }
 
-    /// Waits until `bytes` more may be queued for the peer. Returns at once if it is not connected.
-    pub async fn wait_for_room(&self, to: u32, bytes: usize) {
-        let link = self
-            .shared
-            .peer(to)
-            .and_then(|peer| peer.outgoing.load_full());
-        if let Some(link) = link {
-            link.outbox
-                .wait_for_room(bytes.saturating_add(frames::HEAD_BYTES + frames::LENGTH_BYTES))
-                .await;
-        }
+    /// Whether requests to the peer wait for their turn.
+    pub fn is_backed_up(&self, to: u32) -> bool {
+        self.outgoing(to)
+            .is_ok_and(|link| link.outbox.is_backed_up())
     }
 
     /// Clock that the live nodes agree on.
@@ -462,6 +455,10 @@ impl Transport {
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         tasks.shutdown().await;
     }
+}
+
+async fn reply(queued: Result<ReplyReceiver, TransportError>) -> Result<Message, TransportError> {
+    queued?.await.unwrap_or(Err(TransportError::Lost))
 }
 
 impl Shared {

@@ -17,11 +17,13 @@ const LOSSY: Link = Link {
     lost: 0.1,
     delay: Duration::ZERO,
     jitter: Duration::ZERO,
+    bytes_per_second: None,
 };
 const SLOW: Link = Link {
     lost: 0.0,
     delay: Duration::from_millis(50),
     jitter: Duration::from_millis(20),
+    bytes_per_second: None,
 };
 
 /// Plays one schedule, and waits until the cluster has recovered from it.

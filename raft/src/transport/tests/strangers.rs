@@ -398,7 +398,8 @@ async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
                 .notify(2, message(BULK_KIND_MIN - 1, group, ""))
         );
     }
-    let ready = one.transport.wait_for_room(2, 8 << 20);
+    let large = message(KIND_ECHO, 0, vec![0; 8 << 20]);
+    let ready = one.transport.request_in_turn(2, large, SOON);
     let mut ready = std::pin::pin!(ready);
     assert!(
         timeout(Duration::from_millis(300), ready.as_mut())
@@ -416,7 +417,7 @@ async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
             groups.push(frame.message.group);
         }
     }
-    timeout(SOON, ready).await.expect("there is room");
+    drop(timeout(SOON, ready).await.expect("there is room"));
     let (control, rest): (Vec<u64>, Vec<u64>) = groups.iter().partition(|group| **group >= 5000);
     assert_eq!(control, [5000, 5001, 5002]);
     assert!(rest.is_sorted() && rest.len() == bulk as usize);
