@@ -54,6 +54,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Arc<Nodes>,
     /// Whether all topics are there.
     pub(crate) is_formed: AtomicBool,
+    /// Whether faults have begun.
+    pub(crate) has_faults: AtomicBool,
     /// Whether all faults have ended. Clients cause none of their own then.
     pub(crate) is_mended: AtomicBool,
     /// Whether clients begin new work.
@@ -80,6 +82,7 @@ impl Cluster {
         Arc::new(Cluster {
             nodes: Arc::new(Nodes::new(seed, shape, Breakage::None)),
             is_formed: AtomicBool::new(false),
+            has_faults: AtomicBool::new(false),
             is_mended: AtomicBool::new(false),
             writing: AtomicBool::new(true),
             busy: AtomicUsize::new(0),

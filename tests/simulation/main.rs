@@ -24,6 +24,7 @@ mod faults;
 mod group_history;
 mod history;
 mod members;
+mod mover;
 #[path = "../../raft/tests/simulation/nodes.rs"]
 mod nodes;
 mod oracle;

@@ -21,7 +21,7 @@ use super::cluster::{
 };
 use super::faults::Faults;
 use super::nodes::{name, step};
-use super::{consumer, copiers, history, members, producer, sharers, trace, transactions};
+use super::{consumer, copiers, history, members, mover, producer, sharers, trace, transactions};
 
 const FORMED_MS_MAX: u64 = 30_000;
 /// Faults happen for so long.
@@ -169,6 +169,10 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
     }
+    // Partitions that stay where they are see more of the other faults.
+    if cluster.random(0..2) == 0 {
+        spawn(Box::pin(mover::run(cluster.clone())));
+    }
     cluster.is_formed.store(true, Ordering::Relaxed);
     consumer::read_the_rest(cluster, &TRANSACTIONAL_IDS[1..]).await;
     std::future::pending().await
@@ -221,6 +225,7 @@ impl Run<'_> {
                     .chain([&COPIES])
                     .all(|place| cluster.replicas(*place).is_some())
         })?;
+        cluster.has_faults.store(true, Ordering::Relaxed);
         let faults_until = trace::now_ms() + FAULTS_MS;
         let mut faults = Faults::new(cluster.nodes.clone(), seed, faults_until);
         while trace::now_ms() < faults_until {
