@@ -1,4 +1,4 @@
-//! What may help after a command has failed: the doctor's advice if brokers can't be reached, or the topic that was probably meant.
+//! What may help after a command has failed: the doctor's advice if brokers can't be reached, or the topic or config that was probably meant.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,6 +8,8 @@ use drave_client::{Cluster, NO_SUCH_TOPIC};
 use super::doctor;
 use super::output::{causes, print_message};
 use crate::inspect::topics;
+use crate::metadata::state::group_configs::GROUP_CONFIGS;
+use crate::metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
 use crate::spelling::nearest;
 
 /// For the list of topics.
@@ -19,10 +21,11 @@ pub(super) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     if IS_PRINTED.load(Ordering::Relaxed) {
         return;
     }
-    let hint = match missing_topic(&causes(error)) {
+    let causes = causes(error);
+    let hint = match missing_topic(&causes) {
         Some(missing) => other_topic(cluster, missing).await,
         None if cluster.is_unreachable() => doctor::hint(cluster).await,
-        None => None,
+        None => other_config(&causes),
     };
     if let Some(hint) = hint {
         IS_PRINTED.store(true, Ordering::Relaxed);
@@ -42,6 +45,24 @@ async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     let lines = topics::list(&listed.await.ok()?.ok()?);
     let near = nearest(missing, lines.iter().map(|line| &*line.name))?;
     Some(format!("did you mean `{near}`?"))
+}
+
+/// By the words of the refusal, which are Kafka's.
+fn other_config(error: &str) -> Option<String> {
+    let (owner, name) = error.split_once(" config name: ")?;
+    let name = name.split_whitespace().next()?;
+    let near = match owner.rsplit(' ').next()? {
+        "topic" => nearest(name, TOPIC_CONFIGS.iter().map(|it| it.name)),
+        "group" => nearest(name, GROUP_CONFIGS.iter().map(|it| it.name)),
+        _ => nearest(
+            name,
+            TOPIC_CONFIGS
+                .iter()
+                .chain(&*BROKER_CONFIGS)
+                .map(|it| it.broker_name),
+        ),
+    };
+    Some(format!("did you mean `{}`?", near?))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{DefaultBodyLimit, Extension, FromRequest, Path, State};
+use axum::extract::{DefaultBodyLimit, Extension, FromRequest, State};
 use axum::http::StatusCode;
 use axum::routing::{patch, post};
 use axum::{Json, Router};
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::Console;
 use super::api::{Answer, Fresh};
-use super::failure::Failure;
+use super::failure::{Failure, Named};
 use crate::config::ConsoleChange;
 use crate::http::Visitor;
 use crate::inspect::configs::Owner;
@@ -107,7 +107,7 @@ async fn create_topic(
 async fn delete_topic(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
     topics::delete(&console.cluster(&visitor), &topic).await?;
@@ -129,7 +129,7 @@ struct TopicChange {
 async fn alter_topic(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
     Body(change): Body<TopicChange>,
 ) -> Answer<Value> {
     let cluster = console.cluster(&visitor);
@@ -185,9 +185,10 @@ struct BrokerChange {
 async fn alter_broker(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(broker): Path<u32>,
+    Named(broker): Named<u32>,
     Body(change): Body<BrokerChange>,
 ) -> Answer<Value> {
+    console.check_broker(broker)?;
     alter(&console, &visitor, Owner::Broker(broker), change.configs).await?;
     Ok(Fresh(json!({ "broker": broker })))
 }
@@ -204,7 +205,7 @@ async fn alter_brokers(
 async fn write_record(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
     Body(record): Body<JsonFields>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Produce)?;
@@ -236,7 +237,7 @@ struct Reset {
 async fn reset_offsets(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(name): Path<String>,
+    Named(name): Named<String>,
     Body(wanted): Body<Reset>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Offsets)?;
@@ -277,7 +278,7 @@ struct Moves {
 async fn begin_moves(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
     Body(moves): Body<Moves>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Moves)?;
@@ -291,7 +292,7 @@ async fn begin_moves(
 async fn cancel_moves(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Moves)?;
     let cluster = console.cluster(&visitor);

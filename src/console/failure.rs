@@ -1,7 +1,7 @@
 //! Why there is no answer, as JSON.
 
 use axum::Json;
-use axum::extract::{FromRequestParts, Query};
+use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
@@ -35,6 +35,13 @@ impl Failure {
         Failure {
             status: StatusCode::FORBIDDEN,
             reason: format!("the user needs an ACL: {acl}"),
+        }
+    }
+
+    pub(super) fn not_found(reason: impl ToString) -> Failure {
+        Failure {
+            status: StatusCode::NOT_FOUND,
+            reason: reason.to_string(),
         }
     }
 
@@ -98,5 +105,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Asked<T>, Failure> {
         let query = Query::<T>::try_from_uri(&parts.uri);
         query.map(|Query(asked)| Asked(asked)).map_err(Failure::bad)
+    }
+}
+
+/// What a request names in its path.
+pub(super) struct Named<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T> {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Named<T>, Failure> {
+        let path = Path::<T>::from_request_parts(parts, state).await;
+        path.map(|Path(named)| Named(named)).map_err(Failure::bad)
     }
 }

@@ -31,9 +31,9 @@ const COUNT: usize = 50;
 /// The newest records, newest first. Other places are those of `drave consume --from`.
 const NEWEST: &str = "newest";
 
-/// What is looked for.
+/// What is looked for. A mistyped field is refused: without its filter all records would seem to fit.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Wanted {
     /// Only of this one.
     partition: Option<i32>,

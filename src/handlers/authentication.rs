@@ -20,7 +20,7 @@ use super::metadata::wait_caught_up;
 use crate::broker::Broker;
 use crate::log_message_rate;
 use crate::security::accounts::{self, ADMIN, Accounts};
-use crate::security::login::{Mechanism, Proof, Step};
+use crate::security::login::{ANY_MECHANISM, Mechanism, Proof, Step};
 use crate::security::oauth::INVALID_TOKEN;
 use crate::security::scram::{self, First, Refused};
 use crate::server::{CloseConnection, Connection, Outcome, Response};
@@ -58,7 +58,9 @@ pub(crate) async fn sasl_handshake(
     let chosen = offered.iter().find(|it| it.name() == &*request.mechanism);
     let error = match chosen {
         _ if !login.may_begin() => {
-            if let Some(withheld) = log_message_rate::pass("client wants to authenticate") {
+            if &*request.mechanism != ANY_MECHANISM
+                && let Some(withheld) = log_message_rate::pass("client wants to authenticate")
+            {
                 let client = context.client;
                 warn!(%client, withheld, "the client wants to authenticate: it need not, or has already");
             }

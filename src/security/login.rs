@@ -22,6 +22,9 @@ pub(crate) fn is_before_login(api_key: i16) -> bool {
     BEFORE.iter().any(|api| *api as i16 == api_key)
 }
 
+/// The mechanism that the doctor asks for, to learn which there are. It is none.
+pub(crate) const ANY_MECHANISM: &str = "?";
+
 /// A way to log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mechanism {

@@ -87,6 +87,9 @@ fn every_broker_shows_the_records_and_groups_of_all() {
         ("topics/orders/records?next=up,9.9", "400"),
         ("topics/orders/records/0/999999", "404"),
         ("topics?page=-1", "400"),
+        ("topics/orders/records?valeu=a", "400"),
+        ("brokers/9", "404"),
+        ("brokers/x", "400"),
         ("none", "404"),
     ] {
         assert_eq!(ask(&http, path, &[]).1, status, "{path}");

@@ -189,6 +189,7 @@ fn a_bundle_says_how_the_cluster_is_and_names_nobody() {
     }
     assert!(metrics.contains("topic=\"salaries\"") && all.contains("salaries-0: GroupStatus"));
     assert!(!all.contains("much"), "records are nobody's business");
+    assert!(!all.contains("wants to authenticate"), "it only asks");
     let (_, metrics, all) = read(&["--anonymize"]);
     assert!(metrics.contains("topic=\"topic-"), "{metrics}");
     assert!(
@@ -260,6 +261,10 @@ fn a_command_that_fails_says_what_may_help() {
         assert_eq!(said, "did you mean `orders`?", "{command:?}");
     }
     assert_eq!(hint(&["topic", "describe", "payments"]), "");
+    let said = hint(&["topic", "alter", "orders", "--config", "retention.m=5"]);
+    assert_eq!(said, "did you mean `retention.ms`?");
+    let said = hint(&["cluster", "config", "--config", "balancer.enabel=false"]);
+    assert_eq!(said, "did you mean `balancer.enable`?");
 
     cluster.node_mut(1).kill();
     let (advice, _) = advice(&["--bootstrap", &address]);

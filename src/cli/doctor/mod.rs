@@ -30,6 +30,7 @@ use crate::inspect::controller::ASK_TIMEOUT;
 use crate::inspect::health::health_of;
 use crate::inspect::next_steps;
 use crate::inspect::overview::{Overview, State, load_free_disk_space, overview};
+use crate::security::login::ANY_MECHANISM;
 
 /// Time for a hint to a command that has failed.
 const HINT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -225,7 +226,7 @@ fn words(port: &Port) -> String {
 async fn asks_for_login(connection: &Connection) -> Option<String> {
     // Where nobody logs in, it is refused for another reason than the name.
     const UNSUPPORTED_MECHANISM: i16 = 33;
-    let request = SaslHandshakeRequest::default().with_mechanism(str_bytes("?"));
+    let request = SaslHandshakeRequest::default().with_mechanism(str_bytes(ANY_MECHANISM));
     let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
     let offered: Vec<String> = answer.mechanisms.iter().map(ToString::to_string).collect();
     let is_wanted = answer.error_code == UNSUPPORTED_MECHANISM && !offered.is_empty();

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::{Extension, Path, State};
+use axum::extract::{Extension, State};
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
-use crate::console::failure::Failure;
+use crate::console::failure::{Failure, Named};
 use crate::console::sharing::Question;
 use crate::console::{Console, history};
 use crate::http::Visitor;
@@ -101,8 +101,9 @@ pub(super) async fn moves(
 pub(super) async fn broker(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(broker): Path<u32>,
+    Named(broker): Named<u32>,
 ) -> Answer<Value> {
+    console.check_broker(broker)?;
     let all = configs::all(&console.cluster(&visitor), Owner::Broker(broker)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Extension, Path, State};
+use axum::extract::{Extension, State};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::broker::Broker;
-use crate::console::failure::{Asked, Failure};
+use crate::console::failure::{Asked, Failure, Named};
 use crate::console::paging::Page;
 use crate::console::sharing::Question;
 use crate::console::{Console, history, lag_history};
@@ -57,7 +57,7 @@ pub(super) async fn list(
 pub(super) async fn describe(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(group): Path<String>,
+    Named(group): Named<String>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
@@ -106,7 +106,7 @@ fn may_see(rights: &Rights, group: &str) -> bool {
 pub(super) async fn lag(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(group): Path<String>,
+    Named(group): Named<String>,
 ) -> Answer<Value> {
     if !may_see(&console.rights(&visitor), &group) {
         return Err(Failure::lacks_acl("describe on the group"));

@@ -4,8 +4,8 @@ mod cluster;
 mod groups;
 mod topics;
 
+use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
-use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
@@ -37,10 +37,7 @@ pub(super) fn routes() -> Router<Console> {
 }
 
 async fn nothing() -> Failure {
-    Failure {
-        status: StatusCode::NOT_FOUND,
-        reason: "there is no such path".to_owned(),
-    }
+    Failure::not_found("there is no such path")
 }
 
 /// What is true now, and may not be later.
@@ -56,6 +53,15 @@ impl<T: Serialize> IntoResponse for Fresh<T> {
 pub(super) type Answer<T> = Result<Fresh<T>, Failure>;
 
 impl Console {
+    /// Fails unless the broker belongs to the cluster, whether it is up or not.
+    pub(super) fn check_broker(&self, broker: u32) -> Result<(), Failure> {
+        let metadata = &self.broker.metadata;
+        if metadata.is_current() && !metadata.image().brokers.contains_key(&broker) {
+            return Err(Failure::not_found(format!("there is no broker {broker}")));
+        }
+        Ok(())
+    }
+
     pub(super) fn cluster(&self, visitor: &Visitor) -> Cluster {
         let sender = Sender {
             principal: visitor.principal.clone(),

@@ -1,13 +1,12 @@
 //! Topics, their partitions and records.
 
-use axum::extract::{Extension, Path, State};
-use axum::http::StatusCode;
+use axum::extract::{Extension, State};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Answer, Fresh};
 use crate::console::Console;
-use crate::console::failure::{Asked, Failure};
+use crate::console::failure::{Asked, Failure, Named};
 use crate::console::paging::Page;
 use crate::console::records::{self, Wanted};
 use crate::console::sharing::Question;
@@ -49,7 +48,7 @@ pub(super) async fn list(
 pub(super) async fn describe(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
@@ -72,7 +71,7 @@ pub(super) async fn describe(
 pub(super) async fn configs(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
 ) -> Answer<Value> {
     let all = configs::all(&console.cluster(&visitor), Owner::Topic(&topic)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
@@ -85,7 +84,7 @@ pub(super) async fn configs(
 pub(super) async fn find_records(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path(topic): Path<String>,
+    Named(topic): Named<String>,
     Asked(wanted): Asked<Wanted>,
 ) -> Answer<records::Found> {
     let _permit = console.searches.acquire().await;
@@ -98,13 +97,11 @@ pub(super) async fn find_records(
 pub(super) async fn one_record(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,
-    Path((topic, partition, offset)): Path<(String, i32, i64)>,
+    Named((topic, partition, offset)): Named<(String, i32, i64)>,
 ) -> Answer<Shown> {
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&visitor);
     let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;
-    found.map(Fresh).ok_or_else(|| Failure {
-        status: StatusCode::NOT_FOUND,
-        reason: format!("{topic}-{partition} has no record {offset}"),
-    })
+    let none = || Failure::not_found(format!("{topic}-{partition} has no record {offset}"));
+    found.map(Fresh).ok_or_else(none)
 }
