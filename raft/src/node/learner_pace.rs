@@ -16,7 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use drave_storage::{GroupId, Unpoisoned};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::limits::LEARNER_BYTES_IN_FLIGHT_MAX;
 use crate::types::ReplicaId;
@@ -215,16 +215,17 @@ pub(crate) struct OnItsWay {
 }
 
 impl OnItsWay {
-    /// Waits for the answer. The turn ends before it, if the learner's broker takes too long.
-    pub(crate) async fn until<T>(mut self, answer: impl Future<Output = T>) -> T {
-        let mut answer = pin!(answer);
-        if self.turn.is_some() {
-            match timeout(TURN_MAX, &mut answer).await {
-                Ok(answer) => return answer,
-                Err(_) => drop(self.turn.take()),
+    /// Waits for a step of an append, which may be one to a learner. Its turn ends first, if the learner's link or broker takes
+    /// too long.
+    pub(crate) async fn wait<T>(append: &mut Option<OnItsWay>, step: impl Future<Output = T>) -> T {
+        let mut step = pin!(step);
+        if let Some(append) = append.as_mut().filter(|it| it.turn.is_some()) {
+            match timeout_at(append.since + TURN_MAX, &mut step).await {
+                Ok(outcome) => return outcome,
+                Err(_) => append.turn = None,
             }
         }
-        answer.await
+        step.await
     }
 }
 

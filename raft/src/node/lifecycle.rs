@@ -163,6 +163,7 @@ async fn open(
         transport: inner.transport.clone(),
         elections: inner.elections.clone(),
         commit_notice_wait: spec.commit_notice_wait,
+        takes_turns: spec.purge_behind_checkpoints.is_none(),
         learners: learners.clone(),
         votes: votes.clone(),
         pace: inner.learner_pace.clone(),

@@ -56,14 +56,16 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
             if node.learner_pace.has_waiting(group.id) {
                 continue;
             }
-            // Behind a link that is full, a replica only waits for its turn.
-            let could_move = |replica: ReplicaId| {
-                node.is_replica_alive(replica) && !node.transport.is_backed_up(replica.broker)
-            };
-            let Some(position) = group.raft.slowest_follower(could_move) else {
+            let is_alive = |replica| node.is_replica_alive(replica);
+            let Some(position) = group.raft.slowest_follower(is_alive) else {
                 continue;
             };
-            if before.get(&group.id) == Some(&position) {
+            // Behind a link that is full, a replica may only wait for its turn.
+            let could_move =
+                |it: ReplicaId| is_alive(it) && !node.transport.is_backed_up(it.broker);
+            if before.get(&group.id) == Some(&position)
+                && group.raft.slowest_follower(could_move) == Some(position)
+            {
                 stalled.push(group);
             } else {
                 behind.insert(group.id, position);

@@ -48,6 +48,8 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<Transport>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) commit_notice_wait: Duration,
+    /// Whether its appends wait for their turn on a full link. Those of a group with a short log don't: all others may depend on it.
+    pub(crate) takes_turns: bool,
     pub(crate) learners: Arc<Learners>,
     pub(crate) votes: Arc<Votes>,
     pub(crate) pace: Arc<LearnerPace>,
@@ -63,6 +65,7 @@ impl RaftNetworkFactory<Types> for Network {
             transport: self.transport.clone(),
             elections: self.elections.clone(),
             commit_notice_wait: self.commit_notice_wait,
+            takes_turns: self.takes_turns,
             learners: self.learners.clone(),
             votes: self.votes.clone(),
             pace: self.pace.clone(),
@@ -78,6 +81,7 @@ pub(crate) struct Client {
     transport: Arc<Transport>,
     elections: Arc<Elections>,
     commit_notice_wait: Duration,
+    takes_turns: bool,
     learners: Arc<Learners>,
     votes: Arc<Votes>,
     pace: Arc<LearnerPace>,
@@ -93,13 +97,15 @@ impl Client {
         self.transport.request(self.target.broker, message, timeout)
     }
 
-    async fn request_in_turn(
+    async fn request_bulk(
         &self,
         message: Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
-        let to = self.target.broker;
-        self.transport.request_in_turn(to, message, timeout).await
+        let (to, in_turn) = (self.target.broker, self.takes_turns);
+        self.transport
+            .request_bulk(to, message, in_turn, timeout)
+            .await
     }
 
     /// Waits until entries of so many bytes may be sent, which those for voters may at once.
@@ -230,14 +236,12 @@ impl NetStreamAppend<Types> for Client {
                 let committed = committed.map(EntryId::index);
                 let message = messages::encode_append(client.group.0, client.target, append);
                 let bytes = message.payload.iter().map(Bytes::len).sum();
-                let permit = client.admit(bytes, entries, committed).await;
+                let mut permit = client.admit(bytes, entries, committed).await;
                 // Queued here, in order; only the reply is awaited later.
-                let reply = client.request_in_turn(message, APPEND_TIMEOUT).await;
+                let queued = client.request_bulk(message, APPEND_TIMEOUT);
+                let reply = OnItsWay::wait(&mut permit, queued).await;
                 async move {
-                    let reply = match permit {
-                        Some(permit) => permit.until(reply).await,
-                        None => reply.await,
-                    };
+                    let reply = OnItsWay::wait(&mut permit, reply).await;
                     (append_result(reply), is_last)
                 }
             })
@@ -290,7 +294,7 @@ impl NetSnapshot<Types> for Client {
         let mut message = self.message(kind::SNAPSHOT, codec::encode_message(&header));
         message.payload.push(snapshot.snapshot);
         let reply = tokio::select! {
-            reply = self.request_in_turn(message, SNAPSHOT_TIMEOUT).flatten() => reply,
+            reply = self.request_bulk(message, SNAPSHOT_TIMEOUT).flatten() => reply,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let reply =

@@ -8,7 +8,7 @@ use super::handshake::Identity;
 use super::outbox::{Outbox, Share};
 use super::pending::{Pending, ReplyReceiver};
 use super::{BULK_KIND_MIN, Message, TransportError};
-use crate::limits::LINK_BYTES_PER_SECOND_MIN;
+use crate::limits::{BACKLOG_FRAME_BYTES_MIN, LINK_BYTES_PER_SECOND_MIN};
 
 /// A connection dialed from here: requests out, replies in.
 pub(crate) struct Outgoing {
@@ -48,15 +48,20 @@ impl Outgoing {
         Ok(receiver)
     }
 
-    /// Queues a request when it is its turn. It has `timeout` and the time that a slow link needs for it and all before it: a
+    /// Queues a request when there is room. It has `timeout` and the time that a slow link needs for it and all before it: a
     /// request that has timed out is still sent, and with its repetitions the link would carry nothing else.
-    pub(crate) async fn request_in_turn(
+    pub(crate) async fn request_bulk(
         &self,
         message: Message,
+        in_turn: bool,
         timeout: Duration,
     ) -> Result<ReplyReceiver, TransportError> {
         let bytes = message.wire_bytes();
-        let share = self.outbox.wait_for_turn(bytes).await;
+        let mut share = None;
+        if in_turn && bytes >= BACKLOG_FRAME_BYTES_MIN {
+            share = self.outbox.wait_for_turn(bytes).await;
+        }
+        self.outbox.wait_for_room(bytes).await;
         let on_its_way = (self.outbox.bytes() + bytes) / LINK_BYTES_PER_SECOND_MIN;
         let timeout = timeout + Duration::from_secs(on_its_way as u64);
         self.request(message, share, timeout)

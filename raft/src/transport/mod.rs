@@ -240,16 +240,17 @@ impl Transport {
         reply(link.and_then(|link| link.request(message, None, timeout)))
     }
 
-    /// As [`Transport::request`], for what may be more than the link carries: resolves when the request is queued, which large
-    /// ones are in turn. The time that it takes to send does not count as part of `timeout`.
-    pub async fn request_in_turn(
+    /// As [`Transport::request`], for what may be more than the link carries: resolves when the request is queued, for which
+    /// a large one that goes `in_turn` waits behind all such. The time that it takes to send does not count as part of `timeout`.
+    pub async fn request_bulk(
         &self,
         to: u32,
         message: Message,
+        in_turn: bool,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
         reply(match self.outgoing(to) {
-            Ok(link) => link.request_in_turn(message, timeout).await,
+            Ok(link) => link.request_bulk(message, in_turn, timeout).await,
             Err(error) => Err(error),
         })
     }

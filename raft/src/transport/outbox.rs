@@ -19,9 +19,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use super::frames::{Frame, Heartbeat};
 use super::{TransportError, lock};
 use crate::limits::{
-    BACKLOG_BYTES_MAX, BACKLOG_FRAME_BYTES_MIN, FRAME_BYTES_MAX, OUTBOX_BYTES_MAX,
-    OUTBOX_CONTROL_BYTES_EXTRA, WRITE_BATCH_BYTES, WRITE_BATCH_FRAMES_MAX, WRITE_COPY_BYTES_MAX,
-    WRITE_SLICES_MAX,
+    BACKLOG_BYTES_MAX, FRAME_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_CONTROL_BYTES_EXTRA,
+    WRITE_BATCH_BYTES, WRITE_BATCH_FRAMES_MAX, WRITE_COPY_BYTES_MAX, WRITE_SLICES_MAX,
 };
 
 /// The part of [`BACKLOG_BYTES_MAX`] that a frame has, if any, until the socket has taken it.
@@ -116,15 +115,10 @@ impl Outbox {
         }
     }
 
-    /// Waits until it is the turn of a frame of so many bytes and it fits into the queue, or the connection is closed.
+    /// Waits until it is the turn of a frame of so many bytes, or the connection is closed.
     pub(crate) async fn wait_for_turn(&self, bytes: usize) -> Share {
-        let mut share = None;
-        if bytes >= BACKLOG_FRAME_BYTES_MIN {
-            let bytes = bytes.min(BACKLOG_BYTES_MAX) as u32;
-            share = self.backlog.clone().acquire_many_owned(bytes).await.ok();
-        }
-        self.wait_for_room(bytes).await;
-        share
+        let bytes = bytes.min(BACKLOG_BYTES_MAX) as u32;
+        self.backlog.clone().acquire_many_owned(bytes).await.ok()
     }
 
     /// Whether frames wait for their turn: the first one that does has taken all that is free.

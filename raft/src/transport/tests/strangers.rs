@@ -399,7 +399,7 @@ async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
         );
     }
     let large = message(KIND_ECHO, 0, vec![0; 8 << 20]);
-    let ready = one.transport.request_in_turn(2, large, SOON);
+    let ready = one.transport.request_bulk(2, large, true, SOON);
     let mut ready = std::pin::pin!(ready);
     assert!(
         timeout(Duration::from_millis(300), ready.as_mut())
