@@ -22,10 +22,14 @@ pub(super) async fn print(cluster: &Cluster, error: &anyhow::Error) {
         return;
     }
     let causes = causes(error);
-    let hint = match missing_topic(&causes) {
-        Some(missing) => other_topic(cluster, missing).await,
-        None if cluster.is_unreachable() => doctor::hint(cluster).await,
-        None => other_config(&causes),
+    let hint = if let Some(missing) = missing_topic(&causes) {
+        other_topic(cluster, missing).await
+    } else if let Some(near) = other_config(&causes) {
+        Some(near)
+    } else if cluster.is_unreachable() {
+        doctor::hint(cluster).await
+    } else {
+        None
     };
     if let Some(hint) = hint {
         IS_PRINTED.store(true, Ordering::Relaxed);
