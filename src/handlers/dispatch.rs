@@ -52,8 +52,8 @@ impl Dispatch for Handlers {
             return Dispatched::Running(Box::pin(ready(Err(close))));
         }
         let context = broker.context(connection, &request);
-        // Until the metadata is known, nobody knows who may do what.
-        if !context.rights.are_all()
+        // Until the metadata is known, nobody knows who may do what, nor by which configs a share group skips records for good.
+        if (!context.rights.are_all() || is_of_share_member(&request))
             && !broker.metadata.has_caught_up()
             && !is_before_login(request.header.api_key)
         {
@@ -125,6 +125,11 @@ fn wait_for_metadata(
             Dispatched::Preparing(preparing) => preparing.await,
         }
     }))
+}
+
+fn is_of_share_member(request: &Request) -> bool {
+    let keys = [ApiKey::ShareFetch, ApiKey::ShareAcknowledge];
+    keys.contains(&api(&request.header).key)
 }
 
 /// Starts any request but Produce.

@@ -17,6 +17,7 @@ use super::Transactions;
 use crate::groups::coordinator::Coordinator;
 use crate::groups::transactions::{Participants, TransactionRecord};
 use crate::log_message_rate;
+use crate::metadata::broker::freshness::has_caught_up;
 use crate::metadata::state::image::Image;
 use crate::metadata::state::names::summarize;
 use crate::partition::append::AppendError;
@@ -92,14 +93,16 @@ impl Transactions {
         let is_known = |it| group_of(&image, it).is_some();
         // A partition that the image lacks needs no marker if its topic is deleted. It may be so new, too, that the
         // image has to catch up.
-        let is_current =
-            partitions().all(is_known) || self.metadata.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
+        // One from before the start may have a deleted topic under the same name.
+        let is_recent = has_caught_up(&image, &self.raft);
+        let is_current = is_recent && partitions().all(is_known)
+            || self.metadata.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
         let image = self.metadata.image();
         for (topic, partition) in partitions() {
             let led_by = match group_of(&image, (topic, partition)) {
-                Some(group) => self.raft.leadership(group),
+                Some(group) if is_recent || is_current => self.raft.leadership(group),
                 None if is_current => continue,
-                None => None,
+                _ => None,
             };
             let of_leader = match led_by {
                 Some(known) => by_leader.entry(known.leader.broker).or_default(),

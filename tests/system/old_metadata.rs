@@ -6,11 +6,17 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{GroupId, ShareFetchRequest};
+
 use crate::cluster::batch::Batch;
-use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::groups::configure;
+use crate::cluster::kafka::{Kafka, code, eventually, text};
 use crate::cluster::moves::{held, held_bytes, start_move, throttle, try_move, wait_moved};
+use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
 use crate::moves::{FILLED, fill};
+use crate::share_groups::Caller;
 use crate::topics::configs::alter;
 
 /// After this time a broker has noted on its disk that a change of the metadata is committed.
@@ -28,6 +34,16 @@ fn start(cluster: &mut Cluster, brokers: &[i32]) {
     for broker in brokers {
         cluster.node_mut(*broker).start();
     }
+}
+
+/// Waits until a broker leads the one partition. Without a controller only its metrics tell.
+fn wait_leading(cluster: &Cluster, broker: i32) {
+    let node = cluster.node(broker);
+    eventually("it to listen", || TcpStream::connect(node.http()).ok());
+    eventually("it to lead", || {
+        let leads = r#"drave_groups_led{kind="partition"} 1"#;
+        node.metrics().contains(leads).then_some(())
+    });
 }
 
 fn remove_voter(cluster: &Cluster, broker: &str) {
@@ -71,15 +87,7 @@ fn a_move_that_was_cancelled_meanwhile_is_not_carried_out() {
     // Broker 3 is the preferred leader. Were 4 to get its vote now, it would take it along when it erases its replica.
     stop(&mut cluster, &[1, 2]);
     start(&mut cluster, &[3, 4]);
-    eventually("broker 3 to listen", || {
-        TcpStream::connect(cluster.node(3).http()).ok()
-    });
-    eventually("broker 3 to lead", || {
-        let metrics = cluster.node(3).metrics();
-        metrics
-            .contains(r#"drave_groups_led{kind="partition"} 1"#)
-            .then_some(())
-    });
+    wait_leading(&cluster, 3);
     sleep(A_WHILE);
 
     cluster.node_mut(3).kill();
@@ -120,4 +128,46 @@ fn records_are_not_deleted_by_a_retention_that_was_raised_meanwhile() {
     start(&mut cluster, &[1, 2]);
     cluster.wait_ready();
     assert_eq!(kafka.read_all(TOPIC, 0).len(), 1);
+}
+
+#[test]
+fn a_share_group_does_not_begin_where_it_would_have_before() {
+    const TOPIC: &str = "shared";
+    let mut cluster = Cluster::start();
+    let kafka = Kafka::new(&cluster.address(1));
+    let id = kafka.create(TOPIC, 1, &[]);
+    start_move(&kafka, TOPIC, 1, &[3]);
+    wait_moved(&kafka, TOPIC);
+    let record = Batch::of(&[("k", "v")]).encode();
+    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+    sleep(NOTED);
+
+    stop(&mut cluster, &[3]);
+    let configured = configure(
+        &kafka,
+        "workers",
+        "share.auto.offset.reset",
+        Some("earliest"),
+    );
+    assert_eq!(configured, code::NONE);
+    stop(&mut cluster, &[1, 2]);
+    start(&mut cluster, &[3]);
+    wait_leading(&cluster, 3);
+    let topic = FetchTopic::default()
+        .with_topic_id(id)
+        .with_partitions(vec![FetchPartition::default()]);
+    let early = ShareFetchRequest::default()
+        .with_group_id(Some(GroupId(text("workers"))))
+        .with_member_id(Some(text("early")))
+        .with_max_bytes(1 << 20)
+        .with_max_records(10)
+        .with_batch_size(10)
+        .with_topics(vec![topic]);
+    let mut wire = eventually("it to listen", || Wire::connect(&cluster.address(3)).ok());
+    assert!(wire.call(1, &early).is_err(), "it waits for the metadata");
+
+    start(&mut cluster, &[1, 2]);
+    cluster.wait_ready();
+    let fetched = Caller::new(&kafka, "workers", "late", TOPIC).fetch(5_000);
+    assert_eq!(fetched.expect("no error").acquired_records.len(), 1);
 }
