@@ -15,8 +15,9 @@ fn read(cluster: &Secured) -> Vec<Value> {
         "__audit",
         "--from",
         "beginning",
+        // The login has to fit into it too, on a busy machine.
         "--timeout-ms",
-        "1000",
+        "3000",
     ];
     let printed = succeeds(&cluster.drave(&all, ""));
     let lines = printed.lines();
