@@ -15,12 +15,13 @@
 //! | 5 | moves of replicas to other brokers; share groups; streams groups |
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
 //! | 7 | replicas that are moved to a broker have the id of their arrival; logs say what is withheld from readers; ACLs; listeners of brokers; delegation tokens; roles and tenants |
+//! | 8 | the formats and commands that the constants below assign to level 8 |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// Levels that this program supports.
-pub(crate) const KNOWN: Levels = Levels { min: 1, max: 7 };
+pub(crate) const KNOWN: Levels = Levels { min: 1, max: 8 };
 /// From this level on there are transactions.
 pub(crate) const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// From this level on logs are compacted.
