@@ -128,7 +128,12 @@ impl Shared {
             && let Some((id, held)) = left.front_mut()
         {
             let group = self.group(*id)?;
-            let truncations = group.lock().truncations;
+            let (truncations, ticket) = {
+                let inner = group.lock();
+                (inner.truncations, inner.state_ticket)
+            };
+            // The index still has the entries of a queued truncation.
+            self.writer.wait_written(ticket);
             let (reader, room) = (Reader::new(&self.index), bytes_max - bytes);
             let moved = reader.payloads_in(segment, *id, held.first, held.last, room)?;
             let Some(last) = moved.last().map(|entry| entry.key.index) else {

@@ -224,6 +224,15 @@ pub(crate) fn runs_end(group: GroupId) -> [u8; RUN_KEY_BYTES] {
     run_record(group, u64::MAX, u64::MAX)
 }
 
+/// The greatest key of a run record that is less than `key`.
+pub(crate) fn run_key_before(key: &[u8; RUN_KEY_BYTES]) -> Option<[u8; RUN_KEY_BYTES]> {
+    let mut before = *key;
+    let lowered = before.iter().rposition(|byte| *byte > 0)?;
+    before[lowered] -= 1;
+    before[lowered + 1..].fill(u8::MAX);
+    Some(before)
+}
+
 /// Returns run and position in the key of a record.
 pub(crate) fn decode_run_record(key: &[u8]) -> Option<(u64, u64)> {
     (key.len() == RUN_KEY_BYTES).then_some(())?;

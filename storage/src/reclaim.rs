@@ -103,12 +103,13 @@ pub(crate) fn reclaim_purged(db: &DB, purged: &Purged) {
     }
 }
 
-/// Deletes the files that have only deleted records of runs. Nothing may have been written to the range since: it would
-/// go too.
+/// Deletes the tables that hold only keys of the half-open range. Nothing may have been written to
+/// the range since its deletion.
 pub(crate) fn delete_run_files(db: &DB, (from, to): &RunRange) -> Result<(), Error> {
-    match db.cf_handle(keys::RUNS) {
-        Some(runs) => db.delete_file_in_range_cf(&runs, from, to),
-        None => Ok(()),
+    // `DeleteFilesInRange` includes its end key, unlike `DeleteRange`.
+    match (db.cf_handle(keys::RUNS), keys::run_key_before(to)) {
+        (Some(runs), Some(last)) if *from <= last => db.delete_file_in_range_cf(&runs, from, &last),
+        _ => Ok(()),
     }
 }
 

@@ -194,3 +194,19 @@ fn tables_survive_the_end_of_the_process() {
     write_table(&log, 1, 1_000..2_000, 2);
     assert!(log.read_run(1, 0, usize::MAX).unwrap() == records(0..2_000, 2));
 }
+
+#[test]
+fn a_trim_keeps_the_table_that_ends_with_the_first_record_to_keep() {
+    for before in [0, 1, 998, 999, 1_000, 1_001] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = open(directory.path());
+        let log = engine.log(G).unwrap();
+        write_table(&log, 1, 0..1_000, 1);
+        log.submit(Write::TrimRun { run: 1, before }, None);
+        let found = log.read_run(1, 0, usize::MAX).unwrap();
+        assert!(
+            found == records(before..1_000, 1),
+            "trimmed before {before}"
+        );
+    }
+}
