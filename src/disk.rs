@@ -37,8 +37,20 @@ pub(crate) struct Disk {
     reserve: u64,
     /// Bytes of batches accepted since the last measurement.
     accepted: AtomicU64,
+    /// Bytes of all live [`Reservation`]s.
+    reserved: Arc<AtomicU64>,
     /// Whether producers are refused until there is more than the reserve.
     refusing: AtomicBool,
+}
+
+/// Disk space that is set aside until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Reservation(Arc<AtomicU64>, u64);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::AcqRel);
+    }
 }
 
 impl Disk {
@@ -53,6 +65,7 @@ impl Disk {
             free: AtomicU64::new(free),
             reserve: reserve.unwrap_or(usual),
             accepted: AtomicU64::new(0),
+            reserved: Arc::default(),
             refusing: AtomicBool::new(false),
         }))
     }
@@ -66,7 +79,7 @@ impl Disk {
         let disk = Arc::clone(self);
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(if disk.is_nearly_full() {
+                tokio::time::sleep(if disk.is_under_pressure() {
                     MEASURE_INTERVAL_NEARLY_FULL
                 } else {
                     MEASURE_INTERVAL
@@ -135,8 +148,18 @@ impl Disk {
     }
 
     /// Whether the reserve may soon be used.
-    fn is_nearly_full(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.room().free < self.reserve.saturating_mul(2)
+    }
+
+    /// Sets `bytes` aside for the log cleaner, which may use all but an eighth of the reserve.
+    #[allow(dead_code, reason = "the log cleaner is its caller")]
+    pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
+        let fits = self.room().free >= bytes.saturating_add(self.reserve / 8);
+        fits.then(|| {
+            self.reserved.fetch_add(bytes, Ordering::AcqRel);
+            Reservation(self.reserved.clone(), bytes)
+        })
     }
 
     /// Bytes that are kept free.
@@ -150,7 +173,7 @@ impl Disk {
         let free = self.free.load(Ordering::Acquire);
         DiskSpace {
             total: self.total.load(Ordering::Acquire),
-            free: free.saturating_sub(accepted),
+            free: free.saturating_sub(accepted + self.reserved.load(Ordering::Acquire)),
         }
     }
 
