@@ -36,6 +36,7 @@ pub use crate::options::EngineOptions;
 use crate::reader::{Reader, io_error};
 use crate::recovery::{self, Refusal};
 use crate::run_table;
+use crate::scrub::{ScrubCursor, ScrubStep};
 use crate::shared::Shared;
 use crate::store::{LogStore, StoreActivity};
 use crate::watermark;
@@ -259,6 +260,10 @@ impl LogStore for Engine {
         let writer = &self.shared.writer;
         writer.wait_written(writer.last_ticket());
         self.report_damage(Reader::new(&self.shared.index).groups())
+    }
+
+    fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
+        self.shared.scrub(cursor)
     }
 
     fn last_sync_age_ms(&self) -> u64 {

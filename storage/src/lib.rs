@@ -47,6 +47,7 @@ mod recycled_logs;
 
 mod run_reader;
 mod run_table;
+mod scrub;
 mod shared;
 mod store;
 mod tail_cache;
@@ -67,5 +68,6 @@ pub use log::{
 };
 pub use memory::MemoryDisk;
 pub use poison::Unpoisoned;
+pub use scrub::{ScrubCursor, ScrubStep};
 pub use store::{LogStore, SharedStore, StoreActivity};
 pub use unusable_directory::UnusableDirectory;

@@ -51,6 +51,12 @@ pub(crate) const REMOVED_RUNS_MAX: usize = 4_096;
 pub(crate) const RUN_TABLE_BYTES_MIN: usize = MIB;
 /// Bytes of such a table that are synced at a time.
 pub(crate) const RUN_TABLE_SYNC_BYTES: usize = 256 * KIB;
+/// One step of a scrub pass verifies this many bytes, and the rest of the last record …
+pub(crate) const SCRUB_STEP_BYTES_MAX: u64 = 4 * MIB as u64;
+/// … or reads this many payloads from the journal.
+pub(crate) const SCRUB_STEP_READS_MAX: usize = 256;
+/// Read-ahead of a scrub pass in tables. Reads with a read-ahead do not fill the block cache.
+pub(crate) const SCRUB_READ_AHEAD_BYTES: usize = 64 * KIB;
 /// Incarnations that a data directory remembers of itself. A copy that is older than all of them is not recognised.
 pub(crate) const INCARNATIONS_MAX: usize = 64;
 /// Data directories of other brokers that one remembers.

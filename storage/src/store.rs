@@ -6,6 +6,7 @@ use crate::durations::DurationCounts;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::log::SharedLog;
+use crate::scrub::{ScrubCursor, ScrubStep};
 
 /// Load of a store, for metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -44,6 +45,13 @@ pub trait LogStore: Send + Sync + 'static {
     /// their own for those that may block.
     fn never_blocks(&self) -> bool {
         false
+    }
+
+    /// Reads a few MiB from the device at `cursor` and verifies them. Corruption of anything but an
+    /// entry's payload is returned as [`StorageError::Damaged`], and the store stays open. A store
+    /// without a device has nothing to read. May block.
+    fn scrub(&self, _cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
+        Ok(ScrubStep::default())
     }
 
     /// Waits until all submitted writes are durable.

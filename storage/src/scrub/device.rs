@@ -1,0 +1,129 @@
+//! Reads payloads from the device, bypassing the page cache.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use rustix::fs::{Advice, Mode, OFlags};
+use rustix::io::Errno;
+
+use crate::error::StorageError;
+use crate::journal::{Place, Segments};
+use crate::keys::EntryKey;
+use crate::reader::check;
+
+/// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
+const ALIGNMENT: usize = 4096;
+
+/// Verifies payloads in the journal. It keeps one file open, and lives for one step.
+pub(super) struct DeviceReader<'a> {
+    segments: &'a Segments,
+    /// The open segment, by number.
+    file: Option<(u32, File)>,
+    buffer: Vec<u8>,
+    reads: usize,
+}
+
+impl<'a> DeviceReader<'a> {
+    pub(super) fn new(segments: &'a Segments) -> DeviceReader<'a> {
+        DeviceReader {
+            segments,
+            file: None,
+            buffer: Vec::new(),
+            reads: 0,
+        }
+    }
+
+    /// The number of payloads read so far.
+    pub(super) fn reads(&self) -> usize {
+        self.reads
+    }
+
+    /// Describes what is wrong with the payload at `place`; `None` if it is intact. Fails on errors
+    /// that say nothing about the data, such as a lack of file descriptors.
+    pub(super) fn fault(
+        &mut self,
+        header: &EntryKey,
+        place: Place,
+    ) -> Result<Option<String>, StorageError> {
+        self.reads += 1;
+        match self.read(place) {
+            Ok(payload) => Ok(check(header, payload).err()),
+            Err(error) if is_data_loss(&error) => Ok(Some(error.to_string())),
+            Err(source) => Err(StorageError::Io {
+                doing: "scrubbing the journal",
+                source,
+            }),
+        }
+    }
+
+    fn read(&mut self, place: Place) -> io::Result<&[u8]> {
+        let file = match self.file.take() {
+            Some((number, file)) if number == place.segment => file,
+            _ => {
+                let segment = self.segments.get(place.segment);
+                open_direct(&segment.ok_or(io::ErrorKind::NotFound)?.path)?
+            }
+        };
+        let (_, file) = self.file.insert((place.segment, file));
+        let skipped = place.offset as usize % ALIGNMENT;
+        let (start, needed) = (
+            u64::from(place.offset) - skipped as u64,
+            skipped + place.bytes as usize,
+        );
+        let length = needed.next_multiple_of(ALIGNMENT);
+        if self.buffer.len() < length + ALIGNMENT {
+            self.buffer = vec![0; length + ALIGNMENT];
+        }
+        let padding = self.buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        let blocks = &mut self.buffer[padding..padding + length];
+        let mut filled = 0;
+        while filled < needed {
+            match file.read_at(&mut blocks[filled..], start + filled as u64) {
+                Ok(read) => {
+                    filled += read;
+                    // A partial block is the end of the file.
+                    if filled < needed && (read == 0 || !read.is_multiple_of(ALIGNMENT)) {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(&blocks[skipped..needed])
+    }
+}
+
+/// Whether a failed read means that the data is gone. File systems with checksums of their own
+/// report a mismatch as EIO, EBADMSG or EUCLEAN.
+fn is_data_loss(error: &io::Error) -> bool {
+    let kinds = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof];
+    let codes = [Errno::IO, Errno::BADMSG, Errno::UCLEAN];
+    kinds.contains(&error.kind())
+        || Errno::from_io_error(error).is_some_and(|it| codes.contains(&it))
+}
+
+fn open_direct(path: &Path) -> io::Result<File> {
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::DIRECT;
+    match rustix::fs::open(path, flags, Mode::empty()) {
+        Ok(file) => Ok(file.into()),
+        // The file system has no direct I/O.
+        Err(Errno::INVAL) => {
+            evict(path);
+            File::open(path)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Drops a file from the page cache, so that the next read comes from the device.
+pub(super) fn evict(path: &Path) {
+    let evicted = File::open(path)
+        .and_then(|file| Ok(rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?));
+    if let Err(error) = evicted {
+        // It may have been deleted since it was listed.
+        tracing::debug!(path = %path.display(), %error, "can't evict a file from the page cache");
+    }
+}

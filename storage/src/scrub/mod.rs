@@ -1,0 +1,317 @@
+//! Reads all stored data back from the device and verifies its checksums, one step at a time.
+//!
+//! A pass visits the column families one after the other, each in key order: log entries with their
+//! payloads, state (votes, checkpoints and the owner's pairs), then runs. The caller drives the
+//! steps, limits their rate and persists the [`ScrubCursor`].
+//!
+//! Payloads in the journal are read with direct I/O. RocksDB reads its tables through the page
+//! cache, so a table is evicted from the page cache when the pass reaches its first key. RocksDB
+//! has no read that bypasses its block cache: a block that is cached there is not read again.
+
+mod device;
+
+use std::ops::Range;
+
+use rocksdb::{ColumnFamilyRef, LiveFile};
+use serde::{Deserialize, Serialize};
+
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::family;
+use crate::journal::Place;
+use crate::keys::{self, EntryKey};
+use crate::limits::{SCRUB_READ_AHEAD_BYTES, SCRUB_STEP_BYTES_MAX, SCRUB_STEP_READS_MAX};
+use crate::log::Write;
+use crate::reader::{Reader, check, entry_key, place_of};
+use crate::shared::Shared;
+use device::DeviceReader;
+
+/// The position of a pass. The default is its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubCursor {
+    family: Family,
+    /// The next key to read; empty before the first group.
+    key: Vec<u8>,
+    /// The end of the current group's keys when the pass reached the group. Later writes wait for
+    /// the next pass, or a busy group would never be left.
+    group_end: Vec<u8>,
+}
+
+/// The result of one step of a pass.
+#[derive(Debug, Default)]
+pub struct ScrubStep {
+    /// Where the pass continues; `None` if it is complete.
+    pub next: Option<ScrubCursor>,
+    /// Bytes verified in this step.
+    pub bytes: u64,
+    /// Bytes of all files of the store, an upper bound for the bytes of a pass.
+    pub stored_bytes: u64,
+    /// A [`StorageError::Corrupt`] for each corrupt entry. From now on an ordinary read of the
+    /// entry fails too, unless an intact copy in memory has already replaced it.
+    pub corrupt: Vec<StorageError>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Family {
+    #[default]
+    Log,
+    State,
+    Runs,
+}
+
+impl Family {
+    fn name(self) -> &'static str {
+        match self {
+            Family::Log => keys::LOG,
+            Family::State => keys::STATE,
+            Family::Runs => keys::RUNS,
+        }
+    }
+
+    /// The start of the following column family.
+    fn following(self) -> Option<ScrubCursor> {
+        let family = match self {
+            Family::Log => Family::State,
+            Family::State => Family::Runs,
+            Family::Runs => return None,
+        };
+        Some(ScrubCursor {
+            family,
+            ..ScrubCursor::default()
+        })
+    }
+}
+
+/// A half-open range of keys of one group.
+type Keys = Range<Vec<u8>>;
+
+impl Shared {
+    /// See [`crate::LogStore::scrub`].
+    pub(crate) fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
+        let reader = Reader::new(&self.index);
+        let tables = reader.db.live_files();
+        let mut tables = tables.map_err(|error| reader.failed("listing tables", error))?;
+        let table_bytes: u64 = tables.iter().map(|table| table.size as u64).sum();
+        let mut step = ScrubStep {
+            next: cursor.family.following(),
+            stored_bytes: self.index.segments.bytes() + table_bytes,
+            ..ScrubStep::default()
+        };
+        let Some(column_family) = reader.db.cf_handle(cursor.family.name()) else {
+            return Ok(step);
+        };
+        let Some((group, left)) = self.keys_left(&reader, &column_family, cursor)? else {
+            return Ok(step);
+        };
+        tables.retain(|table| table.column_family_name == cursor.family.name());
+        let range = enter_tables(&reader, &tables, &cursor.key, &left);
+        let key = match cursor.family {
+            _ if range.is_empty() => range.end,
+            Family::Log => self.scrub_entries(&reader, group, range, &mut step)?,
+            Family::State | Family::Runs => {
+                scrub_values(&reader, &column_family, range, &mut step)?
+            }
+        };
+        step.next = Some(ScrubCursor {
+            family: cursor.family,
+            key,
+            group_end: left.end,
+        });
+        Ok(step)
+    }
+
+    /// Returns the rest of the cursor's group, else the keys of the next group, if there is one.
+    fn keys_left(
+        &self,
+        reader: &Reader<'_>,
+        column_family: &ColumnFamilyRef<'_>,
+        cursor: &ScrubCursor,
+    ) -> Result<Option<(GroupId, Keys)>, StorageError> {
+        let current = keys::group_of(&cursor.key);
+        if let Some(group) = current.filter(|_| cursor.key < cursor.group_end) {
+            return Ok(Some((group, cursor.key.clone()..cursor.group_end.clone())));
+        }
+        let Some(group) = next_group(reader, current)? else {
+            return Ok(None);
+        };
+        let (start, end) = match cursor.family {
+            Family::Log => {
+                let state = self.group(group)?.lock().state.clone();
+                let bound = |index| keys::entry_bound(group, index).to_vec();
+                let entries = bound(state.first_index())..bound(state.next_index());
+                return Ok(Some((group, entries)));
+            }
+            Family::State => (
+                keys::state_start(group).to_vec(),
+                keys::state_end(group).to_vec(),
+            ),
+            Family::Runs => (
+                keys::run_record(group, 0, 0).to_vec(),
+                keys::runs_end(group).to_vec(),
+            ),
+        };
+        let mut iterator = reader.iterate(column_family, &start, &end, SCRUB_READ_AHEAD_BYTES);
+        iterator.seek_to_last();
+        (iterator.status()).map_err(|error| reader.failed("scrubbing a table", error))?;
+        let after_last = iterator.key().map(|last| [last, &[0]].concat());
+        let end = after_last.unwrap_or_else(|| start.clone());
+        Ok(Some((group, start..end)))
+    }
+
+    /// Verifies log entries from the start of a range. Returns the key at which to continue.
+    fn scrub_entries(
+        &self,
+        reader: &Reader<'_>,
+        group: GroupId,
+        range: Keys,
+        step: &mut ScrubStep,
+    ) -> Result<Vec<u8>, StorageError> {
+        let log = self.group(group)?;
+        let state = log.lock().state.clone();
+        let bound = |index| keys::entry_bound(group, index).to_vec();
+        let mut device = DeviceReader::new(reader.segments);
+        let mut iterator = reader.iterate(
+            &reader.log,
+            &range.start,
+            &range.end,
+            SCRUB_READ_AHEAD_BYTES,
+        );
+        iterator.seek_to_first();
+        let start = range.start.get(8..16).and_then(|it| it.try_into().ok());
+        let mut next = start.map_or(0, u64::from_be_bytes).max(state.first_index());
+        while let Some((key, value)) = iterator.item() {
+            if step.bytes >= SCRUB_STEP_BYTES_MAX || device.reads() >= SCRUB_STEP_READS_MAX {
+                return Ok(key.to_vec());
+            }
+            let (header, place) = (entry_key(group, key)?, place_of(key, value));
+            step.bytes += (key.len() + value.len()) as u64;
+            step.bytes += place.map_or(0, |place| u64::from(place.bytes));
+            next = header.index + 1;
+            let is_of_its_term = state.term_at(header.index) == Some(header.term);
+            let corrupt = match place {
+                Some(place) if is_of_its_term => match device.fault(&header, place)? {
+                    Some(reason) => self.expose(reader, &header, place, reason)?,
+                    None => None,
+                },
+                None if is_of_its_term && check(&header, value).is_ok() => None,
+                // An ordinary read tells corruption from a concurrent truncation or purge.
+                _ => match self.read(&log, header.index, next, 1) {
+                    Ok(_) => None,
+                    Err(corrupt @ StorageError::Corrupt { .. }) => Some(corrupt),
+                    Err(error) => return Err(error),
+                },
+            };
+            step.corrupt.extend(corrupt);
+            iterator.next();
+        }
+        // The iterator also stops at an unreadable payload in a blob file of an earlier version.
+        match (iterator.status()).map_err(|error| reader.damaged(group, next, error.into_string()))
+        {
+            Ok(()) => Ok(range.end),
+            Err(corrupt @ StorageError::Corrupt { .. }) => {
+                step.corrupt.push(corrupt);
+                Ok(bound(next + 1))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Makes ordinary reads see a payload that is corrupt on the device, by evicting its cached
+    /// copies. An intact cached copy is written back. Returns `None` if the entry was deleted or
+    /// moved while it was read, so that its former place proves nothing.
+    fn expose(
+        &self,
+        reader: &Reader<'_>,
+        header: &EntryKey,
+        place: Place,
+        reason: String,
+    ) -> Result<Option<StorageError>, StorageError> {
+        let (group, index) = (header.group, header.index);
+        let log = self.group(group)?;
+        let cached = self.read(&log, index, index + 1, 1).unwrap_or_default();
+        if reader.placed(group, index) != Some((*header, place)) {
+            return Ok(None);
+        }
+        {
+            let mut inner = log.lock();
+            let is_live = index >= inner.state.first_index()
+                && inner.state.term_at(index) == Some(header.term);
+            if !is_live {
+                return Ok(None);
+            }
+            // The database has this entry, and therefore all entries before it.
+            inner.tail.purge(index);
+        }
+        let path = reader.segments.get(place.segment).map(|it| it.path.clone());
+        if let Some(path) = &path {
+            device::evict(path);
+        }
+        if !cached.is_empty() {
+            self.submit(&log, Write::Repair(cached), None)?;
+        }
+        let file = path.as_deref().unwrap_or(reader.db.path());
+        Ok(Some(StorageError::Corrupt {
+            group,
+            index,
+            file: file.display().to_string(),
+            reason,
+        }))
+    }
+}
+
+/// Returns the first group after `after`. Every group that is not empty has a state record.
+fn next_group(
+    reader: &Reader<'_>,
+    after: Option<GroupId>,
+) -> Result<Option<GroupId>, StorageError> {
+    let from = after.map_or(keys::state_start(GroupId(0)), keys::state_end);
+    let to = keys::state_end(GroupId(u64::MAX));
+    let state = family(reader.db, keys::STATE);
+    let mut iterator = reader.iterate(&state, &from, &to, SCRUB_READ_AHEAD_BYTES);
+    iterator.seek_to_first();
+    (iterator.status()).map_err(|error| reader.failed("listing groups", error))?;
+    Ok(iterator.key().and_then(keys::group_of))
+}
+
+/// Evicts the tables that start between the last step's end and the start of `left`. Returns the
+/// part of `left` before the next table, which therefore starts a step of its own.
+fn enter_tables(reader: &Reader<'_>, tables: &[LiveFile], last_end: &[u8], left: &Keys) -> Keys {
+    let mut end = left.end.as_slice();
+    for table in tables {
+        let Some(first) = table.start_key.as_deref() else {
+            continue;
+        };
+        if first > left.start.as_slice() {
+            end = end.min(first);
+        } else if first >= last_end {
+            device::evict(&reader.db.path().join(table.name.trim_start_matches('/')));
+        }
+    }
+    left.start.clone()..end.to_vec()
+}
+
+/// Reads values from the start of a range; RocksDB verifies the checksums of their blocks. Returns
+/// the key at which to continue.
+fn scrub_values(
+    reader: &Reader<'_>,
+    column_family: &ColumnFamilyRef<'_>,
+    range: Keys,
+    step: &mut ScrubStep,
+) -> Result<Vec<u8>, StorageError> {
+    let mut iterator = reader.iterate(
+        column_family,
+        &range.start,
+        &range.end,
+        SCRUB_READ_AHEAD_BYTES,
+    );
+    iterator.seek_to_first();
+    while let Some((key, value)) = iterator.item() {
+        if step.bytes >= SCRUB_STEP_BYTES_MAX {
+            return Ok(key.to_vec());
+        }
+        step.bytes += (key.len() + value.len()) as u64;
+        iterator.next();
+    }
+    (iterator.status()).map_err(|error| reader.failed("scrubbing a table", error))?;
+    Ok(range.end)
+}
