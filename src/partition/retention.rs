@@ -198,7 +198,9 @@ async fn purge(partitions: &Partitions, replica: &Partition, start: i64) -> Resu
         log.trim_prefix(start)?;
         log.first_entry(start)
     });
-    let first = first.await?;
+    let Some(first) = first.await? else {
+        return Ok(());
+    };
     if replica.log.purge_before(first).await {
         let log = Arc::clone(&replica.log);
         let deletion = partitions.run_blocking(move || log.delete_index_before(first));

@@ -324,12 +324,12 @@ fn a_checkpoint_with_transactions_is_written_as_it_was_first_defined() {
     assert_eq!(hex(&added), golden);
 
     let (key, value) = replica.first_pair(b"a").expect("an aborted transaction");
-    assert_eq!(hex(key), "618000000000000001");
+    assert_eq!(hex(&key), "618000000000000001");
     let golden = concat!(
         "01",
         "0000000000000007",
         "0000000000000000",
         "0000000000000002"
     );
-    assert_eq!(hex(value), golden);
+    assert_eq!(hex(&value), golden);
 }

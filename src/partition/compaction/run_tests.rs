@@ -15,6 +15,7 @@ use crate::partition::command::Command;
 use crate::partition::isolation::Isolation;
 use crate::partition::log::prefix::Prefix;
 use crate::partition::log::read::ReadRange;
+use crate::partition::log::tests::purges::purge_without_first_point;
 use crate::partition::log::tests::replica::{Replica, appended};
 use crate::partition::machine::{PartitionMachine, Reply};
 use crate::partition::transactions;
@@ -118,6 +119,22 @@ fn a_cleaned_log_is_read_from_its_prefix_and_then_from_the_raft_log() {
     assert_eq!(replica.log.open_prefix().expect("opened"), None);
     assert_eq!(replica.log.store().runs().expect("runs"), [2]);
     assert_eq!(*replica.log.prefix(), next);
+}
+
+#[test]
+fn a_round_finishes_on_a_log_whose_first_point_was_deleted() {
+    let mut replica = Replica::new();
+    append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
+    let checkpoints = [replica.checkpoint()];
+    append(&mut replica, PLAIN, &[(Some(1), Some(2))]);
+    replica.trim(2);
+    purge_without_first_point(&mut replica, &checkpoints);
+    append(&mut replica, PLAIN, &[(Some(1), Some(3))]);
+    append(&mut replica, PLAIN, &[(Some(1), Some(4))]);
+    let mut replica = replica.reopened(&replica.checkpoint());
+    let prefix = clean(&mut replica);
+    replica.purge(prefix.end);
+    assert_eq!(read(&replica, 2), (vec![3], vec![(3, (Some(1), Some(4)))]));
 }
 
 #[test]

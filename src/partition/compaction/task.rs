@@ -262,6 +262,7 @@ async fn run_next(
         // The others may have purged what would repair it.
         Err(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
+            | ReadError::Missing { .. }
             | ReadError::OutOfRange { .. }),
         ) => {
             copy_from_others(partitions, replica).await?;

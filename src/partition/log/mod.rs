@@ -12,6 +12,7 @@ mod dead;
 mod epochs;
 mod index;
 pub(super) mod keys;
+mod locate;
 pub(crate) mod position;
 pub(super) mod prefix;
 mod prefix_store;
@@ -29,13 +30,14 @@ mod uncompacted;
 pub(super) mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use drave_raft::{FormatError, Replica};
 use drave_storage::{SharedLog, StorageError};
 
 use super::view::PartitionView;
+use position::Position;
 use prefix::Prefix;
 use raft_log::RaftLog;
 
@@ -45,6 +47,10 @@ pub(crate) struct PartitionLog<R = Replica> {
     raft: R,
     /// The index has no points before this offset.
     index_start: AtomicI64,
+    /// The stored dead batches of entries before this index may be deleted.
+    dead_start: AtomicU64,
+    /// Position of the first retained entry, once it is known. Earlier entries may be purged.
+    first: ArcSwapOption<Position>,
     /// Readers keep the prefix that they have begun with, and it is deleted after that.
     prefix: ArcSwap<Prefix>,
 }
@@ -63,6 +69,8 @@ impl<R> PartitionLog<R> {
             view,
             raft,
             index_start: AtomicI64::new(0),
+            dead_start: AtomicU64::new(0),
+            first: ArcSwapOption::empty(),
             prefix: ArcSwap::default(),
         }
     }
@@ -91,6 +99,9 @@ pub(crate) enum ReadError {
         /// High watermark.
         end: i64,
     },
+    /// Committed records are neither in the Raft log nor in the compacted prefix of this replica.
+    #[error("this replica does not have the records at Raft index {index}")]
+    Missing { index: u64 },
     /// A round of cleaning would use up the disk.
     #[error("the disk has no room for what a round of cleaning leaves")]
     NoRoom,

@@ -11,6 +11,9 @@ pub(crate) trait RaftLog {
     /// The log in the store, for its runs.
     fn store(&self) -> &SharedLog;
 
+    /// Index of the first entry that is not purged.
+    fn first_index(&self) -> RaftIndex;
+
     /// See [`drave_storage::Log::read_tail`].
     fn tail(&self, from: RaftIndex, to: RaftIndex, bytes_max: usize) -> Option<Vec<Entry>>;
 
@@ -44,6 +47,10 @@ pub(crate) trait RaftLog {
 impl RaftLog for Replica {
     fn store(&self) -> &SharedLog {
         self.log()
+    }
+
+    fn first_index(&self) -> RaftIndex {
+        RaftIndex(self.log().state().first_index())
     }
 
     fn tail(&self, from: RaftIndex, to: RaftIndex, bytes_max: usize) -> Option<Vec<Entry>> {

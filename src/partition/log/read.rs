@@ -66,20 +66,33 @@ impl<R: RaftLog> PartitionLog<R> {
         let read = self.scan_from(&prefix, offset, isolation, reach, bytes_max, |batch| {
             collector.take(&batch)
         });
-        match read {
+        let read = match read {
             // The batches before that are served.
-            Err(ReadError::NotInMemory | ReadError::Storage(StorageError::Corrupt { .. }))
-                if collector.records.bytes > 0 => {}
-            read => read?,
-        }
-        if range.isolation == Isolation::ReadCommitted && collector.records.bytes > 0 {
+            Err(
+                ReadError::NotInMemory
+                | ReadError::Missing { .. }
+                | ReadError::Storage(StorageError::Corrupt { .. }),
+            ) if collector.records.bytes > 0 => Ok(()),
+            read => read,
+        };
+        if read.is_ok() && isolation == Isolation::ReadCommitted && collector.records.bytes > 0 {
             // Aborted records are cleaned away, and a reader that never meets their marker would leave out others.
             let from = offset.max(prefix.end.base_offset);
             if from < collector.end {
                 collector.records.aborted = self.aborted_listed(from.0, collector.end.0, reach)?;
             }
         }
-        Ok(collector.finish())
+        // Checked last: a trim during the read may have deleted records, or the aborted
+        // transactions of records that were already collected.
+        let start = self.view.log_start_offset();
+        if offset.0 < start {
+            return Err(ReadError::OutOfRange {
+                offset: offset.0,
+                start,
+                end: self.view.high_watermark(),
+            });
+        }
+        read.map(|()| collector.finish())
     }
 }
 

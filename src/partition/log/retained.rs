@@ -63,7 +63,7 @@ pub(crate) fn records_size(log: &SharedLog, index: u64) -> u64 {
 
 /// Entry with the first retained record. All before it can be purged.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FirstEntry(Position);
+pub(crate) struct FirstEntry(pub(super) Position);
 
 impl PartitionLog {
     /// Bytes on disk, approximately; 0 without records, whatever Raft has written. Blocks.
@@ -77,19 +77,41 @@ impl PartitionLog {
         self.prefix.load().bytes + self.raft.log().size_on_disk()
     }
 
-    /// Returns the first entry that this replica needs if its log starts at `offset`. Blocks.
-    pub(crate) fn first_entry(&self, offset: i64) -> Result<FirstEntry, ReadError> {
-        Ok(FirstEntry(self.position(Offset(offset))?))
-    }
-
     /// Lets this replica purge the entries before `first`, in the background. Returns whether there are any.
     pub(crate) async fn purge_before(&self, first: FirstEntry) -> bool {
         self.raft.purge_before(first.0.index.0).await
     }
+}
 
-    /// Deletes the index of the records before `first`. Blocks.
+impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the first entry that this replica needs if its log starts at `offset`, and makes
+    /// readers start there. Returns `None` if that entry is already purged: a replica that restored
+    /// a checkpoint has an old log start offset until it has applied the later entries. Blocks.
+    pub(crate) fn first_entry(&self, offset: i64) -> Result<Option<FirstEntry>, ReadError> {
+        let first = match self.entry_at(Offset(offset)) {
+            Err(ReadError::Missing { .. }) => return Ok(None),
+            first => first?,
+        };
+        if first.index < self.raft.first_index() {
+            return Ok(None);
+        }
+        self.advance_first(first);
+        Ok(Some(FirstEntry(first)))
+    }
+
+    /// Deletes the index of the records before `first`, which becomes the first point. Blocks.
     pub(crate) fn delete_index_before(&self, first: FirstEntry) -> Result<(), ReadError> {
         let Position { index, base_offset } = first.0;
+        // Searches by timestamp start at the log start anyway, so the point needs no such key. The
+        // timestamp only serves to delete the key of a point that this one replaces.
+        let before = self.stored_point(base_offset)?;
+        let point = Point {
+            position: first.0,
+            timestamp_before: before.map_or(-1, |point| point.timestamp_before),
+        };
+        let [by_offset, _] = point.keys();
+        self.raft.store().submit(Write::Keys(vec![by_offset]), None);
+        self.dead_start.fetch_max(index.0, Ordering::SeqCst);
         let index_start = Offset(self.index_start.load(Ordering::Relaxed));
         let (mut from, end) = (keys::offset_key(index_start), keys::offset_key(base_offset));
         loop {
@@ -134,7 +156,7 @@ impl PartitionLog {
     fn delete_keys(&self, deleted: Vec<Bytes>) {
         if !deleted.is_empty() {
             let deleted: Keys = deleted.into_iter().map(|key| (key, None)).collect();
-            self.raft.log().submit(Write::Keys(deleted), None);
+            self.raft.store().submit(Write::Keys(deleted), None);
         }
     }
 }

@@ -2,10 +2,12 @@
 //!
 //! [`PartitionLog::scan_from`] finds the position of an offset, [`PartitionLog::scan`] reads on
 //! from a position. Entries of the Raft log have no offsets: they are counted here in the same way
-//! as in [`super::state`].
+//! as in [`super::state`]. A scan that reaches a purged entry fails; it never ends early.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
 
 use drave_protocol::batches::Batches;
 use drave_storage::Entry;
@@ -46,10 +48,11 @@ impl<R: RaftLog> PartitionLog<R> {
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut start = self.view.read().log.start(offset);
+        let is_committed = offset < start.high_watermark;
         let log_start_offset = self.view.log_start_offset();
         let mut end = Offset(self.view.end_offset(isolation));
         if planted_bugs::READ_UNCOMMITTED.is_planted() {
-            start.end = RaftIndex(u64::MAX);
+            start.end = RaftIndex(self.raft.store().state().next_index());
             (start.high_watermark, end) = (Offset(i64::MAX), Offset(i64::MAX));
         }
         if offset.0 < log_start_offset || offset > start.high_watermark {
@@ -62,26 +65,43 @@ impl<R: RaftLog> PartitionLog<R> {
         if offset >= end {
             return Ok(());
         }
-        let mut visitor = |batch: LogBatch<'_>| match batch.end_offset() <= offset {
-            true => ControlFlow::Continue(()),
-            false if batch.base_offset >= end => ControlFlow::Break(()),
-            false => visitor(batch),
-        };
-        let position = match start.position {
-            _ if prefix.covers(offset) => {
-                if reach == Reach::Memory {
-                    return Err(ReadError::NotInMemory);
-                }
-                if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
-                    return Ok(());
-                }
-                prefix.end
+        let reached = Cell::new(false);
+        let mut visitor = |batch: LogBatch<'_>| {
+            if batch.end_offset() <= offset {
+                return ControlFlow::Continue(());
             }
-            Some(position) => position.max(prefix.end),
-            None if reach == Reach::Memory => return Err(ReadError::NotInMemory),
-            None => self.stored_position(offset)?.max(prefix.end),
+            reached.set(true);
+            if batch.base_offset >= end {
+                return ControlFlow::Break(());
+            }
+            visitor(batch)
         };
-        self.scan(position, start.end, reach, bytes, visitor)
+        if prefix.covers(offset) {
+            if reach == Reach::Memory {
+                return Err(ReadError::NotInMemory);
+            }
+            if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
+                return Ok(());
+            }
+        }
+        let mut from = self.locate(prefix, offset, start.position, reach)?;
+        loop {
+            match self.scan(from, start.end, reach, bytes, &mut visitor) {
+                Ok(()) if is_committed && !reached.get() => {
+                    let index = from.index.0;
+                    return Err(ReadError::Missing { index });
+                }
+                Err(missing @ ReadError::Missing { .. }) if !reached.get() => {
+                    // A concurrent purge may have removed the entries between `from` and `offset`.
+                    let later = self.locate(prefix, offset, start.position, reach)?;
+                    if later <= from {
+                        return Err(missing);
+                    }
+                    from = later;
+                }
+                scanned => return scanned,
+            }
+        }
     }
 
     /// Visits the batches from `from` on, up to the entry at `end` or until the visitor breaks.
@@ -94,12 +114,24 @@ impl<R: RaftLog> PartitionLog<R> {
         bytes: usize,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        self.scan_entries(from, end, reach, bytes, |_, batch| visitor(batch))
+    }
+
+    /// As [`PartitionLog::scan`], with the entry of each batch.
+    pub(super) fn scan_entries(
+        &self,
+        from: Position,
+        end: RaftIndex,
+        reach: Reach,
+        bytes: usize,
+        mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
         let (mut next, mut base_offset) = (from.index, from.base_offset);
         let mut bytes_left = bytes;
         while next < end {
             let entries = self.entries(next, end, bytes_left.max(LOG_READ_BYTES_MIN), reach)?;
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-                break;
+                return Err(ReadError::Missing { index: next.0 });
             };
             assert_eq!(first.index, next.0, "a read starts at another entry");
             let read = next..RaftIndex(last.index).next();
@@ -117,7 +149,7 @@ impl<R: RaftLog> PartitionLog<R> {
                         batch,
                         payload: &entry.payload,
                     };
-                    if visitor(visited).is_break() {
+                    if visitor(entry, visited).is_break() {
                         return Ok(());
                     }
                     base_offset += batch.offset_count();
@@ -143,13 +175,6 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
-    /// Returns a position at or before `offset` that is in the Raft log if the offset is; else its start. May block.
-    pub(crate) fn position(&self, offset: Offset) -> Result<Position, ReadError> {
-        let known = self.view.read().log.start(offset).position;
-        let position = known.map_or_else(|| self.stored_position(offset), Ok)?;
-        Ok(position.max(self.prefix.load().end))
-    }
-
     /// Returns the offset after the records of all entries before the one at `index`, or the log's start if that is later. May block.
     pub(crate) fn offset_at(&self, index: u64) -> Result<Offset, ReadError> {
         let end = RaftIndex(index);
@@ -170,15 +195,6 @@ impl<R: RaftLog> PartitionLog<R> {
             ControlFlow::Continue(())
         })?;
         Ok(offset.max(Offset(self.view.log_start_offset())))
-    }
-
-    /// As [`PartitionLog::position`], from the store. Blocks.
-    fn stored_position(&self, offset: Offset) -> Result<Position, ReadError> {
-        let key = keys::offset_key(offset);
-        match self.raft.key_at_or_before(keys::BY_OFFSET, &key)? {
-            Some((key, value)) => Ok(keys::Point::of_pair(&key, &value)?.position),
-            None => Ok(Position::default()),
-        }
     }
 
     fn dead_batches(
@@ -206,6 +222,10 @@ impl<R: RaftLog> PartitionLog<R> {
                 }
                 _ => break,
             }
+        }
+        // Checked after the read: a dead batch that is counted as live shifts all later offsets.
+        if from.0 < self.dead_start.load(Ordering::SeqCst) {
+            return Err(ReadError::Missing { index: from.0 });
         }
         // The newest may not be stored yet.
         dead.extend(self.view.read().log.dead_in_memory(from, to));

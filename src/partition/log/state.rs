@@ -227,6 +227,14 @@ impl LogState {
         self.applied_end
     }
 
+    /// Position after the last applied entry.
+    pub(super) fn end(&self) -> Position {
+        Position {
+            index: self.applied_end,
+            base_offset: self.next_offset,
+        }
+    }
+
     /// Last position in memory before which all timestamps are less than `timestamp`.
     pub(super) fn position_by_time(&self, timestamp: i64) -> Option<Position> {
         self.index.position_by_time(timestamp)

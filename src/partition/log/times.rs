@@ -150,7 +150,7 @@ impl<R: RaftLog> PartitionLog<R> {
             None => self.stored_position_by_time(timestamp)?,
         };
         let start_offset = Offset(self.view.log_start_offset());
-        if position.base_offset < start_offset {
+        if position.base_offset <= start_offset {
             return self.position(start_offset);
         }
         Ok(position)

@@ -20,25 +20,21 @@ impl<R: RaftLog> PartitionLog<R> {
         self.position(Offset(self.view.log_start_offset()))
     }
 
-    /// Returns a position with all records that are before `limit`, and no others, before it; or one a little earlier.
-    /// May block.
+    /// Returns the last position that only records before `limit` precede. May block.
     pub(crate) fn end_before(&self, limit: i64) -> Result<Position, ReadError> {
-        let start = self.view.read().log.start(Offset(limit));
-        if start.high_watermark.0 <= limit {
-            Ok(Position {
-                index: start.end,
-                base_offset: start.high_watermark,
-            })
-        } else {
-            self.position(Offset(limit))
-        }
+        self.entry_at(Offset(limit))
     }
 
     /// Returns when the first batch at or behind a position was appended, by the clock of its leader. Blocks.
     pub(crate) fn appended_at(&self, from: Position) -> Result<Option<i64>, ReadError> {
         let end = self.view.read().log.applied_end();
         let read = |next| self.raft.entries(next, end, LOG_READ_BYTES_MIN);
-        Ok(first_append(from.index, read)?.map(|entry| entry.stamp))
+        match first_append(from.index, read)? {
+            None if from.index < self.raft.first_index() => Err(ReadError::Missing {
+                index: from.index.0,
+            }),
+            first => Ok(first.map(|entry| entry.stamp)),
+        }
     }
 
     /// Bytes of the Raft log between two positions. Blocks.

@@ -1,5 +1,7 @@
 //! Tests of the log: appended batches are read back by offset, and nothing else is.
 
+mod model;
+pub(crate) mod purges;
 pub(crate) mod replica;
 
 use std::collections::BTreeMap;
@@ -211,9 +213,7 @@ fn keys_are_written_as_they_were_first_defined() {
             .collect::<String>()
     };
     let keys: Vec<(String, String)> = replica
-        .log
-        .raft
-        .keys
+        .pairs()
         .iter()
         .map(|(key, value)| (hex(key), hex(value)))
         .collect();

@@ -1,7 +1,6 @@
 //! A replica for tests: the state machine, its index and readers, over a Raft log in memory.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use drave_protocol::batch_layout::{
@@ -13,7 +12,9 @@ use drave_protocol::batches::Batches;
 use drave_protocol::fetch::AbortedTransaction;
 use drave_protocol::marker::Marker;
 use drave_raft::{Applied, COMMAND_TAG_MIN, Command as _, StateMachine};
-use drave_storage::{Entry, GroupId, LogStore, MemoryDisk, SharedLog, StorageError, memory};
+use drave_storage::{
+    Entry, GroupId, LogStore, MemoryDisk, SharedLog, StorageError, Unpoisoned, Write, memory,
+};
 
 use crate::partition::command::Command;
 use crate::partition::isolation::Isolation;
@@ -92,13 +93,19 @@ pub(crate) struct Replica {
     pub(crate) clock: i64,
 }
 
+/// What another thread does during a read.
+pub(crate) type Interruption = Box<dyn FnOnce() + Send>;
+
 /// A Raft log in memory.
 #[derive(Clone)]
 pub(crate) struct MemoryLog {
-    /// Has only runs.
+    /// Has the runs and the key-value pairs.
     store: SharedLog,
     pub(crate) entries: Vec<Entry>,
-    pub(crate) keys: BTreeMap<Bytes, Bytes>,
+    /// Entries before this one are purged.
+    pub(crate) first_index: u64,
+    /// Runs once, during the next read of entries.
+    pub(crate) during_read: Arc<Mutex<Option<Interruption>>>,
     /// Entries before this one are not in the tail cache.
     pub(crate) tail_from: u64,
 }
@@ -109,7 +116,8 @@ impl Default for MemoryLog {
         MemoryLog {
             store: store.expect("a log"),
             entries: Vec::new(),
-            keys: BTreeMap::new(),
+            first_index: 0,
+            during_read: Arc::default(),
             tail_from: 0,
         }
     }
@@ -118,6 +126,10 @@ impl Default for MemoryLog {
 impl RaftLog for MemoryLog {
     fn store(&self) -> &SharedLog {
         &self.store
+    }
+
+    fn first_index(&self) -> RaftIndex {
+        RaftIndex(self.first_index)
     }
 
     fn tail(&self, from: RaftIndex, to: RaftIndex, bytes_max: usize) -> Option<Vec<Entry>> {
@@ -131,6 +143,9 @@ impl RaftLog for MemoryLog {
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         let mut taken = Vec::new();
+        if from.0 < self.first_index || from >= to {
+            return Ok(taken);
+        }
         let mut weight = 0;
         for entry in &self.entries[from.0 as usize..(to.0 as usize).min(self.entries.len())] {
             weight += entry.weight();
@@ -139,11 +154,15 @@ impl RaftLog for MemoryLog {
             }
             taken.push(entry.clone());
         }
+        let interruption = self.during_read.lock().unpoisoned().take();
+        if let Some(interruption) = interruption {
+            interruption();
+        }
         Ok(taken)
     }
 
     fn bytes_from(&self, index: RaftIndex) -> Result<u64, StorageError> {
-        let entries = self.entries[index.0 as usize..].iter();
+        let entries = self.entries[index.0.max(self.first_index) as usize..].iter();
         Ok(entries.map(|entry| entry.payload.len() as u64).sum())
     }
 
@@ -152,11 +171,7 @@ impl RaftLog for MemoryLog {
         prefix: &[u8],
         key: &[u8],
     ) -> Result<Option<(Bytes, Bytes)>, StorageError> {
-        let key = Bytes::copy_from_slice(key);
-        let found = self.keys.range(..=key).next_back();
-        Ok(found
-            .filter(|(key, _)| key.starts_with(prefix))
-            .map(|(k, v)| (k.clone(), v.clone())))
+        self.store.get_at_or_before(prefix, key)
     }
 
     fn keys(
@@ -165,12 +180,7 @@ impl RaftLog for MemoryLog {
         to: &[u8],
         count_max: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StorageError> {
-        let range = Bytes::copy_from_slice(from)..Bytes::copy_from_slice(to);
-        Ok((self.keys)
-            .range(range)
-            .take(count_max)
-            .map(|(k, v)| (k.clone(), v.clone()))
-            .collect())
+        self.store.scan(from, to, count_max)
     }
 }
 
@@ -202,11 +212,9 @@ impl Replica {
             let command = Command::decode(entry.tag, &entry.payload).expect("our own");
             Some(self.machine.apply(applied, command))
         };
-        for (key, value) in self.machine.take_keys() {
-            self.log
-                .raft
-                .keys
-                .insert(key, value.expect("keys are only put"));
+        let keys = self.machine.take_keys();
+        if !keys.is_empty() {
+            self.log.store().submit(Write::Keys(keys), None);
         }
         reply
     }
@@ -286,11 +294,41 @@ impl Replica {
         }
     }
 
-    /// Empties the entries before a position, as if they were purged.
+    /// Purges the entries before a position.
     pub(crate) fn purge(&mut self, end: Position) {
-        for entry in &mut self.log.raft.entries[..end.index.0 as usize] {
-            entry.payload = Bytes::new();
+        self.log.raft.first_index = end.index.0;
+    }
+
+    /// Moves the log start offset.
+    pub(crate) fn trim(&mut self, offset: i64) {
+        self.push(Command::TrimPrefix { offset }.encode());
+    }
+
+    /// A checkpoint of the present state, with the position that follows it.
+    pub(crate) fn checkpoint(&self) -> (Position, Bytes) {
+        (self.end_position(), self.machine.checkpoint())
+    }
+
+    /// The replica after a restart on the same store: it restores `checkpoint`, and has not
+    /// applied the later entries yet.
+    pub(crate) fn reopened(&self, (end, checkpoint): &(Position, Bytes)) -> Replica {
+        let mut after = Replica::new();
+        (after.term, after.clock) = (self.term, self.clock);
+        after.log.raft = self.log.raft.clone();
+        if let Some(last) = end.index.previous() {
+            (after.machine.restore(last.0, checkpoint)).expect("own checkpoint");
         }
+        after.log.open_prefix().expect("own prefix");
+        after
+    }
+
+    /// Applies the entries that follow the restored checkpoint.
+    pub(crate) fn catch_up(&mut self) {
+        let applied_end = self.view.read().log.applied_end();
+        for index in applied_end.0 as usize..self.entry_count() {
+            self.apply(index);
+        }
+        self.machine.applied_batch();
     }
 
     pub(crate) fn entry_count(&self) -> usize {
@@ -298,8 +336,13 @@ impl Replica {
     }
 
     /// The first key-value pair of its group with this prefix.
-    pub(crate) fn first_pair(&self, prefix: &[u8]) -> Option<(&Bytes, &Bytes)> {
-        (self.log.raft.keys.iter()).find(|(key, _)| key.starts_with(prefix))
+    pub(crate) fn first_pair(&self, prefix: &[u8]) -> Option<(Bytes, Bytes)> {
+        (self.pairs().into_iter()).find(|(key, _)| key.starts_with(prefix))
+    }
+
+    /// All key-value pairs of its group.
+    pub(crate) fn pairs(&self) -> Vec<(Bytes, Bytes)> {
+        (self.log.raft.keys(b"", b"\xff", usize::MAX)).expect("in memory")
     }
 
     pub(crate) fn range(offset: i64, bytes_max: usize) -> ReadRange {
