@@ -362,7 +362,7 @@ settings! {
     "group.streams.max.standby.replicas" group_streams_max_standby_replicas: u16 = 2;
     /// How long an empty streams group waits for more members before it assigns tasks.
     "group.streams.initial.rebalance.delay.ms" group_streams_initial_rebalance_delay_ms: u32 = 3_000;
-    /// How long offsets of an empty consumer group are kept.
+    /// How long offsets are kept of an empty consumer group, and of a topic that a group no longer subscribes to.
     "offsets.retention.minutes" offsets_retention_minutes: u32 = 10_080, min 1;
     /// The longest time that a producer may ask for as its `transaction.timeout.ms`.
     "transaction.max.timeout.ms" transaction_max_timeout_ms: u32 = 900_000, min 1;

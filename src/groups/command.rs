@@ -33,6 +33,7 @@ enum CommandTag {
     ChangeMembers = 25,
     ChangeShareMembers = 26,
     ChangeStreamsMembers = 27,
+    ExpireUnsubscribed = 28,
 }
 
 /// Command of a coordinator.
@@ -59,6 +60,9 @@ pub(crate) enum GroupCommand {
     /// Stores changes of members that use the consumer protocol, or are in a share group or a streams group. From feature
     /// level 4 on, or 5.
     ChangeMembers(ChangeMembers),
+    /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
+    /// level 8 on.
+    ExpireUnsubscribed(ExpireUnsubscribed),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -168,6 +172,22 @@ pub(crate) struct ExpireOffsets {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ExpireUnsubscribed {
+    /// Offsets expire at this age, relative to the command's timestamp.
+    pub retention_ms: i64,
+    pub groups: Vec<Unsubscribed>,
+}
+
+/// Topics with expired offsets that no member of a group subscribes to.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Unsubscribed {
+    pub group: String,
+    /// Revision of the members whose subscriptions the leader has checked.
+    pub revision: u64,
+    pub topics: Vec<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DropTopics {
     pub topics: Vec<Uuid>,
 }
@@ -209,6 +229,9 @@ impl Command for GroupCommand {
             GroupCommand::DeleteGroup(record) => (CommandTag::DeleteGroup, encode(record)),
             GroupCommand::DeleteOffsets(record) => (CommandTag::DeleteOffsets, encode(record)),
             GroupCommand::ExpireOffsets(record) => (CommandTag::ExpireOffsets, encode(record)),
+            GroupCommand::ExpireUnsubscribed(record) => {
+                (CommandTag::ExpireUnsubscribed, encode(record))
+            }
             GroupCommand::DropTopics(record) => (CommandTag::DropTopics, encode(record)),
             GroupCommand::CommitPendingOffsets(record) => {
                 (CommandTag::CommitPendingOffsets, encode(record))
@@ -246,6 +269,9 @@ impl Command for GroupCommand {
             }
             tag if tag == CommandTag::ExpireOffsets as u8 => {
                 GroupCommand::ExpireOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::ExpireUnsubscribed as u8 => {
+                GroupCommand::ExpireUnsubscribed(decode(payload)?)
             }
             tag if tag == CommandTag::DropTopics as u8 => {
                 GroupCommand::DropTopics(decode(payload)?)
@@ -493,6 +519,20 @@ mod tests {
             b"\x01\x01a\x02\x01p\x01\x01h\x09\x01\x01z\x011",
         ];
         check(command, 27, &golden.concat());
+    }
+
+    #[test]
+    fn an_expiry_of_unsubscribed_topics_has_these_bytes() {
+        let command = GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
+            retention_ms: 5,
+            groups: vec![Unsubscribed {
+                group: "g".into(),
+                revision: 3,
+                topics: vec![Uuid::from_u128(9)],
+            }],
+        });
+        let golden: [&[u8]; 3] = [b"\x01\x0a\x01\x01g\x03\x01\x10", &[0; 15], b"\x09"];
+        check(command, 28, &golden.concat());
     }
 
     #[test]

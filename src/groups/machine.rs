@@ -16,7 +16,8 @@ use super::checkpoint;
 use super::classic::stored::StoredGroup;
 use super::command::{
     ChangeMembers, CommitOffsets, CommitPendingOffsets, DeleteOffsets, DropTopics,
-    EndPendingOffsets, ExpireOffsets, GroupCommand, StoreGroup, StoreTransaction,
+    EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, StoreGroup,
+    StoreTransaction,
 };
 use super::stored_group::{self, GroupState};
 use super::tracked_map::TrackedMap;
@@ -217,6 +218,7 @@ impl State {
             GroupCommand::DeleteGroup(delete) => self.delete(&delete.group),
             GroupCommand::DeleteOffsets(delete) => self.delete_offsets(&delete),
             GroupCommand::ExpireOffsets(expire) => self.expire(&expire, stamp),
+            GroupCommand::ExpireUnsubscribed(expire) => self.expire_unsubscribed(&expire, stamp),
             GroupCommand::DropTopics(drop) => self.drop_topics(&drop),
             GroupCommand::CommitPendingOffsets(commit)
                 if planted_bugs::SHOW_PENDING_OFFSETS.is_planted() =>
@@ -336,6 +338,18 @@ impl State {
             group.expire_offsets(now, retention_ms);
             if group.is_expired(now, retention_ms) {
                 self.groups.remove(id);
+            }
+        }
+        Outcome::Done
+    }
+
+    fn expire_unsubscribed(&mut self, expire: &ExpireUnsubscribed, now: i64) -> Outcome {
+        for unsubscribed in &expire.groups {
+            // Members that have changed since the leader's check may subscribe to the topics.
+            if let Some(group) = self.groups.get_mut(&unsubscribed.group)
+                && group.members_revision() == unsubscribed.revision
+            {
+                group.expire_topics(&unsubscribed.topics, now, expire.retention_ms);
             }
         }
         Outcome::Done

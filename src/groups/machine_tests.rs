@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::command::{
     CommitOffsets, CommitPendingOffsets, DeleteGroup, DeleteOffsets, DropTopics, EndPendingOffsets,
-    ExpireOffsets, GroupCommand, GroupRecord, MemberRecord, PartitionCommit, StoreGroup,
-    StoreTransaction, TopicCommit,
+    ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord, MemberRecord, PartitionCommit,
+    StoreGroup, StoreTransaction, TopicCommit, Unsubscribed,
 };
 use super::machine::{CoordinatorMachine, Outcome, StateView};
 use super::offsets::CommittedOffset;
@@ -226,6 +226,34 @@ fn offsets_expire_only_while_the_group_has_no_members() {
     assert!(view.read().unwrap().groups["g"].needs_expiry(700, 100));
     run(&mut machine, 700, expire());
     assert!(view.read().unwrap().groups.is_empty());
+}
+
+#[test]
+fn offsets_of_an_unsubscribed_topic_expire_while_the_group_has_members() {
+    let (mut machine, view) = new_machine();
+    let expire = |revision| {
+        GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
+            retention_ms: 100,
+            groups: vec![Unsubscribed {
+                group: "g".into(),
+                revision,
+                topics: vec![TOPIC],
+            }],
+        })
+    };
+    let old_topics = |now| groups(&view)["g"].topics_with_old_offsets(now, 100).count();
+    run(&mut machine, 0, store(1, 3, &["a"]));
+    run(&mut machine, 0, commit(3, RECREATED, 7));
+    run(&mut machine, 10, commit(3, TOPIC, 42));
+    assert_eq!([99, 100, 109, 110].map(old_topics), [0, 1, 1, 2]);
+    run(&mut machine, 109, expire(1));
+    assert!(offset(&view, TOPIC).is_some(), "it is 99 ms old");
+    run(&mut machine, 109, store(2, 4, &["a", "b"]));
+    run(&mut machine, 110, expire(1));
+    assert!(offset(&view, TOPIC).is_some(), "the members have changed");
+    run(&mut machine, 110, expire(2));
+    assert_eq!(offset(&view, TOPIC), None);
+    assert!(offset(&view, RECREATED).is_some(), "it is subscribed to");
 }
 
 #[test]

@@ -101,9 +101,9 @@ impl GroupOffsets {
     }
 
     /// Deletes the expired offsets.
-    pub(crate) fn expire(&mut self, is_expired: impl Fn(&CommittedOffset) -> bool) {
-        for topic in self.topics.values_mut() {
-            topic.partitions.retain(|_, offset| !is_expired(offset));
+    pub(crate) fn expire(&mut self, is_expired: impl Fn(&Uuid, &CommittedOffset) -> bool) {
+        for (id, topic) in &mut self.topics {
+            topic.partitions.retain(|_, offset| !is_expired(id, offset));
         }
         self.topics.retain(|_, topic| !topic.partitions.is_empty());
     }

@@ -138,7 +138,39 @@ impl GroupState {
     pub(crate) fn expire_offsets(&mut self, now: i64, retention_ms: i64) {
         let empty_since = self.changed_at();
         self.offsets
-            .expire(|offset| is_offset_expired(offset, empty_since, now, retention_ms));
+            .expire(|_, offset| is_offset_expired(offset, empty_since, now, retention_ms));
+    }
+
+    /// Grows with every stored change of its members.
+    pub(crate) fn members_revision(&self) -> u64 {
+        let classic = self.classic.record.as_ref();
+        classic.map_or(self.consumer.revision, |record| record.revision)
+    }
+
+    /// Topics with an offset that was committed at least `retention_ms` ago, and without offsets in
+    /// an open transaction.
+    pub(crate) fn topics_with_old_offsets(
+        &self,
+        now: i64,
+        retention_ms: i64,
+    ) -> impl Iterator<Item = (&Uuid, &str)> {
+        let topics = self.offsets.topics.iter().filter(move |(id, topic)| {
+            let mut offsets = topic.partitions.values();
+            offsets.any(|offset| is_offset_expired(offset, i64::MIN, now, retention_ms))
+                && !self.pending.has_offsets_of(id)
+        });
+        topics.map(|(id, topic)| (id, topic.name.as_str()))
+    }
+
+    /// Deletes those offsets of `topics` that were committed at least `retention_ms` ago, unless an
+    /// open transaction has offsets of their topic.
+    pub(crate) fn expire_topics(&mut self, topics: &[Uuid], now: i64, retention_ms: i64) {
+        let pending = &self.pending;
+        self.offsets.expire(|topic, offset| {
+            is_offset_expired(offset, i64::MIN, now, retention_ms)
+                && topics.contains(topic)
+                && !pending.has_offsets_of(topic)
+        });
     }
 
     /// Whether the group has no offsets and its record is older than `retention_ms`.

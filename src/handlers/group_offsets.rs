@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{Buf, Bytes};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -30,7 +29,7 @@ use super::duplicates::distinct_by;
 use super::group_members::{code, text};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::groups::Groups;
-use crate::groups::coordinator::Description;
+use crate::groups::classic::subscription::subscribes;
 use crate::groups::offsets::CommittedOffset;
 use crate::groups::stored_group::GroupState;
 use crate::metadata::state::image::Image;
@@ -279,7 +278,7 @@ pub(crate) async fn offset_delete(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let in_use = match coordinator.is_subscribed(&request.group_id, &topic.name) {
-            Ok(is_subscribed) => is_subscribed || subscribes(&description, &topic.name),
+            Ok(is_subscribed) => is_subscribed || subscribes(&description.members, &topic.name),
             Err(error) => return refused(error),
         };
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -316,33 +315,6 @@ pub(crate) async fn offset_delete(
         return refused(error);
     }
     OffsetDeleteResponse::default().with_topics(topics)
-}
-
-/// Whether a member of the group is subscribed to the topic. A subscription
-/// that can't be parsed counts as one to every topic.
-fn subscribes(description: &Description, topic: &str) -> bool {
-    let subscriptions = description
-        .members
-        .iter()
-        .flat_map(|member| &member.protocols);
-    subscriptions.into_iter().any(|(_, metadata)| {
-        subscribed_topics(metadata.clone()).is_none_or(|topics| topics.iter().any(|t| t == topic))
-    })
-}
-
-/// Parses a consumer's subscription: a version, a count, and names with 16-bit lengths.
-fn subscribed_topics(mut metadata: Bytes) -> Option<Vec<String>> {
-    metadata.try_get_i16().ok()?;
-    let count = usize::try_from(metadata.try_get_i32().ok()?).ok()?;
-    let mut topics = Vec::new();
-    for _ in 0..count {
-        let length = usize::from(metadata.try_get_u16().ok()?);
-        if length > metadata.remaining() {
-            return None;
-        }
-        topics.push(String::from_utf8(metadata.split_to(length).to_vec()).ok()?);
-    }
-    Some(topics)
 }
 
 #[cfg(test)]
@@ -464,17 +436,5 @@ mod tests {
         assert_eq!(look_up(&image, &state, false), [(42, 0), (-1, 0)]);
         let all = find(&image, Some(&state), &all(true)).remove(0).1;
         assert_eq!(in_response(all[0].1.clone()).1, unstable);
-    }
-
-    #[test]
-    fn a_subscription_is_read_and_a_damaged_one_counts_as_any() {
-        let metadata = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x06orders\xff\xff\xff\xff");
-        assert_eq!(
-            subscribed_topics(metadata),
-            Some(vec!["orders".to_string()])
-        );
-        let huge = Bytes::from_static(b"\0\x01\x7f\xff\xff\xff\0\x06ord");
-        assert_eq!(subscribed_topics(huge), None);
-        assert_eq!(subscribed_topics(Bytes::new()), None);
     }
 }

@@ -14,6 +14,7 @@ mod rebalance;
 mod requests;
 mod sessions;
 pub(crate) mod stored;
+pub(crate) mod subscription;
 mod sync;
 #[cfg(test)]
 mod tests;

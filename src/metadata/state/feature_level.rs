@@ -52,6 +52,8 @@ pub(crate) const SHARE_GROUPS: FeatureLevel = FeatureLevel(5);
 pub(crate) const DEAD_LETTERS: FeatureLevel = FeatureLevel(6);
 /// From this level on there are streams groups.
 pub(crate) const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
+/// From this level on offsets expire of topics that their group no longer subscribes to.
+pub(crate) const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub(crate) const FEATURE: &str = "drave.version";
 
