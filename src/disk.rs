@@ -153,7 +153,6 @@ impl Disk {
     }
 
     /// Sets `bytes` aside for the log cleaner, which may use all but an eighth of the reserve.
-    #[allow(dead_code, reason = "the log cleaner is its caller")]
     pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
         let fits = self.room().free >= bytes.saturating_add(self.reserve / 8);
         fits.then(|| {

@@ -276,6 +276,13 @@ pub const SERIES: &[Series] = &[
         samples: |now| one(Value::Counter(now.cleaned.left_bytes)),
     },
     Series {
+        name: "cleaner_postponed",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Attempts to compact a log, or to copy a compacted log, that were postponed for lack of disk space.",
+        samples: |now| one(Value::Counter(now.cleaner_postponements)),
+    },
+    Series {
         name: "partition_pending_entries",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],

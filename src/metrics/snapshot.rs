@@ -61,6 +61,7 @@ pub(crate) struct Snapshot {
     pub store: StoreActivity,
     /// Work of the rounds that clean compacted logs.
     pub cleaned: Cleaned,
+    pub cleaner_postponements: u64,
     /// Of the file system with the data directory.
     pub disk: DiskSpace,
     /// Bytes kept free there.
@@ -156,6 +157,7 @@ impl Snapshot {
             groups_led: groups_led(broker),
             store: broker.store.activity(),
             cleaned: broker.partitions.cleaning.cleaned(),
+            cleaner_postponements: broker.partitions.cleaning.postponements(),
             disk: broker.partitions.disk.room(),
             disk_reserve: broker.partitions.disk.reserve(),
             request_bytes_in_use: budget.in_use(),

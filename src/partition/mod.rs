@@ -267,11 +267,9 @@ impl Partitions {
         metadata: Arc<Metadata>,
         disk: Arc<Disk>,
     ) -> Arc<Partitions> {
-        let cleaned_disk = Arc::clone(&disk);
         let memory = Memory::of(&config);
-        let cleaning = Pace::new(config.log_cleaner_io_max_bytes_per_second, move |bytes| {
-            cleaned_disk.room().free >= cleaned_disk.reserve().saturating_add(bytes)
-        });
+        let cleaning_rate = config.log_cleaner_io_max_bytes_per_second;
+        let cleaning = Pace::new(cleaning_rate, Arc::clone(&disk));
         let partitions = Arc::new(Partitions {
             cleaning: Arc::new(cleaning),
             config,

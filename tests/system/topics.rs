@@ -419,7 +419,7 @@ fn used_bytes(cluster: &Cluster) -> u64 {
 }
 
 /// Size of a topic in DescribeLogDirs of the first broker.
-fn log_dir_bytes(kafka: &Kafka, topic: &str) -> i64 {
+pub(crate) fn log_dir_bytes(kafka: &Kafka, topic: &str) -> i64 {
     let response = kafka
         .any(4, &DescribeLogDirsRequest::default().with_topics(None))
         .expect("DescribeLogDirs");

@@ -5,60 +5,204 @@ use std::sync::{Arc, Weak};
 
 use drave_raft::{GroupId, ReplicaId, SideData, SideDataStep};
 use drave_storage::RunRecord;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
+use super::copy_check::{is_only_trimmed, matches_digest};
 use super::peers;
+use super::postpone::postpone;
+use super::space::{Allowance, on_disk};
 use crate::limits::PREFIX_WRITE_BYTES;
-use crate::partition::log::ReadError;
 use crate::partition::log::prefix::Prefix;
+use crate::partition::log::{PartitionLog, ReadError};
 use crate::partition::{Partition, Partitions};
 use crate::planted_bugs::{MIX_ROUNDS, end_after, last_step};
 
-/// Copies the prefix of another replica as the next one, or goes on with it. Returns whether this replica has all that
-/// the other one has. The caller holds [`super::progress::Progress::busy`].
-pub(super) async fn copy(
+/// Copies the prefix of another replica as the next one, or resumes that. The prefix is newer than
+/// this replica's, and at least of `round_min`. `preferred` is asked first. Returns whether the next
+/// prefix is complete. The caller holds [`super::progress::Progress::busy`].
+///
+/// A corrupt prefix is accepted only if every other replica has responded and none has an intact
+/// one: its missing records are lost then, and the remaining ones still need their replicas.
+pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
-    broker: u32,
+    preferred: Option<u32>,
+    round_min: u64,
 ) -> Result<bool, ReadError> {
-    let Some(theirs) = peers::prefix(partitions, replica, broker).await else {
-        return Ok(false);
+    let round_min = round_min.max(replica.log.prefix().round + 1);
+    let (mut corrupt, mut all_responded) = (None, true);
+    for broker in sources(partitions, replica, preferred) {
+        let Some(theirs) = peers::prefix(partitions, replica, broker).await else {
+            all_responded = false;
+            continue;
+        };
+        let confirmed = replica.view.read().rounds.digest(theirs.round);
+        if theirs.round < round_min || confirmed.is_some_and(|digest| digest != theirs.digest) {
+            continue;
+        }
+        let copy = PrefixCopy {
+            partitions,
+            replica,
+            broker,
+            theirs: Arc::new(theirs),
+        };
+        match copy.run_verified().await? {
+            Outcome::Complete => return Ok(true),
+            Outcome::Interrupted => all_responded = false,
+            Outcome::Corrupt => corrupt = corrupt.or(Some(copy)),
+        }
+    }
+    match corrupt.filter(|_| all_responded) {
+        Some(copy) => copy.run_unverified().await,
+        None => Ok(false),
+    }
+}
+
+/// Other brokers with a replica of the partition. A replica without a log knows no voters, so the
+/// metadata counts too.
+fn sources(partitions: &Partitions, replica: &Partition, preferred: Option<u32>) -> Vec<u32> {
+    let registry = partitions.registry();
+    let topic = registry.by_name(&replica.topic);
+    let slot = topic.and_then(|topic| topic.partition(replica.index));
+    let voters = match slot.filter(|slot| slot.group == replica.group()) {
+        Some(slot) if !slot.is_moving => slot.replicas.clone(),
+        Some(slot) => [slot.replicas.clone(), replica.group.status().voters].concat(),
+        None => replica.group.status().voters,
     };
-    let (round, theirs) = (theirs.round, Arc::new(theirs));
-    let same = |next: &Arc<Prefix>| (next.round, next.digest) == (round, theirs.digest);
-    if round == 0 || replica.compaction.next().as_ref().is_some_and(same) {
-        return Ok(true);
-    }
-    let confirmed = replica.view.read().rounds.digest(round);
-    let is_wrong = confirmed.is_some_and(|digest| digest != theirs.digest);
-    if round <= replica.log.prefix().round || is_wrong {
-        return Ok(false);
-    }
-    let _turn = partitions.cleaning.copy_turn().await;
-    replica.compaction.set_next(None);
-    let (log, begun) = (Arc::clone(&replica.log), Arc::clone(&theirs));
-    let begun = partitions.run_blocking(move || log.begin_copy(&begun));
-    let mut position = begun.await?;
-    debug!(group = %replica.group(), broker, round, position, "copying a compacted log");
-    loop {
-        let (batches, end) = next_batches(partitions, replica, broker, round, position).await;
-        if let Some(last) = batches.last() {
-            position = last.position.saturating_add(1);
-            let log = Arc::clone(&replica.log);
-            let added = partitions.run_blocking(move || log.add_to_copy(round, batches));
-            added.await?;
-        }
-        match end {
-            CopyEnd::NotYet => {}
-            CopyEnd::Complete => break,
-            CopyEnd::Interrupted => return Ok(false),
+    let mut brokers = Vec::from_iter(preferred);
+    for ReplicaId { broker, .. } in voters {
+        if broker != partitions.broker() && !brokers.contains(&broker) {
+            brokers.push(broker);
         }
     }
-    let (log, complete) = (Arc::clone(&replica.log), Arc::clone(&theirs));
-    let stored = partitions.run_blocking(move || log.store_next_prefix(&complete));
-    stored.await?;
-    replica.compaction.set_next(Some(theirs));
-    Ok(true)
+    brokers
+}
+
+enum Outcome {
+    Complete,
+    Interrupted,
+    /// The source lacks batches of its prefix.
+    Corrupt,
+}
+
+/// A copy of one broker's prefix.
+struct PrefixCopy<'a> {
+    partitions: &'a Arc<Partitions>,
+    replica: &'a Arc<Partition>,
+    broker: u32,
+    theirs: Arc<Prefix>,
+}
+
+impl PrefixCopy<'_> {
+    async fn run_verified(&self) -> Result<Outcome, ReadError> {
+        let (replica, broker, round) = (self.replica, self.broker, self.theirs.round);
+        let is_same = |next: Arc<Prefix>| (next.round, next.digest) == (round, self.theirs.digest);
+        if replica.compaction.next().is_some_and(is_same) {
+            self.blocking(PartitionLog::store_confirmed).await?;
+            return Ok(Outcome::Complete);
+        }
+        if replica.compaction.is_corrupt_source(broker, round) {
+            return Ok(Outcome::Corrupt);
+        }
+        if !self.transfer().await? {
+            return Ok(Outcome::Interrupted);
+        }
+        if !self.blocking(matches_digest).await? {
+            // Requested after the transfer, during which the source may have trimmed its prefix.
+            let Some(start) = peers::start_offset(self.partitions, replica, broker).await else {
+                return Ok(Outcome::Interrupted);
+            };
+            let is_intact = self.blocking(move |log, copy| is_only_trimmed(log, copy, start));
+            if !is_intact.await? {
+                error!(
+                    topic = replica.topic,
+                    partition = replica.index,
+                    broker,
+                    round,
+                    "the compacted log on another broker lacks records; discarding the copy"
+                );
+                replica.compaction.add_corrupt_source(broker, round);
+                self.blocking(|log, _| log.discard_copy()).await?;
+                return Ok(Outcome::Corrupt);
+            }
+        }
+        self.complete().await?;
+        Ok(Outcome::Complete)
+    }
+
+    async fn run_unverified(&self) -> Result<bool, ReadError> {
+        if !self.transfer().await? {
+            return Ok(false);
+        }
+        error!(
+            topic = self.replica.topic,
+            partition = self.replica.index,
+            broker = self.broker,
+            end_offset = self.theirs.end.base_offset.0,
+            "no replica has an intact compacted log; copied one that lacks records"
+        );
+        self.complete().await?;
+        Ok(true)
+    }
+
+    /// Stores the batches that are not here yet. Returns `false` if it was interrupted.
+    async fn transfer(&self) -> Result<bool, ReadError> {
+        let (partitions, replica) = (self.partitions, self.replica);
+        let (broker, round) = (self.broker, self.theirs.round);
+        let _turn = partitions.cleaning.copy_turn().await;
+        let resumed = self.blocking(PartitionLog::interrupted_copy).await?;
+        let mut position = resumed.unwrap_or(0);
+        let mut allowance = self.reserve(position as i64).await?;
+        if resumed.is_none() {
+            replica.compaction.set_next(None);
+            self.blocking(PartitionLog::begin_copy).await?;
+        }
+        debug!(group = %replica.group(), broker, round, position, "copying a compacted log");
+        loop {
+            let (batches, end) = next_batches(partitions, replica, broker, round, position).await;
+            if let Some(last) = batches.last() {
+                position = last.position.saturating_add(1);
+                allowance.spend(batches.iter().map(|it| it.bytes.len() as u64).sum())?;
+                let added = self.blocking(move |log, _| log.add_to_copy(round, batches));
+                added.await?;
+            }
+            match end {
+                CopyEnd::NotYet => {}
+                CopyEnd::Complete => return Ok(true),
+                CopyEnd::Interrupted => return Ok(false),
+            }
+        }
+    }
+
+    /// Reserves the space for the batches from `offset` on that the source has not trimmed.
+    async fn reserve(&self, mut offset: i64) -> Result<Allowance<'_>, ReadError> {
+        let space = self.partitions.cleaning.space();
+        if !space.can_spare(on_disk(self.theirs.retained_bytes(offset))) {
+            let start = peers::start_offset(self.partitions, self.replica, self.broker).await;
+            offset = offset.max(start.flatten().unwrap_or(0));
+        }
+        Allowance::reserve(space, self.theirs.retained_bytes(offset))
+    }
+
+    /// Makes the copy the next prefix.
+    async fn complete(&self) -> Result<(), ReadError> {
+        let stored = self.blocking(|log, copy| {
+            log.store_confirmed(copy)?;
+            log.store_next_prefix(copy)
+        });
+        stored.await?;
+        (self.replica.compaction).set_next(Some(Arc::clone(&self.theirs)));
+        Ok(())
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&PartitionLog, &Prefix) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let (log, theirs) = (Arc::clone(&self.replica.log), Arc::clone(&self.theirs));
+        let done = self.partitions.run_blocking(move || work(&log, &theirs));
+        done.await
+    }
 }
 
 /// What follows the batches that were copied.
@@ -89,21 +233,6 @@ async fn next_batches(
         batches.extend(more);
     }
     (batches, CopyEnd::NotYet)
-}
-
-/// Copies the prefix of any other voter that has a newer one than this replica.
-pub(super) async fn copy_from_others(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-) -> Result<(), ReadError> {
-    let local = partitions.broker();
-    let voters = replica.group.status().voters.into_iter();
-    for voter in voters.filter(|voter| voter.broker != local) {
-        if copy(partitions, replica, voter.broker).await? {
-            break;
-        }
-    }
-    Ok(())
 }
 
 /// Has readers use the next prefix. The caller holds [`super::progress::Progress::busy`].
@@ -156,12 +285,23 @@ impl SideData for PrefixCopies {
             if replica.log.has_prefix_to(index) {
                 return true;
             }
+            let Some(theirs) = peers::prefix(&partitions, &replica, leader.broker).await else {
+                return false;
+            };
+            // The leader has purged the entries after this prefix because their records are
+            // deleted, not because a newer prefix replaces them.
+            if theirs.round <= replica.log.prefix().round {
+                return true;
+            }
             let Ok(_busy) = replica.compaction.busy.try_lock() else {
                 return false;
             };
-            let copied = copy(&partitions, &replica, leader.broker).await;
-            copied.unwrap_or_else(|error| {
-                warn!(%group, %error, "a compacted log can't be copied now");
+            let copied = copy_from_others(&partitions, &replica, Some(leader.broker), theirs.round);
+            copied.await.unwrap_or_else(|error| {
+                match error {
+                    ReadError::NoRoom { bytes } => postpone(&partitions, &replica, bytes),
+                    error => warn!(%group, %error, "a compacted log can't be copied now"),
+                }
                 false
             })
         })
@@ -173,21 +313,25 @@ impl SideData for PrefixCopies {
             let Some((partitions, replica)) = found else {
                 return;
             };
-            let fills_gap = || {
-                let next = replica.compaction.next();
-                next.is_some_and(|next| replica.log.has_to_adopt(&replica.log.prefix(), &next))
-            };
-            if !fills_gap() {
-                return;
-            }
-            // No round runs while there is a next prefix.
-            let _busy = replica.compaction.busy.lock().await;
-            if fills_gap() {
-                match replace(&partitions, &replica).await {
-                    Ok(()) => info!(%group, "copied the compacted log of the leader"),
-                    Err(error) => warn!(%group, %error, "a copied log can't be used yet"),
-                }
+            match adopt(&partitions, &replica).await {
+                Ok(true) => info!(%group, "copied the compacted log of the leader"),
+                Ok(false) => {}
+                Err(error) => warn!(%group, %error, "a copied log can't be used yet"),
             }
         })
     }
+}
+
+/// Replaces the prefix if an installed checkpoint needs the next one. Returns whether it did.
+async fn adopt(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<bool, ReadError> {
+    if !peers::has_to_adopt(partitions, replica).await? {
+        return Ok(false);
+    }
+    // No round runs while there is a next prefix.
+    let _busy = replica.compaction.busy.lock().await;
+    let is_needed = peers::has_to_adopt(partitions, replica).await?;
+    if is_needed {
+        replace(partitions, replica).await?;
+    }
+    Ok(is_needed)
 }

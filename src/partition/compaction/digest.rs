@@ -5,6 +5,8 @@
 
 use std::hash::Hasher;
 
+use drave_protocol::batches::Batch;
+use drave_protocol::filter;
 use siphasher::sip128::SipHasher24;
 
 /// Digest of the batches that were added so far. Persisted and compared between brokers.
@@ -27,6 +29,20 @@ impl Digest {
         for number in [base_offset, end_offset, horizon] {
             self.0.write(&number.to_be_bytes());
         }
+    }
+
+    /// Adds a batch of a prefix with its records, as the cleaner did when it wrote the batch.
+    pub(super) fn stored_batch(&mut self, batch: &Batch<'_>) {
+        let (base_offset, mut with_records) = (batch.base_offset(), self.clone());
+        let read = filter::visit(batch.bytes, &SipHasher24::new(), |record, _| {
+            with_records.record(base_offset + record.offset_delta);
+        });
+        // The cleaner keeps an unreadable batch whole, and adds none of its records.
+        if read.is_ok() {
+            *self = with_records;
+        }
+        let end_offset = base_offset + batch.offset_count();
+        self.batch(base_offset, end_offset, batch.delete_horizon());
     }
 
     pub(crate) fn value(&self) -> u64 {

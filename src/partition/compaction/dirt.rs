@@ -8,6 +8,8 @@ use crate::metadata::state::topic_configs::Compaction;
 
 /// A log with few new bytes is cleaned when the oldest of its new records is this old, whatever `segment.ms` says.
 const DIRTY_MS_ENOUGH: i64 = 10 * 60 * 1000;
+/// On a nearly full disk, a log with this many new bytes does not wait for more.
+const DIRTY_BYTES_EARLY: u64 = 1 << 20;
 
 /// A log as it is before a round.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,6 +33,13 @@ impl Dirt {
             || self.age_ms >= configs.segment_ms.min(DIRTY_MS_ENOUGH);
         self.age_ms > configs.lag_ms_max
             || (is_enough && u64::from(self.millionths()) > configs.dirty_millionths_min)
+    }
+
+    /// Whether a round is due if the disk is nearly full: producers may be refused, so the log may
+    /// never reach the usual size.
+    pub(super) fn is_due_early(&self, configs: &Compaction) -> bool {
+        self.uncompacted_bytes >= DIRTY_BYTES_EARLY
+            && u64::from(self.millionths()) > configs.dirty_millionths_min
     }
 }
 
@@ -70,6 +79,19 @@ mod tests {
         };
         assert!(!is_due(100, 1, 1_000, impatient));
         assert!(is_due(100, 1, 1_001, impatient));
+    }
+
+    #[test]
+    fn a_nearly_full_disk_makes_a_small_young_log_due() {
+        let dirt = |compacted_bytes, uncompacted_bytes| Dirt {
+            compacted_bytes,
+            uncompacted_bytes,
+            age_ms: 0,
+        };
+        let small = dirt(0, DIRTY_BYTES_EARLY);
+        assert!(!small.is_due(&CONFIGS) && small.is_due_early(&CONFIGS));
+        assert!(!dirt(0, DIRTY_BYTES_EARLY - 1).is_due_early(&CONFIGS));
+        assert!(!dirt(DIRTY_BYTES_EARLY, DIRTY_BYTES_EARLY).is_due_early(&CONFIGS));
     }
 
     #[test]

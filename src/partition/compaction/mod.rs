@@ -20,24 +20,34 @@
 //! Rounds are never mixed: a value from an older round would come back to life after a newer one has dropped its tombstone. So a
 //! replica that is too far behind copies a whole prefix from its leader before it starts from the leader's checkpoint, and gives up
 //! nothing of what it has until then.
+//!
+//! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
+//! blocks purging, so the leader orders only rounds that fit on its own disk.
 
 mod background;
 pub(crate) mod cleaner;
 pub(crate) mod copies;
+mod copy_check;
 mod digest;
 pub(crate) mod dirt;
 pub(crate) mod key_map;
 mod order;
 pub(crate) mod pace;
 pub(crate) mod peers;
+mod postpone;
 pub(crate) mod progress;
 pub(crate) mod round;
 pub(crate) mod rounds;
 pub(crate) mod run;
+pub(crate) mod space;
 mod step;
 pub(crate) mod task;
 
 #[cfg(test)]
+mod copy_tests;
+#[cfg(test)]
 mod run_tests;
+#[cfg(test)]
+mod space_tests;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 use super::dirt::Dirt;
 use super::round::Order;
+use super::space::{Allowance, Space, on_disk};
 use crate::metadata::state::topic_configs::Compaction;
 use crate::partition::log::position::Position;
 use crate::partition::log::raft_log::RaftLog;
@@ -16,6 +17,8 @@ pub(super) struct Circumstances {
     pub stable_offset: i64,
     /// Records that the round may clean for the first time.
     pub records_max: usize,
+    /// The disk is nearly full.
+    pub is_space_low: bool,
 }
 
 /// Returns what there is to clean, and the next round if it is due. Blocks.
@@ -28,6 +31,7 @@ pub(super) fn next_order<R: RaftLog>(
         now_ms,
         stable_offset,
         records_max,
+        is_space_low,
     } = *circumstances;
     let prefix = log.prefix();
     let start = log.uncompacted_start()?;
@@ -37,7 +41,7 @@ pub(super) fn next_order<R: RaftLog>(
         limit = limit.min(log.end_of_expired(before)?);
     }
     let mut dirt = Dirt {
-        compacted_bytes: prefix.bytes,
+        compacted_bytes: log.prefix_bytes(),
         ..Dirt::default()
     };
     let Some(end) = end_of_round(log, start, limit, records_max)? else {
@@ -49,13 +53,28 @@ pub(super) fn next_order<R: RaftLog>(
     // All of it counts, even if it takes more than one round.
     dirt.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
     dirt.age_ms = now_ms.saturating_sub(appended_at);
-    let order = dirt.is_due(&configs).then(|| Order {
+    let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
+    let order = is_due.then(|| Order {
         round: prefix.round + 1,
         end,
         now_ms,
         delete_horizon: now_ms.saturating_add(configs.delete_retention_ms),
     });
     Ok((dirt, order))
+}
+
+/// Checks that a round which reads `input_bytes` and leaves `left_bytes` is worth its disk space.
+/// Only a round that frees a good part of its input may use the space that producers need.
+pub(super) fn check_space(
+    space: &dyn Space,
+    input_bytes: u64,
+    left_bytes: u64,
+) -> Result<(), ReadError> {
+    let bytes = on_disk(left_bytes);
+    if bytes > input_bytes && !space.can_spare(bytes) {
+        return Err(ReadError::NoRoom { bytes });
+    }
+    Allowance::reserve(space, left_bytes).map(drop)
 }
 
 /// Returns the end of a round from `start` on that has about `records_max` records and ends before `limit`, if there are

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use super::space::Space;
 use crate::limits::{CLEANER_STEP_BYTES, PREFIX_COPIES_MAX};
 use crate::partition::log::ReadError;
 
@@ -38,12 +39,12 @@ impl Limit {
 
 /// The pace of all rounds on this broker.
 pub(crate) struct Pace {
-    /// Whether the disk has room for so many bytes more.
-    has_room: Box<dyn Fn(u64) -> bool + Send + Sync>,
+    space: Box<dyn Space>,
     limit: Mutex<Limit>,
     /// The rate was set, or all rounds have to end.
     changed: Condvar,
     totals: [AtomicU64; 3],
+    postponements: AtomicU64,
     copies: Semaphore,
 }
 
@@ -59,11 +60,7 @@ pub(crate) struct Cleaned {
 }
 
 impl Pace {
-    /// `has_room` says whether the disk has room for so many bytes more.
-    pub(crate) fn new(
-        bytes_per_second: f64,
-        has_room: impl Fn(u64) -> bool + Send + Sync + 'static,
-    ) -> Pace {
+    pub(crate) fn new(bytes_per_second: f64, space: impl Space + 'static) -> Pace {
         let limit = Limit {
             bytes_per_second,
             busy: None,
@@ -71,10 +68,11 @@ impl Pace {
             stopped: false,
         };
         Pace {
-            has_room: Box::new(has_room),
+            space: Box::new(space),
             limit: Mutex::new(limit),
             changed: Condvar::new(),
             totals: Default::default(),
+            postponements: AtomicU64::new(0),
             copies: Semaphore::new(PREFIX_COPIES_MAX),
         }
     }
@@ -99,18 +97,26 @@ impl Pace {
         self.changed.notify_all();
     }
 
-    /// Fails if the disk has no room for `bytes` more.
-    pub(super) fn check_room(&self, bytes: u64) -> Result<(), ReadError> {
-        if (self.has_room)(bytes) {
-            Ok(())
-        } else {
-            Err(ReadError::NoRoom)
-        }
+    pub(super) fn space(&self) -> &dyn Space {
+        &*self.space
+    }
+
+    /// Counts a round or a copy that was postponed for lack of disk space.
+    pub(super) fn count_postponement(&self) {
+        self.postponements.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn postponements(&self) -> u64 {
+        self.postponements.load(Ordering::Relaxed)
     }
 
     /// Counts bytes that were read or written, and the time that this took, and waits until more may be. Blocks.
     fn spend(&self, bytes: u64, worked: Duration) -> Result<(), ReadError> {
-        self.check_room(0)?;
+        // Clients gain more from free space than from CPU time when the disk is nearly full.
+        let worked = match self.space.is_low() {
+            true => Duration::ZERO,
+            false => worked,
+        };
         let (until, rate) = {
             let (mut limit, now) = (self.limit.lock().unpoisoned(), Instant::now());
             let even_at = limit.even_after(bytes, now);
@@ -209,6 +215,7 @@ impl Meter<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::space::tests::TestSpace;
     use super::*;
 
     #[test]
@@ -242,17 +249,8 @@ mod tests {
     }
 
     #[test]
-    fn a_round_ends_before_it_fills_the_disk() {
-        let pace = Pace::new(f64::MAX, |bytes| bytes > 0);
-        assert!(pace.check_room(1).is_ok());
-        let mut meter = Meter::new(&pace);
-        assert!(meter.add(CLEANER_STEP_BYTES - 1).is_ok());
-        assert!(matches!(meter.add(1), Err(ReadError::NoRoom)));
-    }
-
-    #[test]
     fn a_round_that_waits_ends_when_the_broker_stops() {
-        let pace = Pace::new(1.0, |_| true);
+        let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
             pace.stop();
@@ -263,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_round_that_waits_goes_on_when_the_rate_is_raised() {
-        let pace = Pace::new(1.0, |_| true);
+        let pace = Pace::new(1.0, TestSpace::unlimited());
         std::thread::scope(|scope| {
             let round = scope.spawn(|| Meter::new(&pace).add(CLEANER_STEP_BYTES));
             while pace.limit.lock().unpoisoned().even_at.is_none() {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::limits::PREFIX_COPY_BYTES;
+use crate::partition::log::ReadError;
 use crate::partition::log::prefix::Prefix;
 use crate::partition::{Partition, Partitions};
 use crate::peer_calls::{self, PeerRequest, Service};
@@ -32,10 +33,12 @@ struct Request {
 enum Question {
     /// What has a round left?
     Digest { round: u64 },
-    /// Which prefix do readers get? It is kept for the next questions.
+    /// Which prefix do readers get?
     Prefix,
-    /// Which batches are in that prefix from a position on?
+    /// Which batches are in that prefix from a position on? It is kept for the next questions.
     Batches { round: u64, position: u64 },
+    /// What is the log start offset? Versions without this question respond with `Nothing`.
+    StartOffset,
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -51,6 +54,7 @@ enum Response {
     Prefix(Bytes),
     /// Positions and batches; none behind the last one.
     Batches(Vec<(u64, Bytes)>),
+    StartOffset(i64),
 }
 
 impl PeerRequest for Request {
@@ -88,14 +92,21 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                 digest: found.digest,
             })
         }
-        Question::Prefix => {
-            let encoded = prefix.encode();
-            if prefix.round > 0 {
+        Question::Prefix => match has_to_adopt(partitions, &replica).await {
+            Ok(false) => Response::Prefix(replica.log.prefix().encode()),
+            // The present prefix does not reach the Raft log, and is about to be replaced.
+            Ok(true) => Response::Nothing,
+            Err(error) => {
+                warn!(%error, "can't describe a compacted log for another replica");
+                Response::Nothing
+            }
+        },
+        Question::StartOffset => Response::StartOffset(replica.view.log_start_offset()),
+        Question::Batches { round, position } => {
+            // Lending blocks purges, so it begins only when batches are copied.
+            if round == prefix.round {
                 replica.compaction.lend(prefix, Instant::now());
             }
-            Response::Prefix(encoded)
-        }
-        Question::Batches { round, position } => {
             let Some(prefix) = replica.compaction.lent(round, Instant::now()) else {
                 return Response::Nothing;
             };
@@ -116,6 +127,19 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
             }
         }
     }
+}
+
+/// Whether the replica has a next prefix that an installed checkpoint needs.
+pub(super) async fn has_to_adopt(
+    partitions: &Partitions,
+    replica: &Partition,
+) -> Result<bool, ReadError> {
+    let Some(next) = replica.compaction.next() else {
+        return Ok(false);
+    };
+    let log = Arc::clone(&replica.log);
+    let checked = partitions.run_blocking(move || log.has_to_adopt(&next));
+    checked.await
 }
 
 /// Asks a broker about a partition. `None` if it did not answer, or not in this format.
@@ -165,6 +189,19 @@ pub(super) async fn prefix(
             .inspect_err(|error| warn!(broker, %error, "a compacted log can't be described"))
             .ok(),
         _ => None,
+    }
+}
+
+/// Returns the log start offset of another replica: `None` without a response, `Some(None)` if the
+/// broker can't report it.
+pub(super) async fn start_offset(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<Option<i64>> {
+    match ask(partitions, replica, broker, Question::StartOffset).await? {
+        Response::StartOffset(offset) => Some(Some(offset)),
+        _ => Some(None),
     }
 }
 

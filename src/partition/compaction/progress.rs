@@ -1,5 +1,7 @@
 //! [`Progress`]: the compacted prefixes of one replica that its log does not serve, or not any more.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,6 +13,16 @@ use crate::partition::log::prefix::Prefix;
 
 /// Another replica that copies a prefix asks for its next part within this time.
 const LENT_FOR: Duration = Duration::from_secs(60);
+/// A replica logs at this interval that its compaction is postponed.
+const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Result of a dry run.
+#[derive(Clone, Debug)]
+pub(super) struct Estimate {
+    pub prefix: Arc<Prefix>,
+    /// From then on, new records are a reason for another dry run.
+    pub stale_at: Instant,
+}
 
 /// Prefixes of one replica.
 #[derive(Debug, Default)]
@@ -25,6 +37,16 @@ pub(crate) struct Progress {
     dirt: Mutex<Dirt>,
     /// When a round last began to run.
     ran_at: Mutex<Option<Instant>>,
+    /// No step begins before then: the last one has failed.
+    retry_at: Mutex<Option<Instant>>,
+    /// Size of the next prefix, if the disk could not spare as much as the round reads.
+    estimate: Mutex<Option<Estimate>>,
+    /// The leader waits for its turn to make a dry run.
+    pub(super) wants_dry_run: AtomicBool,
+    /// When a postponement was last logged.
+    postponement_logged_at: Mutex<Option<Instant>>,
+    /// Brokers whose prefix was corrupt, each with the round of that prefix.
+    corrupt_sources: Mutex<BTreeMap<u32, u64>>,
     /// Held by whoever writes or replaces prefixes.
     pub busy: Arc<tokio::sync::Mutex<()>>,
 }
@@ -35,7 +57,48 @@ impl Progress {
     }
 
     pub(crate) fn set_next(&self, next: Option<Arc<Prefix>>) {
+        if next.is_some() {
+            *self.retry_at.lock().unpoisoned() = None;
+            *self.estimate.lock().unpoisoned() = None;
+            self.corrupt_sources.lock().unpoisoned().clear();
+        }
         *self.next.lock().unpoisoned() = next;
+    }
+
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.retry_at.lock().unpoisoned().is_some_and(|at| now < at)
+    }
+
+    pub(super) fn pause_until(&self, retry_at: Instant) {
+        *self.retry_at.lock().unpoisoned() = Some(retry_at);
+    }
+
+    /// Returns the last estimate if it is for `round`.
+    pub(super) fn estimate(&self, round: u64) -> Option<Estimate> {
+        let estimate = self.estimate.lock().unpoisoned().clone();
+        estimate.filter(|estimate| estimate.prefix.round == round)
+    }
+
+    pub(super) fn set_estimate(&self, estimate: Estimate) {
+        *self.estimate.lock().unpoisoned() = Some(estimate);
+    }
+
+    /// Returns whether a postponement is to be logged now, which then counts as done.
+    pub(super) fn should_log_postponement(&self, now: Instant) -> bool {
+        let mut logged_at = self.postponement_logged_at.lock().unpoisoned();
+        let is_due = logged_at.is_none_or(|at| now >= at + POSTPONEMENT_LOG_INTERVAL);
+        if is_due {
+            *logged_at = Some(now);
+        }
+        is_due
+    }
+
+    pub(super) fn is_corrupt_source(&self, broker: u32, round: u64) -> bool {
+        self.corrupt_sources.lock().unpoisoned().get(&broker) == Some(&round)
+    }
+
+    pub(super) fn add_corrupt_source(&self, broker: u32, round: u64) {
+        (self.corrupt_sources.lock().unpoisoned()).insert(broker, round);
     }
 
     pub(crate) fn ran_at(&self) -> Option<Instant> {

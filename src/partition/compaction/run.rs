@@ -2,67 +2,170 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use super::cleaner::Cleaner;
 use super::key_map::KeyMap;
 use super::pace::{Cleaned, Meter, Pace};
 use super::round::{Round, Source, Uncleaned};
+use super::space::{Allowance, on_disk};
 use crate::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_BYTES};
 use crate::partition::log::batch::LogBatch;
 use crate::partition::log::position::{Offset, Position};
 use crate::partition::log::prefix::Prefix;
+use crate::partition::log::prefix_writer::PrefixBuilder;
 use crate::partition::log::raft_log::RaftLog;
 use crate::partition::log::scan::Reach;
 use crate::partition::log::{PartitionLog, ReadError};
+use crate::partition::view::PartitionView;
 use crate::planted_bugs::{end_after, last_step};
 
-/// Runs a round, given the prefix of the round before. Returns the next prefix, which nobody reads yet. Blocks.
-pub(crate) fn run<R: RaftLog>(
-    log: &PartitionLog<R>,
-    prefix: &Prefix,
-    round: &Round,
-    secret: &[u8; 16],
-    pace: &Pace,
-) -> Result<Prefix, ReadError> {
-    let end = round.order.end;
-    let start = log.position(Offset(round.start_offset))?.max(prefix.end);
-    let dirty = Dirty { log, start, end };
-    let records = (end.base_offset - start.base_offset).max(0);
-    let mut keys = KeyMap::new(records as usize, secret);
-    let mut meter = Meter::new(pace);
-    dirty.visit(|batch| {
-        keys.add(&batch);
-        meter.add(batch.batch.bytes.len())
-    })?;
-    end_after(last_step::READ);
-    let mut cleaner = Cleaner::new(round, &keys);
-    let mut writer = log.begin_prefix(round.order.round)?;
-    let mut read_bytes = 0;
-    let mut clean = |batch: Uncleaned<'_>| {
-        read_bytes += batch.batch.bytes.len() as u64;
-        meter.add(batch.batch.bytes.len())?;
-        match cleaner.clean(&batch) {
-            Some(left) => {
-                meter.add(left.len())?;
-                meter.idle(|| writer.push(left))
+/// Returns the offset to which the prefix of `round` is trimmed as it is written: the log start
+/// offset, unless a later round was ordered, which reads the prefix from an earlier one.
+pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
+    let shared = view.read();
+    match shared.rounds.last() == round.order.round {
+        true => shared.log.start_offset(),
+        false => round.start_offset,
+    }
+}
+
+/// One round on this replica.
+pub(super) struct Job<'a, R> {
+    pub log: &'a PartitionLog<R>,
+    /// Prefix of the round before.
+    pub prefix: &'a Prefix,
+    pub round: &'a Round,
+    /// Key of the hash function for record keys.
+    pub secret: [u8; 16],
+    pub pace: &'a Pace,
+}
+
+impl<R: RaftLog> Job<'_, R> {
+    /// Bytes that the round reads. It leaves at most about as many. Blocks.
+    pub(super) fn input_bytes(&self) -> Result<u64, ReadError> {
+        let Dirty { start, end, .. } = self.dirty()?;
+        let compacted = self.prefix.retained_bytes(self.round.start_offset);
+        Ok(compacted + self.log.bytes_between(start, end.max(start))?)
+    }
+
+    /// Runs the round without writing. Returns the description of the next prefix. Blocks.
+    pub(super) fn dry_run(&self) -> Result<Prefix, ReadError> {
+        let mut meter = Meter::new(self.pace);
+        let keys = self.read_keys(&mut meter)?;
+        self.describe(&keys, &mut meter)
+    }
+
+    /// Runs the round. Returns the next prefix, which nobody reads yet. `start_offset` is the
+    /// round's [`trim_offset`]. Blocks.
+    ///
+    /// Fails with [`ReadError::NoRoom`] before the first write if the prefix does not fit on the
+    /// disk. `estimate` is the result of a dry run. It is set here if the size of the input is too
+    /// coarse a bound, so that a later attempt can fail without reading the log.
+    pub(super) fn run(
+        &self,
+        start_offset: i64,
+        estimate: &mut Option<Arc<Prefix>>,
+    ) -> Result<Prefix, ReadError> {
+        let space = self.pace.space();
+        let reserve = |next: &Prefix| Allowance::reserve(space, next.retained_bytes(start_offset));
+        let allowance = match estimate {
+            Some(estimate) => Some(reserve(estimate)?),
+            None => Some(self.input_bytes()?)
+                .filter(|bytes| space.can_spare(on_disk(*bytes)))
+                .and_then(|bytes| Allowance::reserve(space, bytes).ok()),
+        };
+        let mut meter = Meter::new(self.pace);
+        let keys = self.read_keys(&mut meter)?;
+        end_after(last_step::READ);
+        let allowance = match allowance {
+            Some(allowance) => allowance,
+            None => reserve(estimate.insert(Arc::new(self.describe(&keys, &mut meter)?)))?,
+        };
+        let written = self.write(&keys, &mut meter, Offset(start_offset), allowance);
+        written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
+    }
+
+    fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
+        let start = self.log.position(Offset(self.round.start_offset))?;
+        Ok(Dirty {
+            log: self.log,
+            start: start.max(self.prefix.end),
+            end: self.round.order.end,
+        })
+    }
+
+    /// Notes the newest offset of each key in the dirty part.
+    fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
+        let dirty = self.dirty()?;
+        let records = (dirty.end.base_offset - dirty.start.base_offset).max(0);
+        let mut keys = KeyMap::new(records as usize, &self.secret);
+        dirty.visit(|batch| {
+            keys.add(&batch);
+            meter.add(batch.batch.bytes.len())
+        })?;
+        Ok(keys)
+    }
+
+    fn describe(&self, keys: &KeyMap, meter: &mut Meter<'_>) -> Result<Prefix, ReadError> {
+        let order = &self.round.order;
+        let mut builder = PrefixBuilder::new(order.round, order.end);
+        let (digest, _) = self.clean(keys, meter, |left, _| {
+            builder.add(&left);
+            Ok(())
+        })?;
+        Ok(builder.finish(order.now_ms, digest))
+    }
+
+    fn write(
+        &self,
+        keys: &KeyMap,
+        meter: &mut Meter<'_>,
+        start: Offset,
+        mut allowance: Allowance<'_>,
+    ) -> Result<Prefix, ReadError> {
+        let order = &self.round.order;
+        let mut writer = self.log.begin_prefix(order.round, order.end, start)?;
+        let mut spend = |bytes| allowance.spend(bytes);
+        let (digest, read_bytes) = self.clean(keys, meter, |left, meter| {
+            meter.add(left.len())?;
+            meter.idle(|| writer.push(left, &mut spend))
+        })?;
+        let next = writer.finish(&mut spend)?.finish(order.now_ms, digest);
+        self.pace.finished(Cleaned {
+            read_bytes,
+            left_bytes: next.bytes,
+            rounds: 1,
+        });
+        Ok(next)
+    }
+
+    /// Calls `keep` with each batch that stays. Returns their digest, and the bytes read.
+    fn clean(
+        &self,
+        keys: &KeyMap,
+        meter: &mut Meter<'_>,
+        mut keep: impl FnMut(Vec<u8>, &mut Meter<'_>) -> Result<(), ReadError>,
+    ) -> Result<(u64, u64), ReadError> {
+        let mut cleaner = Cleaner::new(self.round, keys);
+        let mut read_bytes = 0;
+        let mut clean = |batch: Uncleaned<'_>| {
+            read_bytes += batch.batch.bytes.len() as u64;
+            meter.add(batch.batch.bytes.len())?;
+            match cleaner.clean(&batch) {
+                Some(left) => keep(left, meter),
+                None => Ok(()),
             }
-            None => Ok(()),
-        }
-    };
-    let from = Offset(round.start_offset);
-    visit(&mut clean, |visitor| {
-        let visitor = |batch: LogBatch<'_>| visitor(uncleaned(&batch, Source::Compacted));
-        log.scan_prefix(prefix, from, CLEANER_READ_BYTES, visitor)
-            .map(drop)
-    })?;
-    dirty.visit(clean)?;
-    let next = writer.finish(end, round.order.now_ms, cleaner.digest())?;
-    pace.finished(Cleaned {
-        read_bytes,
-        left_bytes: next.bytes,
-        rounds: 1,
-    });
-    Ok(next)
+        };
+        let from = Offset(self.round.start_offset);
+        visit(&mut clean, |visitor| {
+            let visitor = |batch: LogBatch<'_>| visitor(uncleaned(&batch, Source::Compacted));
+            let scanned = (self.log).scan_prefix(self.prefix, from, CLEANER_READ_BYTES, visitor);
+            scanned.map(drop)
+        })?;
+        self.dirty()?.visit(clean)?;
+        Ok((cleaner.digest(), read_bytes))
+    }
 }
 
 /// Has `scan` call `visitor` with each batch, and returns its first error.

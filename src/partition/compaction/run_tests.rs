@@ -2,17 +2,21 @@
 
 use std::sync::Arc;
 
+use drave_client::BatchBuilder;
 use drave_protocol::batches::Batches;
 use drave_protocol::marker::Marker;
 use drave_raft::{Command as _, StateMachine};
+use drave_storage::RunRecord;
 use kafka_protocol::records::Compression;
 
 use super::pace::Pace;
 use super::round::{Order, Round};
-use super::run::run;
+use super::run::{Job, trim_offset};
+use super::space::tests::TestSpace;
 use super::tests::{First, Pair, encoded, records};
 use crate::partition::command::Command;
 use crate::partition::isolation::Isolation;
+use crate::partition::log::ReadError;
 use crate::partition::log::prefix::Prefix;
 use crate::partition::log::read::ReadRange;
 use crate::partition::log::tests::purges::purge_without_first_point;
@@ -20,14 +24,14 @@ use crate::partition::log::tests::replica::{Replica, appended};
 use crate::partition::machine::{PartitionMachine, Reply};
 use crate::partition::transactions;
 
-const PLAIN: First = First {
+pub(super) const PLAIN: First = First {
     producer: -1,
     transactional: false,
     sequence: -1,
     timestamp: 1_000,
 };
 
-fn append(replica: &mut Replica, first: First, pairs: &[Pair]) {
+pub(super) fn append(replica: &mut Replica, first: First, pairs: &[Pair]) {
     let batch = encoded(first, Compression::None, pairs);
     let offset = replica.view.high_watermark();
     let batch = if first.transactional {
@@ -48,28 +52,61 @@ fn order(replica: &mut Replica, round: u64) -> Option<Reply> {
     replica.push(Command::Clean(order).encode())
 }
 
-/// Orders, runs and confirms the next round.
-fn clean(replica: &mut Replica) -> Prefix {
-    let before = replica.log.prefix();
-    let number = before.round + 1;
+/// A log of one-record batches, each with a key of its own.
+pub(super) fn distinct_keys(count: i64) -> Replica {
+    let mut replica = Replica::new();
+    for number in 0..count {
+        let key = number.to_be_bytes();
+        let mut batch = BatchBuilder::with_capacity(0);
+        batch.push_with_headers(1_000, Some(&key), Some(&[0; 40]), &[]);
+        let batch = batch.finish(drave_client::Compression::None, -1, -1, -1);
+        let outcomes = replica.append_bytes(batch.expect("a batch"));
+        assert_eq!(outcomes, [appended(number)]);
+    }
+    replica
+}
+
+/// The batches in a run of the store.
+pub(super) fn stored(replica: &Replica, run: u64) -> Vec<RunRecord> {
+    let records = replica.log.store().read_run(run, 0, usize::MAX);
+    records.expect("readable")
+}
+
+/// Orders the next round, and returns its input.
+pub(super) fn ordered(replica: &mut Replica) -> Round {
+    let number = replica.view.read().rounds.last() + 1;
     assert_eq!(order(replica, number), Some(Reply::Cleaning(true)));
     let stored = replica.log.ordered_round(number).expect("readable");
-    let round = Round::decode(&stored.expect("stored by the machine")).expect("our own");
-    let next = run(
-        &replica.log,
-        &before,
-        &round,
-        &[7; 16],
-        &Pace::new(f64::MAX, |_| true),
-    )
-    .expect("a round");
-    replica.log.store_next_prefix(&next).expect("stored");
-    let digest = next.digest;
-    let confirm = Command::ConfirmRound {
-        round: number,
-        digest,
+    Round::decode(&stored.expect("stored by the machine")).expect("our own")
+}
+
+pub(super) fn run_round(
+    replica: &Replica,
+    round: &Round,
+    space: &TestSpace,
+    estimate: &mut Option<Arc<Prefix>>,
+) -> Result<Prefix, ReadError> {
+    let job = Job {
+        log: &replica.log,
+        prefix: &replica.log.prefix(),
+        round,
+        secret: [7; 16],
+        pace: &Pace::new(f64::MAX, space.clone()),
     };
+    job.run(trim_offset(&replica.view, round), estimate)
+}
+
+pub(super) fn confirm(replica: &mut Replica, round: u64, digest: u64) {
+    let confirm = Command::ConfirmRound { round, digest };
     assert_eq!(replica.push(confirm.encode()), Some(Reply::Cleaning(true)));
+}
+
+/// Orders, runs and confirms the next round.
+pub(super) fn clean(replica: &mut Replica) -> Prefix {
+    let round = ordered(replica);
+    let next = run_round(replica, &round, &TestSpace::unlimited(), &mut None).expect("a round");
+    replica.log.store_next_prefix(&next).expect("stored");
+    confirm(replica, next.round, next.digest);
     let replaced = replica.log.replace_prefix(Arc::new(next.clone()));
     replaced.expect("stored");
     next

@@ -31,7 +31,11 @@ pub(super) fn next_step(
     leads: bool,
 ) -> Option<Step> {
     let Some((round, digest)) = next else {
-        return (rounds.last() > prefix).then_some(Step::Run(prefix + 1));
+        if rounds.last() > prefix {
+            return Some(Step::Run(prefix + 1));
+        }
+        // Earlier versions could replace the prefix at startup, before its round was confirmed.
+        return (leads && rounds.unconfirmed() == Some(prefix)).then_some(Step::Confirm(prefix));
     };
     if round < rounds.last() {
         // It was confirmed before the next one was ordered. If it differs, so will the last one.
@@ -104,6 +108,14 @@ mod tests {
         assert_eq!(step(late, 1, None), Some(Step::Run(2)));
         // After a restart, the log may not have been applied that far.
         assert_eq!(step(rounds(2, true), 2, Some((3, 7))), None);
+    }
+
+    #[test]
+    fn a_leader_that_already_serves_an_unconfirmed_round_confirms_it() {
+        let step = |open, leads| next_step(&rounds(2, open), 2, None, leads);
+        assert_eq!(step(true, true), Some(Step::Confirm(2)));
+        assert_eq!(step(true, false), None);
+        assert_eq!(step(false, true), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! One task checks all replicas. Whatever takes time runs in tasks of its own, at most one per replica.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_protocol::cleaning_status::CleaningStatus;
@@ -18,15 +19,19 @@ use super::background;
 use super::copies::{copy_from_others, replace};
 use super::key_map::KeyMap;
 use super::order::{Circumstances, next_order};
+use super::pace::Pace;
 use super::peers;
+use super::postpone::{Fit, check_fit, postpone};
+use super::progress::Estimate;
 use super::round::Round;
-use super::run::run as run_round;
+use super::run::{Job, trim_offset};
 use super::step::{Step, digest_of_majority, next_step};
 use crate::limits::CLEANERS_MAX;
 use crate::metadata::state::feature_level::COMPACTION;
 use crate::metadata::state::topic_configs::{Compaction, config_in_force};
 use crate::partition::command::Command;
 use crate::partition::log::ReadError;
+use crate::partition::log::prefix::Prefix;
 use crate::partition::{Partition, Partitions};
 use crate::planted_bugs::{end_after, last_step};
 
@@ -37,6 +42,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(20);
 const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step has failed.
 const RETRY: Duration = Duration::from_secs(10);
+/// Pause of a replica whose step lacks disk space.
+const RETRY_POSTPONED: Duration = Duration::from_secs(2);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rounds that run.
@@ -73,7 +80,8 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while steps.try_join_next().is_some() {}
         // Leaders look whether rounds are due.
-        let is_time = looked_at.is_none_or(|at| at.elapsed() >= backoff);
+        let is_time = looked_at.is_none_or(|at| at.elapsed() >= backoff)
+            || partitions.cleaning.space().is_low();
         if is_time {
             looked_at = Some(Instant::now());
         }
@@ -95,6 +103,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             };
             for replica in topic.replicas_among(groups) {
                 delete_former(&replica);
+                if replica.compaction.is_paused(Instant::now()) {
+                    continue;
+                }
                 let Some(step) = replica.next_cleaning_step(configs) else {
                     continue;
                 };
@@ -107,24 +118,24 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         // Of those that wait for their turn, the one whose last turn was longest ago is next: others may always have more to clean.
         due.sort_by_key(|(replica, ..)| replica.compaction.ran_at());
         for (replica, step, busy) in due {
-            let permit = match step {
-                Step::Run(_) => match cleaners.begin(threads) {
-                    Some(permit) => Some(permit),
-                    None => continue,
-                },
-                _ => None,
+            let reads_log = match step {
+                Step::Run(_) => true,
+                Step::Order(_) => replica.compaction.wants_dry_run.load(Ordering::Relaxed),
+                Step::Confirm(_) | Step::Replace | Step::Discard => false,
             };
+            let permit = reads_log.then(|| cleaners.begin(threads)).flatten();
+            if permit.is_none() && matches!(step, Step::Run(_)) {
+                continue;
+            }
             if permit.is_some() {
                 replica.compaction.set_ran_at(Instant::now());
             }
             let partitions = Arc::clone(&partitions);
             steps.spawn(async move {
-                let taken = take(&partitions, &replica, step).await;
+                let taken = take(&partitions, &replica, step, permit.is_some()).await;
                 drop(permit);
                 if let Err(error) = taken {
-                    let (topic, partition) = (&replica.topic, replica.index);
-                    warn!(topic, partition, %error, "a log can't be cleaned now");
-                    sleep(RETRY).await;
+                    pause(&partitions, &replica, &error);
                 }
                 drop(busy);
             });
@@ -180,13 +191,29 @@ fn delete_former(replica: &Partition) {
     }
 }
 
+/// Reports a failed step, and delays the next one. The replica is not busy meanwhile, so it can
+/// copy a prefix for its leader's checkpoint.
+fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
+    let delay = if let ReadError::NoRoom { bytes } = error {
+        postpone(partitions, replica, *bytes);
+        RETRY_POSTPONED
+    } else {
+        let (topic, partition) = (&replica.topic, replica.index);
+        warn!(topic, partition, %error, "a log can't be cleaned now");
+        RETRY
+    };
+    replica.compaction.pause_until(Instant::now() + delay);
+}
+
+/// `has_turn`: the step counts against `log.cleaner.threads`, and may read the whole log.
 async fn take(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     step: Step,
+    has_turn: bool,
 ) -> Result<(), ReadError> {
     match step {
-        Step::Order(configs) => order(partitions, replica, configs).await,
+        Step::Order(configs) => order(partitions, replica, configs, has_turn).await,
         Step::Run(round) => run_next(partitions, replica, round).await,
         Step::Confirm(round) => {
             confirm(partitions, replica, round).await;
@@ -202,7 +229,10 @@ async fn order(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     configs: Compaction,
+    has_turn: bool,
 ) -> Result<(), ReadError> {
+    let wants_dry_run = &replica.compaction.wants_dry_run;
+    wants_dry_run.store(false, Ordering::Relaxed);
     let config = config_in_force(&partitions.image(), &partitions.config);
     // Those that are cleaned at the same time share it.
     let threads = (config.log_cleaner_threads as usize).min(CLEANERS_MAX);
@@ -212,12 +242,17 @@ async fn order(
         now_ms: partitions.now_ms(),
         stable_offset: replica.view.last_stable_offset(),
         records_max: KeyMap::records_max(buffer_bytes),
+        is_space_low: partitions.cleaning.space().is_low(),
     };
     let log = Arc::clone(&replica.log);
     let due = partitions.run_blocking(move || next_order(&log, &circumstances));
     let (dirt, due) = due.await?;
     replica.compaction.set_dirt(dirt);
     if let Some(due) = due {
+        if let Fit::Unknown = check_fit(partitions, replica, due, has_turn).await? {
+            wants_dry_run.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
         let ordered = replica.group.propose(Command::Clean(due), PROPOSE_TIMEOUT);
         match ordered.await {
             Ok(_) => end_after(last_step::ORDERED),
@@ -235,21 +270,8 @@ async fn run_next(
     replica: &Arc<Partition>,
     round: u64,
 ) -> Result<(), ReadError> {
-    let (log, pace) = (Arc::clone(&replica.log), Arc::clone(&partitions.cleaning));
-    let ran = partitions.run_blocking(move || {
-        let Some(stored) = log.ordered_round(round)? else {
-            return Ok(None);
-        };
-        let input = Round::decode(&stored)?;
-        let (prefix, secret) = (log.prefix(), rand::random());
-        // Most of what was left before is left again.
-        pace.check_room(prefix.bytes)?;
-        let ran = background::run(|| run_round(&log, &prefix, &input, &secret, &pace));
-        let next = ran.inspect_err(|_| log.delete_next_run(round))?;
-        log.store_next_prefix(&next)?;
-        end_after(last_step::COMPLETE);
-        Ok(Some(next))
-    });
+    let (cleaned, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
+    let ran = partitions.run_blocking(move || run_stored(&cleaned, &pace, round));
     match ran.await {
         Ok(Some(next)) => {
             debug!(group = %replica.group(), round, bytes = next.bytes, "cleaned a log");
@@ -258,35 +280,68 @@ async fn run_next(
         }
         // The input is stored shortly after the round is known.
         Ok(None) if replica.view.read().rounds.unconfirmed() == Some(round) => Ok(()),
-        Ok(None) => copy_from_others(partitions, replica).await,
-        // The others may have purged what would repair it.
+        Ok(None) => (copy_from_others(partitions, replica, None, round).await).map(drop),
+        // The others may have purged what would repair it, or have a newer prefix that is smaller.
         Err(
             error @ (ReadError::Storage(StorageError::Corrupt { .. })
             | ReadError::Missing { .. }
-            | ReadError::OutOfRange { .. }),
+            | ReadError::OutOfRange { .. }
+            | ReadError::NoRoom { .. }),
         ) => {
-            copy_from_others(partitions, replica).await?;
-            match replica.compaction.next() {
-                Some(_) => Ok(()),
-                None => Err(error),
+            // They may be a majority without this replica, and only the leader can confirm that.
+            let is_open = replica.view.read().rounds.unconfirmed() == Some(round);
+            if is_open && replica.serving_epoch().is_some() {
+                confirm(partitions, replica, round).await;
+            }
+            match copy_from_others(partitions, replica, None, round).await? {
+                true => Ok(()),
+                false => Err(error),
             }
         }
         Err(error) => Err(error),
     }
 }
 
+/// Runs a round and stores the next prefix; `None` if the round's input is not stored. Blocks.
+fn run_stored(replica: &Partition, pace: &Pace, round: u64) -> Result<Option<Prefix>, ReadError> {
+    let log = &replica.log;
+    let Some(stored) = log.ordered_round(round)? else {
+        return Ok(None);
+    };
+    let (input, prefix) = (Round::decode(&stored)?, log.prefix());
+    let job = Job {
+        log,
+        prefix: &prefix,
+        round: &input,
+        secret: rand::random(),
+        pace,
+    };
+    let known = replica.compaction.estimate(round).map(|known| known.prefix);
+    let mut estimate = known.filter(|known| known.end.base_offset == input.order.end.base_offset);
+    let start_offset = trim_offset(&replica.view, &input);
+    let ran = background::run(|| job.run(start_offset, &mut estimate));
+    if let Some(prefix) = estimate {
+        let stale_at = Instant::now();
+        (replica.compaction).set_estimate(Estimate { prefix, stale_at });
+    }
+    let next = ran?;
+    log.store_next_prefix(&next)?;
+    end_after(last_step::COMPLETE);
+    Ok(Some(next))
+}
+
 /// Asks the other voters what the round has left there, and writes into the log what a majority has.
 async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: u64) {
-    let Some(next) = replica.compaction.next() else {
-        return;
-    };
+    let known = replica.compaction.next();
+    let known = known.unwrap_or_else(|| replica.log.prefix());
+    let own = Some(known).filter(|known| known.round == round);
     let (status, local) = (replica.group.status(), replica.group.replica());
     let others = status.voters.iter().filter(|voter| **voter != local);
     let asked = others.map(|voter| peers::digest(partitions, replica, *voter, round));
     let mut digests: Vec<(ReplicaId, u64)> = join_all(asked).await.into_iter().flatten().collect();
-    digests.push((local, next.digest));
+    digests.extend(own.as_ref().map(|own| (local, own.digest)));
     let Some(digest) = digest_of_majority(&digests, &status.voters) else {
-        if digests.len() == status.voters.len() {
+        if let Some(next) = own.filter(|_| digests.len() == status.voters.len()) {
             error!(
                 group = %replica.group(), topic = replica.topic, partition = replica.index, round, ?digests,
                 offset = next.end.base_offset.0, "no majority agrees on what is left of the log up to this offset"
@@ -309,7 +364,7 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
 /// Replaces the next prefix, which differs from that of the majority, by a copy of that one.
 async fn discard(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Result<(), ReadError> {
     let differing = replica.compaction.next();
-    copy_from_others(partitions, replica).await?;
+    copy_from_others(partitions, replica, None, 0).await?;
     let copied = replica.compaction.next();
     if let (Some(differing), Some(copied)) = (differing, copied)
         && copied.digest != differing.digest

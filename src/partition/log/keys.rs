@@ -26,6 +26,8 @@ const ROUND: &[u8] = b"c";
 pub(super) const PREFIX: &[u8] = b"p";
 /// Key of the compacted prefix that is to replace it.
 pub(super) const NEXT_PREFIX: &[u8] = b"q";
+/// Key of the round and digest of the last next prefix that another replica was serving.
+pub(super) const CONFIRMED_PREFIX: &[u8] = b"qc";
 
 /// Key of the compacted prefix that is being copied from another replica.
 pub(super) const COPIED_PREFIX: &[u8] = b"r";

@@ -102,9 +102,9 @@ pub(crate) enum ReadError {
     /// Committed records are neither in the Raft log nor in the compacted prefix of this replica.
     #[error("this replica does not have the records at Raft index {index}")]
     Missing { index: u64 },
-    /// A round of cleaning would use up the disk.
-    #[error("the disk has no room for what a round of cleaning leaves")]
-    NoRoom,
+    /// The disk space for a new compacted prefix can't be reserved.
+    #[error("compaction needs {bytes} bytes of free disk space")]
+    NoRoom { bytes: u64 },
     /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,

@@ -30,7 +30,7 @@ pub(crate) struct Prefix {
     pub digest: u64,
     /// When the round was ordered, in ms since 1970.
     pub ordered_at: i64,
-    /// Bytes of its batches.
+    /// Bytes of its batches, trimmed ones included; see [`Prefix::retained_bytes`].
     pub bytes: u64,
     /// Greatest timestamp of its records, -1 if they have none.
     pub timestamp_max: i64,
@@ -81,6 +81,25 @@ impl Prefix {
         point.map_or(Offset(0), |point| point.base_offset)
     }
 
+    /// Position of the first batch that a trim to `start_offset` keeps; `u64::MAX` if it keeps
+    /// none. A trim ends at a point, so that the size of the remainder is known.
+    pub(super) fn first_retained(&self, start_offset: i64) -> u64 {
+        let start = Offset(start_offset);
+        if !self.covers(start) {
+            return u64::MAX;
+        }
+        let passed = (self.points).partition_point(|point| point.base_offset <= start);
+        self.offset_of_point(passed).0 as u64
+    }
+
+    /// Bytes of the batches that a trim to `start_offset` keeps.
+    pub(crate) fn retained_bytes(&self, start_offset: i64) -> u64 {
+        match self.covers(Offset(start_offset)) {
+            true => self.bytes_from(Offset(start_offset)),
+            false => 0,
+        }
+    }
+
     /// Bytes of the batches from `offset` on, and at most so much more as there is between two points.
     pub(super) fn bytes_from(&self, offset: Offset) -> u64 {
         let after = (self.points).partition_point(|point| point.base_offset <= offset);
@@ -90,6 +109,12 @@ impl Prefix {
 }
 
 impl<R: RaftLog> PartitionLog<R> {
+    /// Bytes of the prefix that the log start offset has not passed.
+    pub(crate) fn prefix_bytes(&self) -> u64 {
+        let start_offset = self.view.log_start_offset();
+        self.prefix.load().retained_bytes(start_offset)
+    }
+
     /// Visits the batches of a prefix from the one with `offset` on, until the visitor breaks. `bytes` is about how much
     /// it is going to visit. Blocks.
     pub(crate) fn scan_prefix(

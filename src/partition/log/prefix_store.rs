@@ -7,14 +7,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_protocol::batches::Batches;
-use drave_raft::FormatError;
+use drave_raft::{FormatError, codec};
 use drave_storage::{RunRecord, Write};
 
 use super::keys::{self, Keys};
+use super::position::{Offset, Position};
 use super::prefix::Prefix;
-use super::prefix_writer::{PrefixWriter, delete_leftovers, delete_run, write_durably};
+use super::prefix_writer::{
+    PrefixBuilder, PrefixWriter, delete_leftovers, delete_run, write_durably,
+};
 use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
+
+const CONFIRMED_VERSION: u8 = 1;
+
+/// Value of [`keys::CONFIRMED_PREFIX`] for a prefix.
+fn confirmation(prefix: &Prefix) -> Bytes {
+    codec::encode_fixed(CONFIRMED_VERSION, &(prefix.round, prefix.digest))
+}
 
 /// A change of the key of a prefix.
 fn pair(key: &'static [u8], prefix: Option<&Prefix>) -> (Bytes, Option<Bytes>) {
@@ -27,10 +37,12 @@ impl<R: RaftLog> PartitionLog<R> {
         let prefix = self.stored_prefix(keys::PREFIX)?.unwrap_or_default();
         let mut next = self.stored_prefix(keys::NEXT_PREFIX)?;
         let copied = self.stored_prefix(keys::COPIED_PREFIX)?;
-        let adopted = next.take_if(|next| self.has_to_adopt(&prefix, next));
         self.prefix.store(Arc::new(prefix));
-        if let Some(adopted) = adopted {
-            self.replace_prefix(Arc::new(adopted))?;
+        if let Some(complete) = &next
+            && self.has_to_adopt(complete)?
+        {
+            self.replace_prefix(Arc::new(complete.clone()))?;
+            next = None;
         }
         let prefix = self.prefix();
         let used = [Some(&*prefix), next.as_ref(), copied.as_ref()];
@@ -49,10 +61,22 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(stored.map(|bytes| Prefix::decode(&bytes)).transpose()?)
     }
 
-    /// Whether the Raft log has begun behind `prefix` since a checkpoint was installed, and `next` fills the gap.
-    pub(crate) fn has_to_adopt(&self, prefix: &Prefix, next: &Prefix) -> bool {
-        let first = self.raft.store().state().first_index();
-        prefix.end.index.0 < first && next.end.index.0 >= first
+    /// Whether `next` must replace the prefix without waiting for the log to confirm it: an
+    /// installed checkpoint has left a gap before the Raft log, and `next` fills it. Retention
+    /// leaves such a gap too, so `next` must be known to be confirmed. Blocks.
+    pub(crate) fn has_to_adopt(&self, next: &Prefix) -> Result<bool, ReadError> {
+        let store = self.raft.store();
+        let first = store.state().first_index();
+        let fills_gap = self.prefix.load().end.index.0 < first && next.end.index.0 >= first;
+        Ok(fills_gap && store.get(keys::CONFIRMED_PREFIX)? == Some(confirmation(next)))
+    }
+
+    /// Stores that another replica serves `prefix`, which a majority has therefore confirmed.
+    /// Blocks.
+    pub(crate) fn store_confirmed(&self, prefix: &Prefix) -> Result<(), ReadError> {
+        let key = Bytes::from_static(keys::CONFIRMED_PREFIX);
+        let pairs = vec![(key, Some(confirmation(prefix)))];
+        write_durably(self.raft.store(), Write::Keys(pairs))
     }
 
     /// Whether this replica has all that precedes the entry after `index`.
@@ -60,15 +84,27 @@ impl<R: RaftLog> PartitionLog<R> {
         self.prefix.load().end.index.0 > index
     }
 
-    /// Begins to write the prefix of a round. A copy that was begun is given up: it may be of the same round. Blocks.
-    pub(crate) fn begin_prefix(&self, round: u64) -> Result<PrefixWriter<'_>, ReadError> {
+    /// Begins to write the prefix of a round, which ends before `end` and is trimmed to `start`. A
+    /// copy that was begun is given up: it may be of the same round. Blocks.
+    pub(crate) fn begin_prefix(
+        &self,
+        round: u64,
+        end: Position,
+        start: Offset,
+    ) -> Result<PrefixWriter<'_>, ReadError> {
+        self.discard_copy()?;
+        PrefixWriter::new(self.raft.store(), PrefixBuilder::new(round, end), start)
+    }
+
+    /// Deletes an incomplete or corrupt copy, if there is one. Blocks.
+    pub(crate) fn discard_copy(&self) -> Result<(), ReadError> {
         let store = self.raft.store();
         if let Some(copied) = self.stored_prefix(keys::COPIED_PREFIX)? {
             let pairs = vec![pair(keys::COPIED_PREFIX, None)];
             write_durably(store, Write::Keys(pairs))?;
             delete_run(store, copied.round);
         }
-        PrefixWriter::new(store, round)
+        Ok(())
     }
 
     /// Stores that the next prefix is complete. Blocks.
@@ -80,26 +116,29 @@ impl<R: RaftLog> PartitionLog<R> {
         write_durably(self.raft.store(), Write::Keys(pairs))
     }
 
-    /// Begins to copy the prefix of another replica, or goes on with it. There is no next prefix from then on. Returns the
-    /// position of the first batch to copy. Blocks.
-    pub(crate) fn begin_copy(&self, theirs: &Prefix) -> Result<u64, ReadError> {
-        let (store, run) = (self.raft.store(), theirs.round);
-        let begun = self.stored_prefix(keys::COPIED_PREFIX)?;
-        let same = |begun: &Prefix| (begun.round, begun.digest) == (run, theirs.digest);
-        if begun.as_ref().is_some_and(same) {
-            let last = store.run_position(run, i64::MAX as u64)?;
-            return Ok(last.map_or(0, |last| last + 1));
+    /// Returns the position at which an interrupted copy of `theirs` resumes. Blocks.
+    pub(crate) fn interrupted_copy(&self, theirs: &Prefix) -> Result<Option<u64>, ReadError> {
+        // Equal digests are not enough: another version may have compressed the batches.
+        if self.stored_prefix(keys::COPIED_PREFIX)?.as_ref() != Some(theirs) {
+            return Ok(None);
         }
-        if let Some(begun) = begun {
-            delete_run(store, begun.round);
+        let last = (self.raft.store()).run_position(theirs.round, i64::MAX as u64)?;
+        Ok(Some(last.map_or(0, |last| last + 1)))
+    }
+
+    /// Begins to copy the prefix of another replica. Deletes the next prefix and any other copy.
+    /// Blocks.
+    pub(crate) fn begin_copy(&self, theirs: &Prefix) -> Result<(), ReadError> {
+        let store = self.raft.store();
+        self.discard_copy()?;
+        // The key goes first: a crash must not leave a next prefix without its batches.
+        if let Some(next) = self.stored_prefix(keys::NEXT_PREFIX)? {
+            write_durably(store, Write::Keys(vec![pair(keys::NEXT_PREFIX, None)]))?;
+            delete_run(store, next.round);
         }
-        delete_leftovers(store, run)?;
-        let pairs = vec![
-            pair(keys::NEXT_PREFIX, None),
-            pair(keys::COPIED_PREFIX, Some(theirs)),
-        ];
-        write_durably(store, Write::Keys(pairs))?;
-        Ok(0)
+        delete_leftovers(store, theirs.round)?;
+        let pairs = vec![pair(keys::COPIED_PREFIX, Some(theirs))];
+        write_durably(store, Write::Keys(pairs))
     }
 
     /// Adds batches to a copy, if they are sound. Blocks.
@@ -148,14 +187,9 @@ impl<R: RaftLog> PartitionLog<R> {
 
     /// Deletes the batches of the prefix that are before the log start offset. Blocks.
     pub(crate) fn trim_prefix(&self, start_offset: i64) -> Result<(), ReadError> {
-        let (store, run) = (self.raft.store(), self.prefix.load().round);
-        let first = match run {
-            0 => None,
-            _ => store.run_position(run, start_offset as u64)?,
-        };
-        if let Some(before) = first.filter(|first| *first > 0)
-            && store.run_position(run, before - 1)?.is_some()
-        {
+        let (store, prefix) = (self.raft.store(), self.prefix());
+        let (run, before) = (prefix.round, prefix.first_retained(start_offset));
+        if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
             store.submit(Write::TrimRun { run, before }, None);
         }
         Ok(())

@@ -74,7 +74,7 @@ impl PartitionLog {
             let unapplied = applied.map_or(0, |index| index + 1);
             return records_size(self.raft.log(), unapplied);
         }
-        self.prefix.load().bytes + self.raft.log().size_on_disk()
+        self.prefix_bytes() + self.raft.log().size_on_disk()
     }
 
     /// Lets this replica purge the entries before `first`, in the background. Returns whether there are any.

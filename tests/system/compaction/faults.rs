@@ -11,6 +11,8 @@ use crate::cluster::damage::{files, flip_after, noise};
 use crate::cluster::keyed_writer::KeyedWriter;
 use crate::cluster::whole::wait_whole;
 use crate::lost_disk::lose_disk;
+use crate::topics::configs::alter;
+use crate::topics::log_dir_bytes;
 
 const TOPIC: &str = "accounts";
 const PARTITIONS: i32 = 3;
@@ -119,6 +121,93 @@ fn a_replica_that_differs_from_the_others_is_named_and_rebuilt() {
     });
     let expected = ["a", "b", "c", "d"].map(|key| pair(key, "1"));
     wait_left(&kafka, TOPIC, &(0..).zip(expected).collect::<Vec<_>>());
+}
+
+/// Waits until each of the brokers serves a compacted log of partition 0 that ends at `offset`.
+fn wait_compacted(cluster: &Cluster, ids: &[i32], offset: i64) {
+    let labels = format!("{{topic=\"{TOPIC}\",partition=\"0\"}}");
+    let line = format!("drave_partition_compacted_offset{labels} {offset}\n");
+    eventually("a compacted log on every broker", || {
+        let mut metrics = ids.iter().map(|id| cluster.node(*id).metrics());
+        metrics.all(|text| text.contains(&line)).then_some(())
+    });
+}
+
+/// Appends more than the log between two checkpoints.
+fn write_past_a_checkpoint(kafka: &Kafka) {
+    for number in 0..24 {
+        write(kafka, TOPIC, &[pair("large", &noise(number, 800_000))]);
+    }
+}
+
+/// Waits until a broker has purged most of what [`write_past_a_checkpoint`] wrote.
+fn wait_purged(cluster: &Cluster, id: i32) {
+    let kafka = Kafka::new(&cluster.address(id));
+    eventually("the log to be purged", || {
+        (log_dir_bytes(&kafka, TOPIC) < 10_000_000).then_some(())
+    });
+}
+
+#[test]
+fn a_follower_of_a_once_compacted_topic_catches_up_after_records_were_deleted() {
+    let mut cluster = Cluster::start_with(3, FLAGS);
+    cluster.kafka().create(TOPIC, 1, &COMPACTED);
+    write(&cluster.kafka(), TOPIC, &[pair("a", "1"), pair("a", "2")]);
+    wait_compacted(&cluster, &[1, 2, 3], 2);
+    let (error, message) = alter(&cluster.kafka(), TOPIC, "cleanup.policy", "delete");
+    assert_eq!(error, code::NONE, "{message}");
+    assert!(cluster.node_mut(3).terminate().success());
+
+    let kafka = Kafka::new(&cluster.bootstrap_without(3));
+    eventually("the policy to hold", || {
+        (kafka.delete_before(TOPIC, 1).0 == code::NONE).then_some(())
+    });
+    write_past_a_checkpoint(&kafka);
+    let last = write(&kafka, TOPIC, &[pair("a", "3")]);
+    assert_eq!(kafka.delete_before(TOPIC, last), (code::NONE, last));
+    wait_purged(&cluster, 1);
+    wait_purged(&cluster, 2);
+    cluster.node_mut(3).start();
+    cluster.wait_ready();
+    wait_whole(&cluster, 3);
+
+    // No write is committed without broker 3 now.
+    cluster.node_mut(2).kill();
+    let kafka = Kafka::new(&cluster.bootstrap_without(2));
+    eventually("a write without broker 2", || {
+        let batch = KeyedBatch::of(&[pair("b", "1")]).encode();
+        (kafka.produce(TOPIC, 0, batch).error_code == code::NONE).then_some(())
+    });
+    assert_eq!(read_from(&kafka, TOPIC, 0, last)[0].pair, pair("a", "3"));
+}
+
+#[test]
+fn a_corrupt_compacted_log_is_copied_only_after_every_replica_was_tried() {
+    let mut cluster = Cluster::start_with(3, FLAGS);
+    cluster.kafka().create(TOPIC, 1, &COMPACTED);
+    write(&cluster.kafka(), TOPIC, &[pair("first", "1")]);
+    wait_compacted(&cluster, &[1, 2, 3], 1);
+    assert!(cluster.node_mut(3).terminate().success());
+    let kafka = Kafka::new(&cluster.bootstrap_without(3));
+    write_past_a_checkpoint(&kafka);
+    wait_compacted(&cluster, &[1, 2], 25);
+    for id in [1, 2] {
+        wait_purged(&cluster, id);
+    }
+    for id in [1, 2] {
+        assert!(cluster.node_mut(id).terminate().success());
+        assert!(forget_first_batches(&cluster.node(id).data()) > 0);
+        cluster.node_mut(id).start();
+    }
+    cluster.node_mut(3).start();
+    cluster.wait_ready();
+    wait_whole(&cluster, 3);
+    let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
+    assert_eq!(log.matches("discarding the copy").count(), 2, "{log}");
+    assert!(
+        log.contains("no replica has an intact compacted log"),
+        "{log}"
+    );
 }
 
 /// Directories that a broker has set aside.
