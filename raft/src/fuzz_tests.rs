@@ -66,6 +66,7 @@ fn judge_headers(header: &[u8]) {
     codec::decode_message::<messages::VoteRecord>(header).ok();
     codec::decode_message::<messages::Leaderships>(header).ok();
     codec::decode_message::<bool>(header).ok();
+    codec::decode_message::<crate::replication::snapshot_pieces::PieceHeader>(header).ok();
     if let Ok(header) = codec::decode_message::<messages::SnapshotHeader>(header) {
         decode_membership(&header.membership).ok();
     }

@@ -70,6 +70,14 @@ pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 16;
 pub(crate) const LEARNER_BYTES_IN_FLIGHT_MAX: usize = APPEND_BYTES_MAX;
 /// Bytes of entries in one append request to a learner, so that what producers wait for soon has its turn again.
 pub(crate) const LEARNER_APPEND_BYTES: usize = APPEND_BYTES_MAX / 4;
+/// Bytes of a snapshot in one message. The snapshot itself has no limit.
+pub(crate) const SNAPSHOT_PIECE_BYTES: usize = APPEND_BYTES_MAX;
+/// Pieces of one snapshot that a leader has in flight.
+pub(crate) const SNAPSHOT_PIECES_IN_FLIGHT_MAX: usize = 4;
+/// Pieces that wait on a follower; one more fails the transfer.
+pub(crate) const SNAPSHOT_PIECES_QUEUED_MAX: usize = 4 * SNAPSHOT_PIECES_IN_FLIGHT_MAX;
+/// A follower that installs a snapshot more slowly is sent the snapshot again.
+pub(crate) const SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN: usize = MIB;
 /// Append requests of one group and leader that wait on a follower; one more is dropped, and sent again.
 pub(crate) const APPENDS_QUEUED_MAX: usize = 64;
 /// Append requests of one group and leader that openraft works on at once on a follower.
@@ -84,6 +92,7 @@ pub(crate) const RAFT_CALLS_QUEUED_MAX: u64 = 4096;
 pub(crate) const RAFT_APPLIES_QUEUED_MAX: u64 = 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(SNAPSHOT_PIECE_BYTES < FRAME_BYTES_MAX);
 const _: () = assert!(BULK_APPEND_BYTES_MIN < APPEND_BYTES_MAX as u64);
 const _: () = assert!(APPENDS_IN_FLIGHT_MAX <= APPENDS_IN_RAFT_MAX);
 const _: () = assert!(APPENDS_IN_RAFT_MAX <= APPENDS_QUEUED_MAX);

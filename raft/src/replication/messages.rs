@@ -32,6 +32,8 @@ pub(crate) mod kind {
     pub(crate) const SNAPSHOT: u8 = 17;
     /// Asks for entries that are damaged on the sender's disk.
     pub(crate) const ENTRIES: u8 = 18;
+    /// Carries one piece of a large snapshot.
+    pub(crate) const SNAPSHOT_PIECE: u8 = 19;
 }
 
 /// Highest term and index that are accepted from a peer or from disk, so that the next ones exist.
@@ -357,7 +359,7 @@ pub(crate) struct TransferHeader {
 }
 
 /// Checkpoint for a replica that lacks purged entries.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     pub(crate) to: u128,
     pub(crate) vote: VoteRecord,

@@ -9,3 +9,4 @@ pub(crate) mod past_requests;
 pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;
+pub(crate) mod snapshot_pieces;

@@ -3,6 +3,7 @@
 //! One client per group and target. Appends are pipelined: up to [`APPENDS_IN_FLIGHT_MAX`] are in
 //! flight.
 
+use std::collections::VecDeque;
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,10 @@ use openraft::{OptionalSend, RaftNetworkFactory};
 
 use crate::codec;
 use crate::config::{Types, VOTE_TIMEOUT};
-use crate::limits::{APPENDS_IN_FLIGHT_MAX, LEARNER_APPEND_BYTES};
+use crate::limits::{
+    APPENDS_IN_FLIGHT_MAX, FRAME_BYTES_MAX, LEARNER_APPEND_BYTES,
+    SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
+};
 use crate::log::entry::{EntryId, encode_membership};
 use crate::node::election_schedule::Elections;
 use crate::node::learner_pace::{Gain, LearnerPace, Learners, OnItsWay};
@@ -34,12 +38,13 @@ use crate::replica::votes::Votes;
 use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
 use crate::replication::notices;
 use crate::replication::parts::split;
+use crate::replication::snapshot_pieces;
 use crate::transport::{Message, Transport, TransportError};
 use crate::types::ReplicaId;
 
 /// An append that is not answered this long after it should have arrived is sent again.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a snapshot.
+/// The same for a snapshot or a piece of one, without the time to install it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the clients of one group.
@@ -171,6 +176,55 @@ impl Client {
         ))
     }
 
+    /// Sends a snapshot, in pieces if it is large. Returns the reply to its installation.
+    async fn send_snapshot(
+        &self,
+        header: messages::SnapshotHeader,
+        state: Bytes,
+    ) -> Result<Message, TransportError> {
+        let installing = state.len() / SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN;
+        let timeout = SNAPSHOT_TIMEOUT + Duration::from_secs(installing as u64);
+        if state.len() > SNAPSHOT_PIECE_BYTES {
+            let mut pieces = snapshot_pieces::split(self.group, &header, &state).into_iter();
+            let first = pieces.next().expect("a large snapshot has pieces");
+            match self.request_bulk(first, SNAPSHOT_TIMEOUT).flatten().await {
+                // Brokers up to feature level 7 know only whole snapshots that fit into a frame.
+                Err(TransportError::Refused) => {}
+                Err(error) => return Err(error),
+                Ok(_) => return self.send_pieces(pieces, timeout).await,
+            }
+        }
+        let mut message = self.message(kind::SNAPSHOT, codec::encode_message(&header));
+        message.payload.push(state);
+        if message.wire_bytes() > FRAME_BYTES_MAX {
+            return Err(TransportError::Full);
+        }
+        self.request_bulk(message, timeout).flatten().await
+    }
+
+    /// Sends the remaining pieces of a snapshot, several at a time. Returns the last reply.
+    async fn send_pieces(
+        &self,
+        pieces: std::vec::IntoIter<Message>,
+        timeout: Duration,
+    ) -> Result<Message, TransportError> {
+        let mut in_flight: VecDeque<BoxFuture<'static, Result<Message, TransportError>>> =
+            VecDeque::new();
+        for piece in pieces {
+            if in_flight.len() == SNAPSHOT_PIECES_IN_FLIGHT_MAX
+                && let Some(oldest) = in_flight.pop_front()
+            {
+                oldest.await?;
+            }
+            in_flight.push_back(Box::pin(self.request_bulk(piece, timeout).await));
+        }
+        let mut last = Message::default();
+        for reply in in_flight {
+            last = reply.await?;
+        }
+        Ok(last)
+    }
+
     fn message(&self, kind: u8, header: Bytes) -> Message {
         Message {
             kind,
@@ -291,10 +345,8 @@ impl NetSnapshot<Types> for Client {
             membership_at: membership.log_id().as_ref().map(messages::id_record),
             membership: encode_membership(membership.membership()).to_vec(),
         };
-        let mut message = self.message(kind::SNAPSHOT, codec::encode_message(&header));
-        message.payload.push(snapshot.snapshot);
         let reply = tokio::select! {
-            reply = self.request_bulk(message, SNAPSHOT_TIMEOUT).flatten() => reply,
+            reply = self.send_snapshot(header, snapshot.snapshot) => reply,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let reply =

@@ -26,6 +26,7 @@ use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::past_requests::is_shared;
+use crate::replication::snapshot_pieces::Transfers;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
 use crate::types::ReplicaId;
 
@@ -39,6 +40,7 @@ type FeedItem = (Append, ReplySender);
 pub(crate) struct Receiver {
     node: Weak<NodeInner>,
     feeds: Arc<Mutex<HashMap<FeedKey, mpsc::Sender<FeedItem>>>>,
+    transfers: Transfers,
 }
 
 impl Receiver {
@@ -46,6 +48,7 @@ impl Receiver {
         Receiver {
             node,
             feeds: Arc::default(),
+            transfers: Transfers::default(),
         }
     }
 
@@ -268,12 +271,9 @@ async fn on_snapshot(
     node: Arc<NodeInner>,
     group: Arc<ReplicaInner>,
     from: ReplicaId,
-    message: Message,
+    (header, state): (messages::SnapshotHeader, Bytes),
     reply: ReplySender,
 ) {
-    let Ok(header) = codec::decode_message::<messages::SnapshotHeader>(&message.header) else {
-        return;
-    };
     if header.to != group.replica.directory {
         return;
     }
@@ -299,7 +299,7 @@ async fn on_snapshot(
     }
     let snapshot = Snapshot {
         meta,
-        snapshot: messages::concat_payload(&message.payload),
+        snapshot: state,
     };
     if let Ok(answer) = group
         .raft
@@ -364,7 +364,16 @@ impl Inbound for Receiver {
                 tokio::spawn(on_transfer(group, message, reply));
             }
             kind::SNAPSHOT => {
-                tokio::spawn(on_snapshot(node, group, from, message, reply));
+                if let Ok(header) = codec::decode_message(&message.header) {
+                    let snapshot = (header, messages::concat_payload(&message.payload));
+                    tokio::spawn(on_snapshot(node, group, from, snapshot, reply));
+                }
+            }
+            kind::SNAPSHOT_PIECE => {
+                let id = group.id;
+                let install =
+                    move |snapshot, reply| on_snapshot(node, group, from, snapshot, reply);
+                self.transfers.receive((id, from), &message, reply, install);
             }
             unknown => warn!(%from, kind = unknown, "message of unknown kind ignored"),
         }

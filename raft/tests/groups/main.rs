@@ -91,6 +91,31 @@ async fn a_node_that_missed_purged_entries_gets_a_checkpoint() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_is_larger_than_a_frame_reaches_a_follower() {
+    let mut cluster = Cluster::start(3).await;
+    for at in 0..3 {
+        cluster.open(at, IN_PARTS, Some(1)).await;
+    }
+    let mut expected = vec!["first".to_owned()];
+    cluster.write(IN_PARTS, "first").await;
+    cluster.stop_node(2).await;
+    // 66 MiB; a frame has at most 64.
+    for number in 0..66 {
+        let payload = format!("{number:04}").repeat(1 << 18);
+        cluster.write(IN_PARTS, &payload).await;
+        expected.push(payload);
+    }
+    cluster.restart_node(2).await;
+    let follower = cluster.open(2, IN_PARTS, Some(1)).await;
+    let deadline = Instant::now() + 6 * LONG;
+    while follower.status().applied < Some(expected.len() as u64) {
+        assert!(Instant::now() < deadline, "{:?}", follower.status());
+        sleep(Duration::from_millis(50)).await;
+    }
+    cluster.expect(2, &expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_in_parts_is_whole_after_a_restart_and_where_entries_were_missed() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
