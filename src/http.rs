@@ -60,7 +60,8 @@ pub(crate) struct Health {
     pub brokers_alive: Vec<u32>,
     /// As this broker sees them.
     pub brokers_dead: Vec<u32>,
-    /// What the loss of one broker would stop, and what mends that. The broker can be ready all the same.
+    /// Single points of failure, and stalled replicas in the groups that this broker leads. Neither
+    /// affects `ready`.
     pub degraded: Vec<String>,
     /// Reasons why producers are refused, such as a full disk. The broker can be ready all the same.
     pub refuses_records: Vec<String>,

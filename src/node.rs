@@ -440,7 +440,11 @@ fn health(broker: &Broker, readiness: Readiness) -> Health {
         metadata_age_ms: broker.metadata.age_ms(),
         brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
         brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
-        degraded: broker.metadata.weak_points(),
+        degraded: [
+            broker.metadata.weak_points(),
+            broker.metadata.stalled_replicas(),
+        ]
+        .concat(),
         refuses_records: broker.partitions.refusal_reasons(),
         reasons,
     }

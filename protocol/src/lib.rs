@@ -37,6 +37,7 @@ pub mod refusals;
 pub mod replica_progress;
 pub mod report;
 mod request_guard;
+pub mod stalled_replicas;
 pub mod starting_broker;
 pub mod streams_groups;
 pub mod throttle_time;

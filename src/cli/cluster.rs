@@ -137,6 +137,13 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     overview
         .refusals()
         .try_for_each(|reason| print_line(&reason))?;
+    if overview.coordinators_under_replicated > 0 {
+        print_line(&format!(
+            "{} of {} coordinator groups under-replicated",
+            overview.coordinators_under_replicated, overview.coordinator_groups
+        ))?;
+    }
+    (overview.stalled_replicas.iter()).try_for_each(|it| print_line(it))?;
     let weak_points = overview.weak_points.iter().flatten();
     weak_points.into_iter().try_for_each(|it| print_line(it))?;
     for broker in &overview.cordoned {

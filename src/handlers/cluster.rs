@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drave_protocol::stalled_replicas;
 use drave_protocol::{
     cleaning_status, internal_groups, machine, metadata_state, readers, refusals, replica_progress,
     report,
@@ -93,6 +94,8 @@ pub(crate) async fn describe_cluster(
             internal_groups::TAG,
             broker.metadata.internal_groups().encode(),
         );
+        let stalled = stalled_replicas::encode(&broker.metadata.stalled_replicas());
+        fields.insert(stalled_replicas::TAG, stalled);
         if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {
             fields.insert(replica_progress::TAG, progress.encode());
         }

@@ -89,6 +89,8 @@ pub(crate) fn health_of(overview: &Overview) -> (Health, Vec<String>) {
         );
         found.push((Health::Degraded, reason));
     }
+    let stalled = overview.stalled_replicas.iter().cloned();
+    found.extend(stalled.map(|reason| (Health::Degraded, reason)));
     if overview.catching_up() > 0 {
         let replicas = count(overview.catching_up(), "replica");
         found.push((Health::Degraded, format!("{replicas} catching up")));

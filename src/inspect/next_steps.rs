@@ -17,7 +17,9 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
     let down = brokers(&|it| it.state == State::Down);
     let lacks_majority = overview.controller_id.is_none()
         || overview.without_leader + overview.coordinators_without_leader as usize > 0;
-    let is_behind = overview.under_replicated + overview.catching_up() > 0;
+    let is_behind = overview.under_replicated + overview.catching_up() > 0
+        || overview.coordinators_under_replicated > 0
+        || !overview.stalled_replicas.is_empty();
     let mut steps = Vec::new();
     match &down {
         Some(down) if lacks_majority => steps.push(format!(
@@ -29,6 +31,11 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
         )),
         None if lacks_majority => steps.push(
             "Leaders are being elected. If that takes more than some seconds, `drave doctor` says who can't be reached.".to_owned(),
+        ),
+        None if !overview.stalled_replicas.is_empty() => steps.push(
+            "Replicas are stalled. Check the disk, the network and the log of their broker, and \
+             stop no other broker meanwhile."
+                .to_owned(),
         ),
         None if is_behind => steps.push(
             "Replicas catch up by themselves. Stop no broker until they have.".to_owned(),

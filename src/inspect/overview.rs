@@ -14,6 +14,7 @@ use drave_protocol::machine::{self, Machine};
 use drave_protocol::metadata_state::MetadataState;
 use drave_protocol::refusals;
 use drave_protocol::replica_progress::{self, ReplicaProgress};
+use drave_protocol::stalled_replicas;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
@@ -64,6 +65,9 @@ pub(crate) struct Overview {
     pub(crate) coordinators_under_replicated: u32,
     /// What the loss of one broker would stop, and what mends that; `None` if unknown.
     pub(crate) weak_points: Option<Vec<String>>,
+    /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
+    /// leader and follower brokers.
+    pub(crate) stalled_replicas: Vec<String>,
     pub(crate) brokers: Vec<BrokerLine>,
 }
 
@@ -266,6 +270,12 @@ impl Answer {
         field.map_or_else(Vec::new, |field| refusals::decode(field))
     }
 
+    fn stalled_replicas(&self) -> Vec<String> {
+        let fields = self.described.as_ref().map(|it| &it.unknown_tagged_fields);
+        let field = fields.and_then(|fields| fields.get(&stalled_replicas::TAG));
+        field.map_or_else(Vec::new, |field| stalled_replicas::decode(field))
+    }
+
     /// All brokers that it knows, including fenced ones.
     fn brokers(&self) -> BTreeMap<i32, BrokerLine> {
         let mut brokers = BTreeMap::new();
@@ -363,6 +373,9 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         },
         no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
         voters: state.voters,
+        stalled_replicas: (brokers.keys().filter_map(|id| answers.get(id)))
+            .flat_map(|answer| answer.stalled_replicas())
+            .collect(),
         ..Overview::default()
     };
     // Without a controller, nobody knows more about them than about the partitions.

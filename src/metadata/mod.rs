@@ -97,6 +97,7 @@ pub(crate) struct Metadata {
     producer_ids: broker::producer_ids::Block,
     last_contact: broker::freshness::LastContact,
     in_sync: broker::in_sync::InSync,
+    stalls: broker::stalls::Stalls,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -119,6 +120,7 @@ impl Metadata {
             producer_ids: broker::producer_ids::Block::default(),
             last_contact: broker::freshness::LastContact::default(),
             in_sync: broker::in_sync::InSync::default(),
+            stalls: broker::stalls::Stalls::default(),
             tasks: Mutex::default(),
         });
         controller::service::serve(&metadata);
@@ -169,9 +171,10 @@ impl Metadata {
         ClusterView::now(self.image(), &self.raft, &self.in_sync)
     }
 
-    /// Whether a follower of a group that is led here is out of sync.
-    pub(crate) fn is_out_of_sync(&self, group: GroupId, replica: ReplicaId) -> bool {
-        self.in_sync.is_behind(group, replica)
+    /// Whether a follower of a group that is led here is known to lag, so that producers should
+    /// not wait for it.
+    pub(crate) fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.in_sync.lags(group, replica)
     }
 
     /// Whether all replicas are in sync, as far as their leaders have told.

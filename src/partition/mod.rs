@@ -372,7 +372,7 @@ impl Partitions {
         } else {
             majority
         };
-        let lags = |replica: &ReplicaId| self.metadata.is_out_of_sync(slot.group, *replica);
+        let lags = |replica: &ReplicaId| self.metadata.lags(slot.group, *replica);
         let alive = self.count_alive(voters);
         let in_sync = if alive < needed || needed == majority {
             alive

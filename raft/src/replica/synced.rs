@@ -8,6 +8,10 @@ use openraft::type_config::alias::WatchReceiverOf;
 use crate::config::Types;
 use crate::replica::handle::Replica;
 use crate::replica::votes::common_end;
+use crate::types::ReplicaId;
+
+/// Index of the entry with which the first leader of a group begins, after the initial membership.
+const FIRST_LEADER_INDEX: u64 = 1;
 
 /// Follows what the voters of a group have synced.
 pub struct Synced(WatchReceiverOf<Types, RaftMetrics<Types>>);
@@ -39,6 +43,27 @@ impl Replica {
     /// Follows what the voters have synced, while this replica leads.
     pub fn synced(&self) -> Synced {
         Synced(self.inner.raft.core.metrics())
+    }
+
+    /// Followers that are not known to have the log as it was when this replica was elected: they
+    /// have not acknowledged an entry of its term. In a new group no follower can lack anything.
+    pub fn followers_behind_election(&self) -> Vec<ReplicaId> {
+        let metrics = self.inner.raft.core.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.last_log_index <= Some(FIRST_LEADER_INDEX) {
+            return Vec::new();
+        }
+        let followers = metrics.replication.iter().flatten();
+        let behind = followers.filter(|(replica, last)| {
+            let term = last.as_ref().map(|id| id.committed_leader_id().term);
+            **replica != self.inner.replica && term < Some(metrics.current_term)
+        });
+        behind.map(|(replica, _)| *replica).collect()
+    }
+
+    /// Term of the last entry that this replica has applied.
+    pub fn applied_term(&self) -> u64 {
+        self.inner.progress.applied_term()
     }
 
     /// Index of the first entry that fewer than `count` voters can have had when this replica was elected for `term`. `None` if there is

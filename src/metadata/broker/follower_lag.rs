@@ -1,20 +1,28 @@
-//! Which followers of the groups led by this broker are out of sync, as `replica.lag.time.max.ms` defines it:
-//! a follower that has not reached, within that time, the end that the log had at its start. A dead follower
-//! is out of sync until it has caught up.
+//! Finds the followers of the groups led by this broker that are not in sync.
 //!
-//! One task checks the groups, and [`crate::metadata::broker::in_sync`] publishes the result. Followers that have all of a log
-//! that does not grow stay in sync, so most checks leave those groups out.
+//! A follower *lags* as `replica.lag.time.max.ms` defines it: it has not reached, within that time,
+//! the end that the log had when the time began. A follower that was down or has restarted lags
+//! until it has caught up.
+//!
+//! A new leader knows nothing about its followers, so each is also out of sync until it has reached
+//! the end that the log had at the election. That alone refuses no producer, or every failover
+//! would: `min.insync.replicas` still delays each acknowledgement until enough replicas have it.
+//!
+//! One task checks the groups, and [`crate::metadata::broker::in_sync`] publishes the result.
+//! Followers that have all of a log that does not grow stay in sync, so most checks skip those.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{GroupId, ReplicaId, Selection};
+use drave_raft::{GroupId, PeerStatus, ReplicaId, Selection};
+use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
 use crate::metadata::Metadata;
 use crate::metadata::broker::in_sync::{Findings, Teller};
-use crate::metadata::state::image::Image;
+use crate::metadata::broker::stalls::{Follower, StallDetector};
+use crate::metadata::state::image::{Image, METADATA_GROUP};
 
 /// Checks per `replica.lag.time.max.ms`, so that a lag is noticed at most a tenth of it too late.
 const CHECKS: u32 = 10;
@@ -22,7 +30,9 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// While live replicas catch up, so that whoever waits for them does not wait for the check.
 const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
-/// Groups at rest are checked at this interval, and when brokers, placements or leaders have changed.
+/// A group is checked this long after this broker has become its leader: elections come in bursts.
+const ELECTION_DELAY: Duration = Duration::from_millis(50);
+/// Groups at rest are checked at this interval, and when brokers or placements have changed.
 const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A follower that lacks entries.
@@ -66,141 +76,180 @@ fn check(
     })
 }
 
-/// Checks all followers at intervals, and whenever a broker comes or goes, until the task is aborted.
+/// Checks the followers at intervals, after elections, and whenever a broker comes or goes, until
+/// the task is aborted.
 pub(crate) async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
     let pause = (lag_max / CHECKS).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
-    let (mut peers, mut images) = (metadata.raft.watch_peers(), metadata.watch());
+    let (mut peer_changes, mut images) = (metadata.raft.watch_peers(), metadata.watch());
+    let mut groups_won = metadata.raft.groups_won();
     let mut followers = Followers::default();
+    let mut stalls = StallDetector::new(lag_max);
     let mut teller = Teller::default();
-    let mut nodes = BTreeSet::new();
     let mut next = Instant::now();
-    let mut checked_all: Option<(Instant, Arc<Image>, u64)> = None;
+    let mut checked_all: Option<(Instant, Arc<Image>)> = None;
     loop {
-        let image = loop {
+        let mut won = Vec::new();
+        let (image, peers, nodes) = loop {
             let is_due = tokio::select! {
+                biased;
                 () = sleep_until(next) => true,
-                Ok(()) = peers.changed() => false,
+                Ok(()) = peer_changes.changed() => false,
                 Ok(()) = images.changed() => false,
+                group = groups_won.recv() => {
+                    match group {
+                        Ok(group) => won.push(group),
+                        Err(RecvError::Lagged(_)) => checked_all = None,
+                        Err(RecvError::Closed) => return,
+                    }
+                    next = next.min(Instant::now() + ELECTION_DELAY);
+                    continue;
+                }
             };
-            let image = metadata.image();
-            let now = live_nodes(&metadata, &image);
-            if now != nodes {
-                (nodes, checked_all) = (now, None);
-                break image;
+            let (image, peers) = (metadata.image(), metadata.raft.peers());
+            let nodes = live_nodes(&peers, &image);
+            if nodes != followers.nodes {
+                checked_all = None;
+            } else if !is_due {
+                continue;
             }
-            if is_due {
-                break image;
-            }
+            break (image, peers, nodes);
         };
-        let won = metadata.raft.leaderships_won();
-        let is_recent = |(at, image_then, won_then): &(Instant, Arc<Image>, u64)| {
-            at.elapsed() < AT_REST_INTERVAL && Arc::ptr_eq(image_then, &image) && *won_then == won
+        let is_recent = |(at, image_then): &(Instant, Arc<Image>)| {
+            at.elapsed() < AT_REST_INTERVAL && Arc::ptr_eq(image_then, &image)
         };
-        let groups = if checked_all.as_ref().is_some_and(is_recent) {
+        let mut groups = if checked_all.as_ref().is_some_and(is_recent) {
             metadata.raft.active_groups()
         } else {
-            checked_all = Some((Instant::now(), image.clone(), won));
+            checked_all = Some((Instant::now(), image.clone()));
             Selection::All
         };
-        let out_of_sync = followers.check(&metadata, &image, &nodes, groups, lag_max);
-        let is_not_coming = |(_, replica): &(u64, ReplicaId)| !is_on_any(&nodes, replica);
+        groups.add(won);
+        let checked = followers.check(&metadata, &image, nodes, groups, lag_max);
+        stalls.check(&metadata, checked.incomplete);
+        let nodes = &followers.nodes;
+        let is_catching_up = |(_, replica): &(u64, ReplicaId)| process_of(nodes, replica).is_some();
         next = Instant::now()
-            + if out_of_sync.iter().all(is_not_coming) {
-                pause
-            } else {
+            + if checked.out_of_sync.iter().any(is_catching_up) {
                 pause.min(CATCH_UP_INTERVAL_MAX)
+            } else {
+                pause
             };
+        metadata.in_sync.set_lagging(checked.lagging);
         let findings = Findings {
-            nodes: nodes.clone(),
-            out_of_sync,
+            nodes: nodes.values().map(|(node, _)| *node).collect(),
+            out_of_sync: checked.out_of_sync,
         };
-        teller.publish(&metadata, findings).await;
+        teller.publish(&metadata, findings, &peers).await;
     }
 }
 
-/// Registered brokers on the directories that they run on.
-fn live_nodes(metadata: &Metadata, image: &Image) -> BTreeSet<ReplicaId> {
-    let peers = metadata.raft.peers().into_iter();
-    peers
-        .filter(|peer| peer.alive)
-        .filter_map(|peer| peer.replica)
-        .filter(|node| {
-            (image.brokers.get(&node.broker)).is_some_and(|known| known.replica == *node)
-        })
-        .collect()
+/// The directory and the incarnation of each live, registered broker, by broker id.
+type Nodes = BTreeMap<u32, (ReplicaId, u64)>;
+
+fn live_nodes(peers: &[PeerStatus], image: &Image) -> Nodes {
+    let live = peers.iter().filter(|peer| peer.alive);
+    live.filter_map(|peer| {
+        let node = image.brokers.get(&peer.broker)?.replica;
+        (peer.replica == Some(node)).then_some((peer.broker, (node, peer.incarnation)))
+    })
+    .collect()
 }
 
-fn is_on_any(nodes: &BTreeSet<ReplicaId>, replica: &ReplicaId) -> bool {
-    nodes.iter().any(|node| replica.is_on(*node))
+/// Incarnation of the live process that has the replica.
+fn process_of(nodes: &Nodes, replica: &ReplicaId) -> Option<u64> {
+    let (node, incarnation) = nodes.get(&replica.broker)?;
+    replica.is_on(*node).then_some(*incarnation)
 }
 
-/// Followers of the groups that this broker leads.
+/// Result of a check. Groups are given by number, as [`Findings`] sends them.
+#[derive(Default)]
+struct Checked {
+    /// Replicas that lag, or are not voters yet.
+    lagging: BTreeSet<(u64, ReplicaId)>,
+    /// Those, and the followers that have not reached the end of their new leader.
+    out_of_sync: BTreeSet<(u64, ReplicaId)>,
+    /// Live followers that lack entries, with the ends of their logs.
+    incomplete: Vec<(Follower, u64)>,
+}
+
+/// Followers of the groups that this broker leads, as of the last check.
 #[derive(Default)]
 struct Followers {
+    nodes: Nodes,
     led: HashSet<GroupId>,
-    behind: HashMap<(GroupId, ReplicaId), Behind>,
-    /// Replicas that are placed, and no voters yet.
-    placed: BTreeSet<(u64, ReplicaId)>,
+    behind: HashMap<Follower, Behind>,
+    /// Groups with a replica that is out of sync.
+    unsettled: HashSet<GroupId>,
 }
 
 impl Followers {
-    /// Checks `groups`, and those in which anybody was behind. Returns the replicas that are out of sync.
+    /// Checks `groups`, and the groups in which a replica was behind.
     fn check(
         &mut self,
         metadata: &Metadata,
         image: &Image,
-        nodes: &BTreeSet<ReplicaId>,
+        nodes: Nodes,
         mut groups: Selection,
         lag_max: Duration,
-    ) -> BTreeSet<(u64, ReplicaId)> {
+    ) -> Checked {
         let now = Instant::now();
         groups.add(self.behind.keys().map(|(group, _)| *group));
-        groups.add(self.placed.iter().map(|(group, _)| GroupId(*group)));
+        groups.add(self.unsettled.iter().copied());
         let mut led = self.led.clone();
         led.retain(|group| !groups.contains(*group));
         let mut behind = HashMap::new();
-        let mut placed = BTreeSet::new();
-        for placement in image.placements() {
-            let id = GroupId(placement.group);
-            if !groups.contains(id) {
-                continue;
-            }
+        let mut checked = Checked::default();
+        let placed = image.placements().map(|it| (GroupId(it.group), Some(it)));
+        let all = placed.chain([(METADATA_GROUP, None)]);
+        for (id, placement) in all.filter(|(id, _)| groups.contains(*id)) {
             let group = metadata.raft.group(id);
             let Some(group) = group.filter(|group| group.ready_term().is_some()) else {
                 continue;
             };
             led.insert(id);
             let status = group.status();
-            let new_voters = placement.holders().filter(|it| !status.voters.contains(it));
-            placed.extend(new_voters.map(|replica| (id.0, *replica)));
+            let holders = placement.into_iter().flat_map(|it| it.holders());
+            let new_voters = holders.filter(|it| !status.voters.contains(it));
+            checked.lagging.extend(new_voters.map(|it| (id.0, *it)));
+            let unproven = group.followers_behind_election().into_iter();
+            checked.out_of_sync.extend(unproven.map(|it| (id.0, it)));
             let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
             let followers = (status.matched.iter()).filter(|(it, _)| *it != group.replica());
             for (replica, stored) in followers {
                 let follower = (id, *replica);
+                let ends @ (stored_end, log_end) = (end(*stored), end(status.last_index));
                 let known = self.behind.get(&follower).copied().or_else(|| {
                     // What the former leader knew still holds.
                     let is_inherited =
                         !self.led.contains(&id) && metadata.in_sync.was_behind(id, *replica);
                     is_inherited.then_some(Behind {
-                        end: end(status.last_index),
+                        end: log_end,
                         since: now,
                         out_of_sync: true,
                     })
                 });
-                let ends = (end(*stored), end(status.last_index));
-                if let Some(now) = check(known, ends, is_on_any(nodes, replica), now, lag_max) {
-                    behind.insert(follower, now);
+                // A restart between two checks counts as downtime.
+                let process = process_of(&nodes, replica);
+                let before = process_of(&self.nodes, replica);
+                let alive = process.is_some() && (before.is_none() || before == process);
+                if alive && stored_end < log_end {
+                    checked.incomplete.push((follower, stored_end));
+                }
+                if let Some(lag) = check(known, ends, alive, now, lag_max) {
+                    behind.insert(follower, lag);
+                    (checked.lagging).extend(lag.out_of_sync.then_some((id.0, *replica)));
                 }
             }
         }
-        self.led = led;
-        self.behind = behind;
-        self.placed = placed;
-        let behind = self.behind.iter().filter(|(_, behind)| behind.out_of_sync);
-        behind
-            .map(|((group, replica), _)| (group.0, *replica))
-            .chain(self.placed.iter().copied())
-            .collect()
+        checked.out_of_sync.extend(&checked.lagging);
+        let unsettled = checked.out_of_sync.iter().map(|(group, _)| GroupId(*group));
+        *self = Followers {
+            nodes,
+            led,
+            behind,
+            unsettled: unsettled.collect(),
+        };
+        checked
     }
 }
 

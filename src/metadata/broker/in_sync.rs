@@ -27,7 +27,7 @@ const SILENT_LEVEL_MAX: u16 = 6;
 pub(in crate::metadata) struct Findings {
     /// Live brokers, each on its directory. A replica on another one has not been looked at.
     pub nodes: BTreeSet<ReplicaId>,
-    /// Replicas that are dead, behind, or no voters yet, by group.
+    /// Replicas that are dead, behind, or not voters yet, by group.
     pub out_of_sync: BTreeSet<(u64, ReplicaId)>,
 }
 
@@ -50,6 +50,8 @@ struct Told {
 #[derive(Default)]
 pub(in crate::metadata) struct InSync {
     here: ArcSwap<Findings>,
+    /// The replicas of `here` that are out of sync for more than a recent election.
+    lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
     /// By broker, with the incarnation of the process that told it.
     told: ArcSwap<BTreeMap<u32, (u64, Arc<Told>)>>,
 }
@@ -58,6 +60,16 @@ impl InSync {
     /// Whether a follower of a group that is led here is out of sync.
     pub(in crate::metadata) fn is_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
         self.here.load().out_of_sync.contains(&(group.0, replica))
+    }
+
+    /// Whether a follower of a group that is led here is known to lag. One that has not answered
+    /// its new leader yet is out of sync, but does not lag.
+    pub(in crate::metadata) fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.lagging.load().contains(&(group.0, replica))
+    }
+
+    pub(super) fn set_lagging(&self, lagging: BTreeSet<(u64, ReplicaId)>) {
+        self.lagging.store(Arc::new(lagging));
     }
 
     /// Whether no broker has found any replica out of sync.
@@ -137,15 +149,20 @@ pub(in crate::metadata) struct Teller {
 }
 
 impl Teller {
-    /// Tells those live brokers that don't know it yet.
-    pub(in crate::metadata) async fn publish(&mut self, metadata: &Metadata, findings: Findings) {
+    /// Sends the findings to the live brokers that lack them. `peers` are those that the check saw:
+    /// a process that has started since must not get the findings about its predecessor.
+    pub(in crate::metadata) async fn publish(
+        &mut self,
+        metadata: &Metadata,
+        findings: Findings,
+        peers: &[PeerStatus],
+    ) {
         if **metadata.in_sync.here.load() != findings {
             metadata.in_sync.here.store(Arc::new(findings));
             self.number += 1;
         }
         let me = metadata.raft.replica().broker;
-        let peers = metadata.raft.peers().into_iter();
-        let processes: BTreeSet<(u32, u64)> = peers
+        let processes: BTreeSet<(u32, u64)> = (peers.iter())
             .filter(|peer| peer.alive && peer.broker != me)
             .map(|peer| (peer.broker, peer.incarnation))
             .collect();

@@ -15,6 +15,7 @@ pub(crate) mod redundancy;
 pub(crate) mod registration;
 pub(in crate::metadata) mod replacement;
 pub(crate) mod replica_ends;
+pub(in crate::metadata) mod stalls;
 pub(in crate::metadata) mod throttle;
 pub(in crate::metadata) mod topic_creation;
 mod turn;

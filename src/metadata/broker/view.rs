@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drave_raft::{GroupId, PeerStatus, RaftNode, ReplicaId};
 
 use crate::metadata::broker::in_sync::InSync;
-use crate::metadata::state::image::{BrokerRegistration, Image, Placement};
+use crate::metadata::state::image::{BrokerRegistration, Image, METADATA_GROUP, Placement};
 
 /// Snapshot for one request.
 pub(crate) struct ClusterView<'a> {
@@ -78,7 +78,7 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn controller(&self) -> i32 {
         let leader = self
             .raft
-            .leadership(crate::metadata::state::image::METADATA_GROUP)
+            .leadership(METADATA_GROUP)
             .map(|known| known.leader);
         leader
             .filter(|leader| self.is_alive(leader))
@@ -118,18 +118,54 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Replicas on this broker that their leaders find out of sync. Those without a leader can't catch up, and nobody counts on
-    /// those that a move is adding.
+    /// Counts the replicas on this broker that are not known to be in sync, including those of
+    /// coordinators and of the metadata group. Replicas that a reassignment is adding don't count:
+    /// no majority depends on them.
     pub(crate) fn behind_here(&self) -> usize {
         let here = self.raft.replica().broker;
-        let votes_here = |placement: &&Placement| {
+        let is_behind = |placement: &&Placement| {
             let voters = placement.origin().unwrap_or(&placement.replicas);
-            voters.iter().any(|replica| replica.broker == here)
+            if !voters.iter().any(|replica| replica.broker == here) {
+                return false;
+            }
+            let shown = self.partition(placement);
+            match shown.leader {
+                Some(_) => {
+                    !shown.in_sync.contains(&(here as i32))
+                        || !self.has_reached_leader(GroupId(placement.group))
+                }
+                // An election is running, or this broker has not heard of its result yet. Without
+                // a majority nobody can catch up, and the operator must be able to restart brokers.
+                None => self.is_majority_up(voters),
+            }
         };
-        let placed = self.image.placements().filter(votes_here);
-        let shown = placed.map(|placement| self.partition(placement));
-        let behind = shown.filter(|it| it.leader.is_some() && !it.in_sync.contains(&(here as i32)));
-        behind.count()
+        let placed = self.image.placements().filter(is_behind).count();
+        placed + usize::from(self.is_metadata_behind())
+    }
+
+    /// Whether the replica here has applied an entry of the present leader. Unlike the leader's
+    /// findings, which may be from before its election, this is never out of date.
+    fn has_reached_leader(&self, group: GroupId) -> bool {
+        let known = self.raft.group(group).zip(self.raft.leadership(group));
+        known.is_some_and(|(replica, leadership)| replica.applied_term() >= leadership.term)
+    }
+
+    fn is_majority_up(&self, voters: &[ReplicaId]) -> bool {
+        let is_up = |voter: &&ReplicaId| {
+            let broker = self.image.broker_here(voter.broker);
+            broker.is_some_and(|broker| !broker.fenced && voter.is_on(broker.replica))
+        };
+        voters.iter().filter(is_up).count() * 2 > voters.len()
+    }
+
+    fn is_metadata_behind(&self) -> bool {
+        let here = self.raft.replica();
+        let controller = u32::try_from(self.controller()).ok();
+        let controller = self.peers.iter().find(|it| Some(it.broker) == controller);
+        controller.is_some_and(|controller| {
+            !self.in_sync.is_in_sync(controller, METADATA_GROUP, here)
+                || !self.has_reached_leader(METADATA_GROUP)
+        })
     }
 
     /// Replicas of a partition led by this broker that are out of sync or not voters yet.
@@ -137,9 +173,11 @@ impl<'a> ClusterView<'a> {
         let Some(group) = self.raft.group(GroupId(placement.group)) else {
             return Vec::new();
         };
-        let voters = group.voters();
+        let (voters, unproven) = (group.voters(), group.followers_behind_election());
         let lags = |replica: &ReplicaId| {
-            !voters.contains(replica) || self.in_sync.is_behind(group.id(), *replica)
+            !voters.contains(replica)
+                || unproven.contains(replica)
+                || self.in_sync.is_behind(group.id(), *replica)
         };
         placement.holders().copied().filter(lags).collect()
     }

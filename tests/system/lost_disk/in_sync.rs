@@ -2,14 +2,21 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::Cluster;
 use crate::cluster::kafka::{Kafka, eventually};
 use crate::cluster::moves::{held_bytes, partitions};
+use crate::cluster::{Cluster, drave};
 use crate::moves::{FILLED, fill};
 use crate::security::run;
 
 /// Batches of 500 kB, which take more than a moment.
 const BATCHES: u64 = 200;
+
+/// HTTP status of a path on broker 3.
+fn status(cluster: &Cluster, path: &str) -> String {
+    let url = format!("{}{path}", cluster.node(3).http());
+    let asked = ["-s", "-o", "/dev/null", "-w", "%{http_code}", &url];
+    String::from_utf8(run("curl", &asked, "").stdout).unwrap()
+}
 
 #[test]
 fn a_replica_on_an_empty_disk_is_in_sync_nowhere_until_it_has_everything() {
@@ -48,11 +55,6 @@ fn health_in_sync_holds_up_the_next_restart_until_a_broker_has_caught_up() {
     let mut cluster = Cluster::start();
     let kafka = cluster.kafka();
     kafka.create(FILLED, 1, &[]);
-    let status = |cluster: &Cluster, path: &str| {
-        let url = format!("{}{path}", cluster.node(3).http());
-        let asked = ["-s", "-o", "/dev/null", "-w", "%{http_code}", &url];
-        String::from_utf8(run("curl", &asked, "").stdout).unwrap()
-    };
     cluster.node_mut(3).terminate();
     fill(&Kafka::new(&cluster.bootstrap_without(3)), 0, 10);
     // Without room it takes no records, and serves all the same.
@@ -74,4 +76,87 @@ fn health_in_sync_holds_up_the_next_restart_until_a_broker_has_caught_up() {
     });
     let bytes: i64 = held_bytes(&cluster.address(3), FILLED).values().sum();
     assert!(bytes >= 10 * 500_000, "in sync with {bytes} bytes");
+}
+
+/// Starts a cluster in which broker 3 is stopped, lacks records, and has no free space for them.
+fn with_a_follower_that_cannot_catch_up(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::start_with(3, flags);
+    cluster.kafka().create(FILLED, 1, &[]);
+    cluster.node_mut(3).terminate();
+    fill(&Kafka::new(&cluster.bootstrap_without(3)), 0, 2);
+    let all = (1u64 << 60).to_string();
+    cluster.node_mut(3).set_flag("disk-reserve-bytes", &all);
+    cluster
+}
+
+#[test]
+fn a_new_leader_does_not_assume_that_its_followers_are_in_sync() {
+    let mut cluster = with_a_follower_that_cannot_catch_up(&[]);
+    // No broker remembers that broker 3 was behind, and the next leader never sees it down.
+    cluster.node_mut(1).kill();
+    cluster.node_mut(2).kill();
+    for broker in [3, 1, 2] {
+        cluster.node_mut(broker).start();
+    }
+    let brokers = [1, 2, 3].map(|id| Kafka::new(&cluster.address(id)));
+    let shows_it_behind = |kafka: &Kafka| {
+        let shown = kafka.metadata(&[FILLED]).ok()?;
+        let partition = shown.topics.first()?.partitions.first()?;
+        let mut in_sync: Vec<i32> = partition.isr_nodes.iter().map(|id| id.0).collect();
+        in_sync.sort_unstable();
+        (partition.leader_id.0 > 0 && in_sync == [1, 2]).then_some(())
+    };
+    for kafka in &brokers {
+        eventually("an ISR without broker 3", || {
+            assert_ne!(status(&cluster, "/health?in-sync"), "200");
+            shows_it_behind(kafka)
+        });
+    }
+    eventually("a broker that serves", || {
+        (status(&cluster, "/health") == "200").then_some(())
+    });
+    assert_eq!(status(&cluster, "/health?in-sync"), "503");
+}
+
+#[test]
+fn a_stalled_replica_shows_in_status_health_and_the_log() {
+    let mut cluster = with_a_follower_that_cannot_catch_up(&["--replica-lag-time-max-ms=1000"]);
+    cluster.node_mut(3).start();
+    let bootstrap = cluster.address(1);
+    let is_reported = |text: &str| {
+        let mut lines = text.lines();
+        let stalled = "replicas on broker 3 have made no progress";
+        lines.any(|line| line.contains(stalled) && line.contains("filled-0"))
+    };
+    let is_printed_by = |command: &str| {
+        let output = run(
+            drave(),
+            &["cluster", command, "--bootstrap", &bootstrap],
+            "",
+        );
+        is_reported(&String::from_utf8_lossy(&output.stdout))
+    };
+    for command in ["status", "health"] {
+        eventually(command, || is_printed_by(command).then_some(()));
+    }
+    eventually("the leader to report it", || {
+        let reports = |id| {
+            let node = cluster.node(id);
+            let health = run("curl", &["-s", &format!("{}/health", node.http())], "");
+            let log = std::fs::read_to_string(node.log()).expect("the broker's log");
+            is_reported(&String::from_utf8_lossy(&health.stdout))
+                && log.contains("replicas are stalled")
+        };
+        (reports(1) || reports(2)).then_some(())
+    });
+
+    cluster.node_mut(3).terminate();
+    cluster.node_mut(3).set_flag("disk-reserve-bytes", "0");
+    cluster.node_mut(3).start();
+    eventually("a broker that is in sync", || {
+        (status(&cluster, "/health?in-sync") == "200").then_some(())
+    });
+    eventually("the report to end", || {
+        (!is_printed_by("status")).then_some(())
+    });
 }
