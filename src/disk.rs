@@ -90,7 +90,7 @@ impl Disk {
         })
     }
 
-    async fn measure(self: &Arc<Self>, raft: &RaftNode, store: &SharedStore) {
+    pub(crate) async fn measure(self: &Arc<Self>, raft: &RaftNode, store: &SharedStore) {
         let (disk, store) = (Arc::clone(self), store.clone());
         // Batches accepted from here on count until the next measurement.
         let before = self.accepted.load(Ordering::Acquire);
