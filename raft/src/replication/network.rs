@@ -337,6 +337,19 @@ impl NetSnapshot<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        if !self.transport.is_replica_alive(self.target) {
+            // openraft reads a new snapshot for each attempt. Encoding a large state delays the
+            // group's writes, so the next attempt waits until the replica is back.
+            drop(snapshot);
+            let (mut peers, target) = (self.transport.watch_peers(), self.target);
+            let is_back = peers.wait_for(|peers| peers.iter().any(|peer| peer.has_live(target)));
+            return Err(tokio::select! {
+                () = is_back.map(drop) => {
+                    StreamingError::Unreachable(Unreachable::from_string(TransportError::Unreachable))
+                }
+                closed = cancel => StreamingError::Closed(closed),
+            });
+        }
         let membership = &snapshot.meta.last_membership;
         let header = messages::SnapshotHeader {
             to: self.target.directory,
