@@ -86,6 +86,8 @@ async fn open_store(
             write_buffer_bytes: memory.store_cache,
             block_cache_bytes: memory.store_cache,
             open_files_max: Some(open_files_max),
+            reserve_bytes: config.disk_reserve_bytes,
+            keeps_ballast: true,
             on_damage,
             ..EngineOptions::default()
         };

@@ -1,76 +1,49 @@
-//! Free space on the disk of the data directory, and refusal of records when it runs out.
+//! The broker's view of its store's space ledger ([`drave_storage::Ledger`]).
 //!
-//! One task measures the free space. Below the reserve (`disk.reserve.bytes`), producers are
-//! refused with a retriable error, until there is a quarter more; everything else goes on, above all
-//! deletion. Below a quarter of the reserve, the broker also refuses entries with records from other
-//! brokers, since a full disk ends the process. Bytes that the store has in memory and will still
-//! write count as used, and so do batches accepted since the last measurement.
+//! Below the reserve (`disk.reserve.bytes`), producers are refused with a retriable error until a
+//! quarter more is free. Everything else continues, above all deletion. One task keeps the ledger
+//! up to date.
 
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use drave_raft::RaftNode;
-use drave_storage::{DiskSpace, SharedStore};
+pub(crate) use drave_storage::Reservation;
+use drave_storage::{DiskSpace, Ledger, Priority, SharedStore};
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-/// The default reserve is this, or one [`RESERVE_SHARE`]th of the disk if that is less.
-const RESERVE_BYTES: u64 = 1 << 30;
-const RESERVE_SHARE: u64 = 20;
-/// Entries with records are accepted from other brokers down to one fourth of the reserve.
-const FLOOR_SHARE: u64 = 4;
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-const MEASURE_INTERVAL_NEARLY_FULL: Duration = Duration::from_millis(100);
-/// Producers that are refused are served again when this share of the reserve is free beside it.
-const MARGIN_SHARE: u64 = 4;
+/// The interval while records arrive or the disk is nearly full.
+const MEASURE_INTERVAL_SHORT: Duration = Duration::from_millis(100);
 
 /// Disk that the data directory is on.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    path: PathBuf,
+    ledger: Arc<Ledger>,
     broker: u32,
-    total: AtomicU64,
-    free: AtomicU64,
-    reserve: u64,
-    /// Bytes of batches accepted since the last measurement.
-    accepted: AtomicU64,
-    /// Bytes of all live [`Reservation`]s.
-    reserved: Arc<AtomicU64>,
-    /// Whether producers are refused until there is more than the reserve.
-    refusing: AtomicBool,
-}
-
-/// Disk space that is set aside until this value is dropped.
-#[derive(Debug)]
-pub(crate) struct Reservation(Arc<AtomicU64>, u64);
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Ordering::AcqRel);
-    }
 }
 
 impl Disk {
-    /// Measures the disk once. `reserve` is in bytes; `None` for the default.
-    pub(crate) fn new(path: &Path, broker: u32, reserve: Option<u64>) -> io::Result<Arc<Disk>> {
-        let DiskSpace { total, free } = DiskSpace::at(path)?;
-        let usual = RESERVE_BYTES.min(total / RESERVE_SHARE);
-        Ok(Arc::new(Disk {
-            path: path.to_owned(),
-            broker,
-            total: AtomicU64::new(total),
-            free: AtomicU64::new(free),
-            reserve: reserve.unwrap_or(usual),
-            accepted: AtomicU64::new(0),
-            reserved: Arc::default(),
-            refusing: AtomicBool::new(false),
-        }))
+    pub(crate) fn of(ledger: Arc<Ledger>, broker: u32) -> Arc<Disk> {
+        Arc::new(Disk { ledger, broker })
     }
 
-    /// Measures the disk at intervals, until the task is aborted.
+    /// A disk for a store in memory: the file system of `path`, measured once.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(crate) fn new(
+        path: &std::path::Path,
+        broker: u32,
+        reserve: Option<u64>,
+    ) -> std::io::Result<Arc<Disk>> {
+        let ledger = Ledger::new(reserve);
+        ledger.measure(|| DiskSpace::at(path))?;
+        Ok(Disk::of(ledger, broker))
+    }
+
+    /// Measures the disk at intervals until the task is aborted. Also starts the repair of corrupt
+    /// entries that keep garbage collection from freeing a segment.
     pub(crate) fn watch(
         self: &Arc<Self>,
         raft: Arc<RaftNode>,
@@ -78,57 +51,31 @@ impl Disk {
     ) -> JoinHandle<()> {
         let disk = Arc::clone(self);
         tokio::spawn(async move {
+            let mut was_refusing = false;
             loop {
-                tokio::time::sleep(if disk.is_under_pressure() {
-                    MEASURE_INTERVAL_NEARLY_FULL
+                let is_busy = disk.ledger.has_changed();
+                let measured = store.clone();
+                match tokio::task::spawn_blocking(move || measured.measure_space()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => warn!(%error, "can't tell how full the disk is"),
+                    Err(_) => return,
+                }
+                was_refusing = disk.log_change(was_refusing);
+                (store.take_corrupt_entries().iter()).for_each(|corrupt| raft.repair(corrupt));
+                tokio::time::sleep(if is_busy || disk.is_under_pressure() {
+                    MEASURE_INTERVAL_SHORT
                 } else {
                     MEASURE_INTERVAL
                 })
                 .await;
-                disk.measure(&raft, &store).await;
             }
         })
     }
 
-    pub(crate) async fn measure(self: &Arc<Self>, raft: &RaftNode, store: &SharedStore) {
-        let (disk, store) = (Arc::clone(self), store.clone());
-        // Batches accepted from here on count until the next measurement.
-        let before = self.accepted.load(Ordering::Acquire);
-        let measured = tokio::task::spawn_blocking(move || {
-            let room = DiskSpace::at(&disk.path)?;
-            let store = store.activity();
-            let coming = store.unflushed_bytes + store.queued_bytes as u64;
-            let free = room.free + store.reusable_bytes;
-            io::Result::Ok((room.total, free.saturating_sub(coming)))
-        });
-        match measured.await {
-            Ok(Ok((total, free))) => {
-                self.total.store(total, Ordering::Release);
-                self.free.store(free, Ordering::Release);
-                let accepted = self.accepted.fetch_sub(before, Ordering::AcqRel);
-                assert!(accepted >= before, "accepted bytes are counted down twice");
-            }
-            Ok(Err(error)) => {
-                warn!(path = %self.path.display(), %error, "can't tell how full the disk is")
-            }
-            Err(_) => return,
-        }
-        let (free, reserve) = (self.room().free, self.reserve);
-        raft.set_append_budget(free.saturating_sub(reserve / FLOOR_SHARE));
-        self.decide();
-    }
-
-    /// Refuses producers from when the reserve is used until there is more room than that.
-    fn decide(&self) {
-        let (free, reserve) = (self.room().free, self.reserve);
-        let was_refusing = self.refusing.load(Ordering::Acquire);
-        let enough = if was_refusing {
-            self.served_from()
-        } else {
-            reserve
-        };
-        let refusing = free < enough;
-        self.refusing.store(refusing, Ordering::Release);
+    /// Logs when producers are refused or served again. Returns whether they are refused.
+    fn log_change(&self, was_refusing: bool) -> bool {
+        let (free, reserve) = (self.room().free, self.reserve());
+        let refusing = self.ledger.refuses_producers();
         if refusing && !was_refusing {
             warn!(
                 free,
@@ -140,63 +87,54 @@ impl Disk {
                 reserve, "there is room on the disk again: producers are served"
             );
         }
+        refusing
     }
 
-    /// Free bytes from which on producers that were refused are served again.
-    fn served_from(&self) -> u64 {
-        self.reserve.saturating_add(self.reserve / MARGIN_SHARE)
-    }
-
-    /// Whether the reserve may soon be used.
+    /// Whether less than twice the reserve is free.
     pub(crate) fn is_under_pressure(&self) -> bool {
-        self.room().free < self.reserve.saturating_mul(2)
+        self.room().free < self.reserve().saturating_mul(2)
     }
 
     /// Sets `bytes` aside for the log cleaner, which may use all but an eighth of the reserve.
     pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
-        let fits = self.room().free >= bytes.saturating_add(self.reserve / 8);
-        fits.then(|| {
-            self.reserved.fetch_add(bytes, Ordering::AcqRel);
-            Reservation(self.reserved.clone(), bytes)
-        })
+        self.ledger.set_aside(Priority::Cleaning, bytes)
     }
 
     /// Bytes that are kept free.
     pub(crate) fn reserve(&self) -> u64 {
-        self.reserve
+        self.ledger.reserve()
     }
 
     /// Free and total bytes. Bytes that the store has still to write don't count as free.
     pub(crate) fn room(&self) -> DiskSpace {
-        let accepted = self.accepted.load(Ordering::Acquire);
-        let free = self.free.load(Ordering::Acquire);
-        DiskSpace {
-            total: self.total.load(Ordering::Acquire),
-            free: free.saturating_sub(accepted + self.reserved.load(Ordering::Acquire)),
-        }
+        self.ledger.space()
+    }
+
+    /// The counter of accepted bytes in the append queues.
+    pub(crate) fn waiting_bytes(&self) -> Arc<AtomicUsize> {
+        self.ledger.waiting_bytes()
     }
 
     /// Counts a batch of `bytes` as written, or returns why producers are refused.
     pub(crate) fn accept(&self, bytes: usize) -> Result<(), String> {
-        if let Some(refusal) = self.refusal() {
-            return Err(refusal);
+        if self.ledger.take_for_producer(bytes) {
+            return Ok(());
         }
-        self.accepted.fetch_add(bytes as u64, Ordering::AcqRel);
-        Ok(())
+        Err(self.describe_refusal())
     }
 
     /// Why producers are refused; `None` if they are not.
     pub(crate) fn refusal(&self) -> Option<String> {
-        let free = self.room().free;
-        let refusing = free < self.reserve || self.refusing.load(Ordering::Acquire);
-        refusing.then(|| {
-            let (broker, free) = (self.broker, mib(free));
-            let (reserve, served_from) = (mib(self.reserve), mib(self.served_from()));
-            format!(
-                "the disk of broker {broker} has {free} free, and its reserve of {reserve} was used: records are taken again \
-                 from {served_from} on: delete topics or records, or give it more room"
-            )
-        })
+        (self.ledger.refuses_producers()).then(|| self.describe_refusal())
+    }
+
+    fn describe_refusal(&self) -> String {
+        let (broker, free) = (self.broker, mib(self.room().free));
+        let (reserve, served_from) = (mib(self.reserve()), mib(self.ledger.served_from()));
+        format!(
+            "the disk of broker {broker} has {free} free, and its reserve of {reserve} was used: records are taken again \
+             from {served_from} on: delete topics or records, or give it more room"
+        )
     }
 }
 
@@ -214,45 +152,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_refused_once_the_reserve_would_be_used() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = Disk::new(folder.path(), 3, Some(1_000)).expect("a disk");
-        assert!(disk.room().total > 0);
-        disk.free.store(1_500, Ordering::Release);
-        assert_eq!(disk.accept(500), Ok(()));
-        assert_eq!(disk.room().free, 1_000);
-        assert_eq!(disk.accept(1), Ok(()));
+    fn batches_are_refused_once_the_reserve_is_used() {
+        let ledger = Ledger::new(Some(1_000));
+        let (total, free) = (50_000, 2_000);
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        let disk = Disk::of(ledger, 3);
+        assert_eq!(disk.accept(600), Ok(()));
+        assert_eq!(disk.accept(600), Ok(()));
         let refusal = disk.accept(1).expect_err("no room");
-        assert!(
-            refusal.starts_with("the disk of broker 3 has 0.0 MiB free, and its reserve"),
-            "{refusal}"
-        );
-        disk.free.store(10_000, Ordering::Release);
-        assert_eq!(disk.accept(1), Ok(()));
-    }
-
-    #[test]
-    fn producers_are_served_again_when_there_is_a_quarter_more_than_the_reserve() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = Disk::new(folder.path(), 1, Some(1_000)).expect("a disk");
-        let measured = [
-            (1_000, true),
-            (999, false),
-            (1_249, false),
-            (1_250, true),
-            (1_000, true),
-        ];
-        for (free, served) in measured {
-            disk.free.store(free, Ordering::Release);
-            disk.decide();
-            assert_eq!(disk.refusal().is_none(), served, "{free} bytes are free");
-        }
-    }
-
-    #[test]
-    fn the_usual_reserve_is_a_twentieth_of_a_small_disk() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let disk = Disk::new(folder.path(), 1, None).expect("a disk");
-        assert_eq!(disk.reserve(), (1 << 30).min(disk.room().total / 20));
+        assert!(is_about_disk(&refusal), "{refusal}");
+        assert_eq!(disk.refusal(), Some(refusal));
     }
 }

@@ -166,13 +166,8 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         );
     }
     log_shares(&config, &files);
-    let disk = Disk::new(directory.path(), config.node_id, config.disk_reserve_bytes)
-        .with_context(|| {
-            format!(
-                "can't tell how full the disk of {} is",
-                config.data.display()
-            )
-        })?;
+    let ledger = store.ledger().context("the store has no space ledger")?;
+    let disk = Disk::of(ledger.clone(), config.node_id);
     let raft = RaftNode::start(
         NodeConfig {
             replica: ReplicaId {

@@ -82,7 +82,11 @@ pub(crate) const SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN: usize = MIB;
 pub(crate) const APPENDS_QUEUED_MAX: usize = 64;
 /// Append requests of one group and leader that openraft works on at once on a follower.
 pub(crate) const APPENDS_IN_RAFT_MAX: usize = 48;
-/// Smaller append requests are also taken when the disk is full: they keep the group going.
+/// A smaller append request holds no record batch, and is accepted even when the disk is full.
+pub(crate) const RECORDS_APPEND_BYTES_MIN: u64 = 68;
+/// The most that the space ledger adds to an append request for the overhead of small entries.
+pub(crate) const SMALL_ENTRIES_EXTRA_BYTES: u64 = 256 * KIB as u64;
+/// Smaller append requests may use more of the disk's reserve: they keep the group going.
 pub(crate) const BULK_APPEND_BYTES_MIN: u64 = 4 * KIB as u64;
 /// Bytes of entries read at once to apply them.
 pub(crate) const APPLY_READ_BYTES_MAX: usize = 4 * MIB;

@@ -1,5 +1,6 @@
 //! [`Appenders`]: what the append queues of a broker share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Shared by the append queues of all partitions.
@@ -11,17 +12,17 @@ pub(crate) struct Appenders {
     pub may_note_withheld: AtomicBool,
     /// Partitions with a running task.
     pub(super) busy_partitions: AtomicUsize,
-    /// Bytes in the queues of all partitions.
-    pub(super) queued_bytes: AtomicUsize,
+    /// Bytes in the queues of all partitions. The space ledger counts them as written.
+    pub(super) queued_bytes: Arc<AtomicUsize>,
 }
 
 impl Appenders {
-    pub(crate) fn new(queued_bytes_max: usize) -> Appenders {
+    pub(crate) fn new(queued_bytes_max: usize, queued_bytes: Arc<AtomicUsize>) -> Appenders {
         Appenders {
             queued_bytes_max,
             may_note_withheld: AtomicBool::new(false),
             busy_partitions: AtomicUsize::new(0),
-            queued_bytes: AtomicUsize::new(0),
+            queued_bytes,
         }
     }
 

@@ -81,6 +81,7 @@ impl Manager {
         store: SharedStore,
         queued_bytes_max: usize,
     ) -> Manager {
+        let queued_bytes = partitions.disk.waiting_bytes();
         Manager {
             partitions,
             raft,
@@ -92,7 +93,7 @@ impl Manager {
             unfounded: HashSet::new(),
             work: JoinSet::new(),
             permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
-            appenders: Arc::new(Appenders::new(queued_bytes_max)),
+            appenders: Arc::new(Appenders::new(queued_bytes_max, queued_bytes)),
             caught_up: false,
         }
     }

@@ -13,8 +13,27 @@ use crate::journal::{Content, Record};
 use crate::keys::{self, EntryKey, Kind, RunRange};
 use crate::limits::PLACED_BYTES_MIN;
 use crate::log::Write;
-use crate::reclaim::delete_run_files;
+use crate::planted_bugs::TRIM_INCLUDES_END;
 use crate::run_table::RunTable;
+
+/// An estimate of what deletions have left in the database's files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Garbage {
+    /// Bytes in tables, at most.
+    pub(crate) table_bytes: u64,
+    /// Bytes of payloads, which are in blob files if a version without a journal wrote them.
+    pub(crate) payload_bytes: u64,
+    /// A group was dropped.
+    pub(crate) has_drop: bool,
+}
+
+impl Garbage {
+    pub(crate) fn add(&mut self, more: Garbage) {
+        self.table_bytes = self.table_bytes.saturating_add(more.table_bytes);
+        self.payload_bytes = self.payload_bytes.saturating_add(more.payload_bytes);
+        self.has_drop |= more.has_drop;
+    }
+}
 
 /// A write that is applied in memory and queued for the database.
 pub(crate) struct Change {
@@ -23,10 +42,13 @@ pub(crate) struct Change {
     pub(crate) effects: Effects,
     /// Entries that a repair writes again.
     pub(crate) repairs: Vec<Repair>,
+    /// The repairs only give existing keys another place, for garbage collection.
+    pub(crate) is_move: bool,
+    /// The deleted entries may fill whole tables.
+    pub(crate) empties_tables: bool,
     /// Byte position of the end of the log before this write.
     pub(crate) end: u64,
-    /// Payload bytes that a purge or a drop frees, approximately.
-    pub(crate) freed_bytes: u64,
+    pub(crate) garbage: Garbage,
     pub(crate) submission: u64,
     /// Records of a run that go into the database as a table.
     pub(crate) table: Option<RunTable>,
@@ -35,18 +57,36 @@ pub(crate) struct Change {
 impl Change {
     /// Whether files of the database change with this write. Then nothing else may be written before them.
     pub(crate) fn changes_files(&self) -> bool {
-        self.table.is_some() || self.runs_removed().is_some()
+        self.table.is_some() || self.empties_tables || self.runs_removed().is_some()
     }
 
-    /// Adds its table to the database, and deletes the files that have only records of runs which it deletes.
+    /// Adds its table to the database, and deletes the tables that hold only keys which it deletes.
+    /// That needs no free space, unlike a compaction.
+    ///
+    /// `DeleteFilesInRange` includes its end key, unlike `DeleteRange`.
     pub(crate) fn change_files(&self, db: &DB) -> Result<(), rocksdb::Error> {
         if let Some(table) = &self.table {
             table.add_to(db)?;
         }
-        match self.runs_removed() {
-            Some(range) => delete_run_files(db, &range),
-            None => Ok(()),
+        if self.empties_tables {
+            // A bound is shorter than the key of an entry, so it sorts before that entry.
+            let end = self
+                .effects
+                .entries_removed
+                .map_or(u64::MAX, |(_, end)| end);
+            let [from, to] = [0, end].map(|index| keys::entry_bound(self.group.id, index));
+            db.delete_file_in_range_cf(&Families::of(db).log, from, to)?;
         }
+        if let (Some(runs), Some((from, to))) = (db.cf_handle(keys::RUNS), self.runs_removed()) {
+            let planted = TRIM_INCLUDES_END.is_planted().then_some(to);
+            if let Some(last) = planted
+                .or(keys::run_key_before(&to))
+                .filter(|last| from <= *last)
+            {
+                db.delete_file_in_range_cf(&runs, from, last)?;
+            }
+        }
+        Ok(())
     }
 
     /// Records of runs that the write deletes.
@@ -99,11 +139,13 @@ impl<'a> Families<'a> {
             }
             Write::Repair(_) => {
                 for repair in &change.repairs {
-                    // Its key may have been another one.
-                    let index = repair.key.index;
-                    let from = keys::entry_bound(group, index);
-                    let to = keys::entry_bound(group, index + 1);
-                    batch.delete_range_cf(&self.log, from, to);
+                    if !change.is_move {
+                        // Its key may have been another one.
+                        let index = repair.key.index;
+                        let from = keys::entry_bound(group, index);
+                        let to = keys::entry_bound(group, index + 1);
+                        batch.delete_range_cf(&self.log, from, to);
+                    }
                     self.add_entry(batch, record, &repair.key, &repair.payload);
                 }
             }

@@ -93,11 +93,11 @@ impl Reader<'_> {
             }
             let key = match self.entry(group, entry.index) {
                 StoredEntry::Missing => continue,
-                StoredEntry::Sound { header, .. } => {
+                StoredEntry::Sound { header, .. } if header.term == entry.term => {
                     before = Some((header.index, header.end));
                     continue;
                 }
-                StoredEntry::WrongChecksum { header, .. } => {
+                StoredEntry::WrongChecksum { header, .. } if header.term == entry.term => {
                     before = Some((header.index, header.end));
                     if EntryKey::of(group, entry, header.end) == header {
                         repairs.push(Repair {
@@ -107,7 +107,8 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                StoredEntry::Unreadable { .. } => {
+                // The key is unreadable, or belongs to a truncated entry of another term.
+                _ => {
                     let known = before.filter(|(index, _)| index + 1 == entry.index);
                     let start = known
                         .map(|(_, end)| end)

@@ -1,13 +1,14 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has two threads: the writer ([`crate::writer`]) and the housekeeper ([`crate::housekeeper`]). Both sleep while there
-//! is nothing to do. Dropping the engine writes and syncs what is queued, then ends them.
+//! An engine has three threads: the committer ([`crate::committer`]), the housekeeper
+//! ([`crate::upkeep`]) and the reclaimer ([`crate::reclaim`]). Each runs step functions and sleeps
+//! while there is nothing to do. The simulation runs the same steps on one thread. Dropping the
+//! engine writes and syncs what is queued, then ends the threads.
 
 mod log;
 #[cfg(test)]
 mod runs_tests;
 
-use std::collections::HashMap;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -15,33 +16,40 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 
-use rocksdb::Options;
-
-use crate::change::Change;
-use crate::disk_space::DiskSpace;
+use crate::committer::Committer;
 use crate::error::StorageError;
-use crate::evictor::Evictor;
 use crate::files;
 use crate::group_id::GroupId;
 use crate::housekeeper::Housekeeper;
-use crate::index::Index;
-use crate::journal::Journal;
+use crate::journal::{Ballast, Device, FileSystem, Journal, Segments};
 use crate::keys;
+use crate::ledger::Ledger;
 use crate::log::{Completion, SharedLog};
-use crate::log_ends::{self, LogEnd};
+use crate::log_ends;
 use crate::manifest;
 use crate::opening;
-use crate::options;
 pub use crate::options::EngineOptions;
+use crate::poison::Unpoisoned;
 use crate::reader::{Reader, io_error};
+use crate::reclaim::Reclaimer;
 use crate::recovery::{self, Refusal};
 use crate::run_table;
 use crate::scrub::{ScrubCursor, ScrubStep};
 use crate::shared::Shared;
+use crate::sizes::Sizes;
 use crate::store::{LogStore, StoreActivity};
+use crate::upkeep;
 use crate::watermark;
 use crate::writer::Writer;
 
+/// Name of the journal's folder.
+const JOURNAL: &str = "journal";
+/// Name of the ballast file.
+const BALLAST: &str = "ballast";
+/// The size that is assumed for a file system that reports none.
+const UNKNOWN_DISK_BYTES: u64 = 64 << 30;
+/// Files and buffers are no smaller than on a disk of this size.
+const SIZED_DISK_BYTES_MIN: u64 = 64 << 20;
 /// Name of the file with the watermark.
 const WATERMARK: &str = "synced";
 /// Name of the database's folder.
@@ -67,13 +75,31 @@ pub struct Engine {
     this: Weak<Engine>,
     shared: Arc<Shared>,
     on_damage: fn(&StorageError),
-    writer: Option<JoinHandle<()>>,
-    housekeeper: Option<JoinHandle<()>>,
+    /// `None` in the simulation, where dropping the engine is a crash.
+    threads: Option<Threads>,
 }
 
-impl Engine {
-    /// Opens the store in `path`; creates it if there is none.
-    pub fn open(path: &Path, engine_options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
+struct Threads {
+    committer: JoinHandle<()>,
+    housekeeper: JoinHandle<()>,
+    reclaimer: JoinHandle<()>,
+}
+
+/// A recovered store, before anything drives its jobs.
+pub(crate) struct Parts {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) committer: Committer,
+    pub(crate) reclaimer: Reclaimer,
+}
+
+impl Parts {
+    /// Opens the store in the existing directory `path`, with its journal on `device`.
+    pub(crate) fn open(
+        path: &Path,
+        device: Arc<dyn Device>,
+        sizes: Sizes,
+        options: &EngineOptions,
+    ) -> Result<Parts, StorageError> {
         let refused = |reason: String| StorageError::Directory {
             path: path.display().to_string(),
             reason,
@@ -83,7 +109,13 @@ impl Engine {
             reason,
         };
         let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
-        fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
+        let ballast = Ballast::open(
+            device.clone(),
+            path.join(BALLAST),
+            sizes.ballast_bytes,
+            options.keeps_ballast,
+        );
+        let ballast = Arc::new(ballast.map_err(io("measuring the disk"))?);
         let watermark_path = path.join(WATERMARK);
         let watermark = watermark::read(&watermark_path).map_err(|error| {
             if !watermark::is_damage(&error) {
@@ -102,20 +134,19 @@ impl Engine {
             })?;
         }
         let synced = watermark.map(|known| known.synced);
-        let (db, families) = opening::open(&database, synced, &engine_options)?;
+        let free = device.space().map_err(io("measuring the disk"))?.free;
+        let compacts = free >= sizes.compaction_bytes(opening::table_bytes(&database));
+        let (db, families) = opening::open(&database, synced, options, &sizes, compacts)?;
         run_table::delete_leftovers(&database).map_err(io("deleting unfinished tables"))?;
         // The new directory entries must survive a power cut too.
         for directory in [Some(path), path.parent()].into_iter().flatten() {
             files::sync_directory(directory).map_err(io("syncing the store's directory"))?;
         }
-        let segment_bytes = match engine_options.segment_bytes {
-            Some(bytes) => bytes,
-            None => options::segment_bytes(DiskSpace::at(path).map_err(io("measuring the disk"))?),
-        };
-        let open_max = engine_options
-            .open_files_max
-            .map_or(usize::MAX, |max| max / 2);
-        let recovered = recovery::recover(db, path, synced, segment_bytes, open_max);
+        let open_max = options.open_files_max.map_or(usize::MAX, |max| max / 2);
+        let recovered = recovery::recover(db, synced, || {
+            let folder = path.join(JOURNAL);
+            Segments::open(device.clone(), &folder, sizes.segment_bytes, open_max)
+        });
         let (index, end) = recovered.map_err(|refusal| match refusal {
             Refusal::Newer(found) => refused(format!(
                 "its format is version {found}, this program writes version {}; use the program that wrote it",
@@ -124,116 +155,137 @@ impl Engine {
             Refusal::Lost(reason) => lost(format!("can't be trusted: {reason}")),
             Refusal::Failed(error) => error,
         })?;
-        let housekeeper = Housekeeper::new(watermark_path);
+        let housekeeper = Housekeeper::new(watermark_path, end);
         // Every start creates a new manifest.
-        housekeeper
-            .write_watermark(&index.db, end)
-            .map_err(io("writing the watermark"))?;
+        (housekeeper.write_watermark(&index.db)).map_err(io("writing the watermark"))?;
         let ends = log_ends::read(&index.db, end)
             .map_err(|error| io_error(&database, "reading where logs end", error))?;
         let segments = index.segments.clone();
-        let journal = Journal::new(segments, end, segment_bytes);
-        Engine::start(
-            index,
-            journal,
-            families.runs,
-            ends,
-            housekeeper,
-            &engine_options,
-        )
-        .map_err(io("starting the storage threads"))
-    }
-
-    fn start(
-        index: Index,
-        journal: Journal,
-        runs_options: Options,
-        ends: HashMap<GroupId, LogEnd>,
-        housekeeper: Housekeeper,
-        engine_options: &EngineOptions,
-    ) -> io::Result<Arc<Engine>> {
+        let journal = Journal::new(segments, ballast.clone(), end, sizes.segment_bytes);
         let shared = Arc::new(Shared {
             index,
-            runs_options,
+            runs_options: families.runs,
             groups: RwLock::default(),
             unloaded_ends: Mutex::new(ends),
-            gathered_bytes: AtomicU64::new(0),
-            writer: Writer::new(engine_options.queue_bytes_max, engine_options.on_damage),
+            moved_bytes: AtomicU64::new(0),
+            corrupt: Mutex::default(),
+            sizes,
+            device,
+            ballast,
+            ledger: Ledger::new(options.reserve_bytes),
+            writer: Writer::new(options.queue_bytes_max),
             housekeeper,
         });
-        let evictor = Evictor::new(engine_options.tail_cache_bytes);
-        let spawn = |name: &str, body: Box<dyn FnOnce(Arc<Shared>) + Send>| {
-            let shared = shared.clone();
+        shared.restore_ballast();
+        shared.measure_space().map_err(io("measuring the disk"))?;
+        Ok(Parts {
+            reclaimer: Reclaimer::new(compacts),
+            committer: Committer::new(journal, options.tail_cache_bytes),
+            shared,
+        })
+    }
+
+    fn spawn(self, on_damage: fn(&StorageError)) -> io::Result<Threads> {
+        let spawn = |name: &str, body: Box<dyn FnOnce(&Shared) + Send>| {
+            let shared = self.shared.clone();
             let thread = thread::Builder::new().name(name.into());
-            thread.spawn(move || body(shared))
+            thread.spawn(move || body(&shared))
         };
-        let writer = spawn(
-            "store-writer",
-            Box::new(move |shared| {
-                let Shared {
-                    index, housekeeper, ..
-                } = &*shared;
-                let removed = |change: &Change| shared.removed(change);
-                (shared.writer).run(index, journal, housekeeper, evictor, removed);
-            }),
-        )?;
-        let housekeeper = spawn(
-            "store-housekeep",
-            Box::new(|shared| {
-                let mut gathered = None;
-                let gather = || shared.gather(&mut gathered);
-                shared.housekeeper.run(&shared.index, gather);
-            }),
-        )?;
-        Ok(Arc::new_cyclic(|this| Engine {
+        let (committer, reclaimer) = (self.committer, self.reclaimer);
+        Ok(Threads {
+            committer: spawn(
+                "store-writer",
+                Box::new(move |shared| committer.run(shared, on_damage)),
+            )?,
+            housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
+            reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
+        })
+    }
+}
+
+impl Engine {
+    /// Opens the store in `path`; creates it if there is none.
+    pub fn open(path: &Path, options: EngineOptions) -> Result<Arc<Engine>, StorageError> {
+        let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
+        fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
+        let device = Arc::new(FileSystem(path.to_owned()));
+        let disk_bytes = match device.space().map_err(io("measuring the disk"))?.total {
+            0 => UNKNOWN_DISK_BYTES,
+            total => total.max(SIZED_DISK_BYTES_MIN),
+        };
+        let mut sizes = Sizes::of(disk_bytes, options.write_buffer_bytes);
+        sizes.segment_bytes = options.segment_bytes.unwrap_or(sizes.segment_bytes);
+        let parts = Parts::open(path, device, sizes, &options)?;
+        let shared = parts.shared.clone();
+        let threads =
+            (parts.spawn(options.on_damage)).map_err(io("starting the storage threads"))?;
+        Ok(Engine::new(shared, options.on_damage, Some(threads)))
+    }
+
+    /// An engine whose jobs the caller drives.
+    #[cfg(test)]
+    pub(crate) fn without_threads(shared: Arc<Shared>) -> Arc<Engine> {
+        Engine::new(shared, |_| {}, None)
+    }
+
+    fn new(
+        shared: Arc<Shared>,
+        on_damage: fn(&StorageError),
+        threads: Option<Threads>,
+    ) -> Arc<Engine> {
+        Arc::new_cyclic(|this| Engine {
             this: this.clone(),
             shared,
-            on_damage: engine_options.on_damage,
-            writer: Some(writer),
-            housekeeper: Some(housekeeper),
-        }))
+            on_damage,
+            threads,
+        })
     }
 }
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        let (writer, housekeeper) = (self.writer.take(), self.housekeeper.take());
-        let here = thread::current().id();
-        let is_own = |thread: &Option<JoinHandle<()>>| {
-            thread.as_ref().is_some_and(|it| it.thread().id() == here)
+        let Some(threads) = self.threads.take() else {
+            return;
         };
-        if !is_own(&writer) && !is_own(&housekeeper) {
-            return close(&self.shared, writer, housekeeper);
+        if threads.committer.thread().id() != thread::current().id() {
+            return threads.close(&self.shared);
         }
-        // The last reference was dropped by a completion. The threads wait for each other, so neither can wait for both.
+        // A completion has dropped the last reference, and the committer cannot wait for itself.
         let shared = self.shared.clone();
         let closing = thread::Builder::new().name("store-close".into());
-        if let Err(error) = closing.spawn(move || close(&shared, writer, housekeeper)) {
+        if let Err(error) = closing.spawn(move || threads.close(&shared)) {
             tracing::warn!(%error, "the next start has the journal to replay and takes longer");
         }
     }
 }
 
-/// Writes and syncs what is queued, ends the threads, and leaves the next start nothing to replay.
-fn close(shared: &Shared, writer: Option<JoinHandle<()>>, housekeeper: Option<JoinHandle<()>>) {
-    let join = |thread: Option<JoinHandle<()>>| {
-        if thread.is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("a storage thread panicked");
-        }
-    };
-    // The housekeeper may be writing to the journal.
-    shared.housekeeper.close();
-    join(housekeeper);
-    shared.writer.close();
-    join(writer);
+impl Threads {
+    /// Writes and syncs what is queued, and ends the threads.
+    fn close(self, shared: &Shared) {
+        let join = |thread: JoinHandle<()>| {
+            if thread.join().is_err() {
+                tracing::error!("a storage thread panicked");
+            }
+        };
+        // The housekeeper may be writing to the journal.
+        shared.housekeeper.close();
+        join(self.housekeeper);
+        join(self.reclaimer);
+        shared.writer.close();
+        join(self.committer);
+        finish(shared);
+    }
+}
+
+/// Leaves the next startup nothing to replay. Called when the queue is empty and no job runs.
+pub(crate) fn finish(shared: &Shared) {
     let index = &shared.index;
     let ends = shared.log_ends();
     let stored = log_ends::write(&index.db, index.end(), &ends).and_then(|()| index.flush());
     if let Err(error) = stored {
         tracing::warn!(%error, "the next start has the journal to replay and takes longer");
     }
-    let watermark = (shared.housekeeper).write_watermark(&index.db, index.end());
-    if let Err(error) = watermark {
+    if let Err(error) = shared.housekeeper.write_watermark(&index.db) {
         // The next start only checks against an older one.
         tracing::warn!(%error, "can't write the watermark at close");
     }
@@ -274,10 +326,21 @@ impl LogStore for Engine {
         StoreActivity {
             unflushed_bytes: Reader::new(&self.shared.index).unflushed_bytes(),
             journal_bytes: self.shared.index.segments.bytes(),
-            gathered_bytes: self.shared.gathered_bytes.load(Ordering::Relaxed),
-            reusable_bytes: self.shared.index.segments.free_bytes(),
+            gathered_bytes: self.shared.moved_bytes.load(Ordering::Relaxed),
             ..self.shared.writer.activity()
         }
+    }
+
+    fn ledger(&self) -> Option<&Arc<Ledger>> {
+        Some(&self.shared.ledger)
+    }
+
+    fn measure_space(&self) -> io::Result<()> {
+        self.shared.measure_space().map(drop)
+    }
+
+    fn take_corrupt_entries(&self) -> Vec<StorageError> {
+        std::mem::take(&mut self.shared.corrupt.lock().unpoisoned())
     }
 
     fn flush_tables(&self) -> Result<(), StorageError> {

@@ -24,8 +24,10 @@ pub(crate) struct Inner {
     pub(crate) end: u64,
     /// Byte position of the first entry, if known. After a purge it is looked up when needed.
     pub(crate) start: Option<u64>,
-    /// Number of truncations and drops. A read that sees it change starts over.
+    /// Number of truncations, repairs and drops. A read that sees it change starts over.
     pub(crate) truncations: u64,
+    /// Ticket of the last of them. Until it is written, the index has entries that are replaced.
+    pub(crate) truncation_ticket: u64,
     /// Number of this group's last submission.
     pub(crate) submission: u64,
     /// Ticket of the last queued write that was not an append.

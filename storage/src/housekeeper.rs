@@ -1,66 +1,43 @@
-//! The housekeeping thread: writes the durable watermark, flushes the database, and reclaims the space of
-//! dropped groups and purged entries.
+//! The mailbox of the background threads ([`crate::upkeep`], [`crate::reclaim`]), and the watermark.
 //!
 //! The watermark says how far the journal is known to be synced, in a small file of its own. A recovery that
 //! ends below it has lost synced data, and such a replica must not vote.
 //!
-//! The thread sleeps until there is work, then collects more for a second before it acts. A store that becomes idle
-//! wakes it once more, to give back what only the load before has needed ([`crate::idle`]).
+//! A thread sleeps until there is work, then pauses to collect more before it acts.
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Condvar, Mutex};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rocksdb::DB;
 
-use crate::fatal::{AbortOnPanic, fatal};
-use crate::group_id::GroupId;
-use crate::idle::Idle;
-use crate::index::Index;
+use crate::change::Garbage;
 use crate::journal::Position;
-use crate::keys::RunRange;
+use crate::ledger::Pressure;
 use crate::manifest::{self, Manifest};
 use crate::poison::Unpoisoned;
-use crate::reclaim::{self, Dropped, Purged, RemovedRuns};
 use crate::watermark::{self, Synced, Watermark};
 
-const COLLECT: Duration = Duration::from_secs(1);
-/// Time for the deletion of files in each round.
-const DELETING: Duration = Duration::from_millis(500);
-
-/// What a round of gathering has left.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Left {
-    Nothing,
-    Some,
-    /// So much that the next round begins at once.
-    Much,
-}
-
 #[derive(Default)]
-struct Work {
-    synced: Option<Position>,
+struct Mailbox {
+    /// The journal is synced up to here.
+    synced: Position,
+    /// Bytes that were synced since the last round of upkeep.
     synced_bytes: u64,
-    dropped: Dropped,
-    purged: Purged,
-    removed_runs: Vec<RunRange>,
+    /// Deletions since the reclaimer last asked.
+    garbage: Garbage,
+    pressure: Pressure,
+    is_upkeep_due: bool,
+    /// The next round of upkeep begins without a pause.
+    is_upkeep_urgent: bool,
+    is_reclaim_due: bool,
     closing: bool,
 }
 
-impl Work {
-    fn is_due(&self) -> bool {
-        self.closing
-            || self.synced.is_some()
-            || self.dropped.is_due()
-            || self.purged.is_due()
-            || !self.removed_runs.is_empty()
-    }
-}
-
-/// Mailbox of the housekeeping thread.
+/// Mailbox of the background threads.
 pub(crate) struct Housekeeper {
-    work: Mutex<Work>,
+    mailbox: Mutex<Mailbox>,
     wake: Condvar,
     watermark_path: PathBuf,
     /// The last watermark written.
@@ -68,142 +45,128 @@ pub(crate) struct Housekeeper {
 }
 
 impl Housekeeper {
-    pub(crate) fn new(watermark_path: PathBuf) -> Housekeeper {
+    /// The journal is synced up to `synced`.
+    pub(crate) fn new(watermark_path: PathBuf, synced: Position) -> Housekeeper {
         Housekeeper {
-            work: Mutex::default(),
+            mailbox: Mutex::new(Mailbox {
+                synced,
+                ..Mailbox::default()
+            }),
             wake: Condvar::new(),
             watermark_path,
             watermark: Mutex::default(),
         }
     }
 
-    /// Writes the watermark: the journal is synced up to `position`, and so is the manifest.
-    pub(crate) fn write_watermark(&self, db: &DB, position: Position) -> io::Result<()> {
+    fn lock(&self) -> MutexGuard<'_, Mailbox> {
+        self.mailbox.lock().unpoisoned()
+    }
+
+    /// Writes the watermark for all that is synced, of the journal and of the manifest.
+    pub(crate) fn write_watermark(&self, db: &DB) -> io::Result<()> {
         let mut watermark = self.watermark.lock().unpoisoned();
+        let position = self.lock().synced;
         assert!(position >= watermark.0, "the watermark never goes back");
-        watermark.0 = position;
-        match manifest::sync(db.path(), watermark.1) {
-            Ok(manifest) => watermark.1 = manifest,
+        let manifest = match manifest::sync(db.path(), watermark.1) {
+            Ok(manifest) => manifest,
             // RocksDB is replacing it right now: the next watermark has the new one.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => watermark.1,
             Err(error) => return Err(error),
+        };
+        if *watermark != (position, manifest) {
+            let synced = Synced::Journal(position);
+            watermark::write(&self.watermark_path, Watermark { synced, manifest })?;
+            *watermark = (position, manifest);
         }
-        let (synced, manifest) = (Synced::Journal(position), watermark.1);
-        watermark::write(&self.watermark_path, Watermark { synced, manifest })
+        Ok(())
     }
 
     /// Notes that the journal is synced up to `position`, `bytes` more than before.
     pub(crate) fn synced(&self, position: Position, bytes: usize) {
-        let mut work = self.work.lock().unpoisoned();
-        work.synced_bytes += bytes as u64;
-        let first = work.synced.replace(position).is_none();
-        if first {
-            self.wake.notify_one();
+        let mut mailbox = self.lock();
+        mailbox.synced = position;
+        mailbox.synced_bytes += bytes as u64;
+        if !std::mem::replace(&mut mailbox.is_upkeep_due, true) {
+            self.wake.notify_all();
         }
     }
 
-    /// Queues a dropped group, of about `bytes`, for reclaiming.
-    pub(crate) fn dropped(&self, group: GroupId, bytes: u64) {
-        let mut work = self.work.lock().unpoisoned();
-        work.dropped.add(group, bytes);
-        if work.dropped.is_due() {
-            self.wake.notify_one();
+    /// Notes that the index should be flushed without delay.
+    pub(crate) fn request_flush(&self) {
+        if !std::mem::replace(&mut self.lock().is_upkeep_urgent, true) {
+            self.wake.notify_all();
         }
     }
 
-    /// Queues a log for reclaiming, whose entries up to `index`, of about `bytes`, were purged.
-    pub(crate) fn purged(&self, group: GroupId, index: u64, bytes: u64) {
-        let mut work = self.work.lock().unpoisoned();
-        work.purged.add(group, index, bytes);
-        if work.purged.is_due() {
-            self.wake.notify_one();
+    /// Notes a deletion that is in the database.
+    pub(crate) fn add_garbage(&self, garbage: Garbage) {
+        let mut mailbox = self.lock();
+        mailbox.garbage.add(garbage);
+        let were_due = mailbox.is_upkeep_due && mailbox.is_reclaim_due;
+        (mailbox.is_upkeep_due, mailbox.is_reclaim_due) = (true, true);
+        if !were_due {
+            self.wake.notify_all();
         }
     }
 
-    /// Queues records of runs for reclaiming, which were deleted.
-    pub(crate) fn removed_runs(&self, range: RunRange) {
-        self.work.lock().unpoisoned().removed_runs.push(range);
-        self.wake.notify_one();
+    pub(crate) fn take_garbage(&self) -> Garbage {
+        std::mem::take(&mut self.lock().garbage)
+    }
+
+    pub(crate) fn set_pressure(&self, pressure: Pressure) {
+        let mut mailbox = self.lock();
+        let before = std::mem::replace(&mut mailbox.pressure, pressure);
+        if before != pressure {
+            (mailbox.is_upkeep_due, mailbox.is_reclaim_due) = (true, true);
+            mailbox.is_upkeep_urgent |= before < pressure;
+            self.wake.notify_all();
+        }
     }
 
     pub(crate) fn close(&self) {
-        self.work.lock().unpoisoned().closing = true;
-        self.wake.notify_one();
+        self.lock().closing = true;
+        self.wake.notify_all();
     }
 
-    /// Body of the thread. `gather` makes some room in the journal.
-    pub(crate) fn run(&self, index: &Index, mut gather: impl FnMut() -> Left) {
-        let db = &index.db;
-        let _guard = AbortOnPanic;
-        let mut removed_runs = RemovedRuns::default();
-        let mut idle = Idle::new(Instant::now());
-        // The process before may have left files to delete.
-        let mut left = Left::Some;
-        loop {
-            let work = match left {
-                Left::Nothing => self.collect(idle.due_at(), COLLECT),
-                Left::Some => self.collect(Some(Instant::now()), COLLECT),
-                Left::Much => self.collect(Some(Instant::now()), Duration::ZERO),
-            };
-            if let Some(position) = work.synced
-                && let Err(error) = self.write_watermark(db, position)
-            {
-                fatal("writing the watermark", &error);
-            }
-            if work.closing {
-                return;
-            }
-            reclaim::reclaim_purged(db, &work.purged);
-            removed_runs.reclaim(db, work.removed_runs);
-            if let Err(error) = reclaim::reclaim_dropped(db, &work.dropped) {
-                fatal("reclaiming the space of dropped groups", &error);
-            }
-            let has_more = index.look_around().unwrap_or_else(|error| {
-                tracing::warn!(%error, "can't say which files of the journal are needed");
-                false
-            });
-            if (idle.has_begun(Instant::now(), work.synced_bytes) || index.wants_flush())
-                && let Err(error) = index.flush()
-            {
-                // The journal keeps what is not flushed. If it matters, the writer will hear of it.
-                tracing::warn!(%error, "the next start has more to replay");
-            }
-            left = match gather() {
-                Left::Nothing if has_more => Left::Some,
-                left => left,
-            };
-            if index.segments.delete_surplus(Instant::now() + DELETING) {
-                left = Left::Much;
-            }
-        }
+    pub(crate) fn is_closing(&self) -> bool {
+        self.lock().closing
     }
 
-    /// Waits for work, until then at most, and then as long as `pause` for more.
-    fn collect(&self, until: Option<Instant>, pause: Duration) -> Work {
-        let mut work = self.work.lock().unpoisoned();
-        while !work.is_due() {
-            let left = until.map(|until| until.saturating_duration_since(Instant::now()));
-            work = match left {
-                Some(Duration::ZERO) => break,
-                Some(left) => self.wake.wait_timeout(work, left).unpoisoned().0,
-                None => self.wake.wait(work).unpoisoned(),
-            };
-        }
-        let until = Instant::now() + pause;
-        while !work.closing && !work.purged.is_urgent() {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                break;
+    /// Waits for the next round of upkeep: for work or `deadline`, and then for `pause`. Returns
+    /// the bytes that were synced since the last round, or `None` when the store closes.
+    pub(crate) fn wait_for_upkeep(
+        &self,
+        deadline: Option<Instant>,
+        pause: Duration,
+    ) -> Option<u64> {
+        drop(self.wait(deadline, |it| it.is_upkeep_due || it.is_upkeep_urgent));
+        let mut mailbox = self.wait(Some(Instant::now() + pause), |it| it.is_upkeep_urgent);
+        (mailbox.is_upkeep_due, mailbox.is_upkeep_urgent) = (false, false);
+        (!mailbox.closing).then(|| std::mem::take(&mut mailbox.synced_bytes))
+    }
+
+    /// The same for the reclaimer. Returns `false` when the store closes.
+    pub(crate) fn wait_for_garbage(&self, deadline: Option<Instant>, pause: Duration) -> bool {
+        drop(self.wait(deadline, |it| it.is_reclaim_due));
+        let mut mailbox = self.wait(Some(Instant::now() + pause), |_| false);
+        mailbox.is_reclaim_due = false;
+        !mailbox.closing
+    }
+
+    fn wait(
+        &self,
+        deadline: Option<Instant>,
+        is_due: fn(&Mailbox) -> bool,
+    ) -> MutexGuard<'_, Mailbox> {
+        let waits = |mailbox: &mut Mailbox| !mailbox.closing && !is_due(mailbox);
+        match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
+            Some(left) => {
+                self.wake
+                    .wait_timeout_while(self.lock(), left, waits)
+                    .unpoisoned()
+                    .0
             }
-            work = self.wake.wait_timeout(work, left).unpoisoned().0;
-        }
-        Work {
-            synced: work.synced.take(),
-            synced_bytes: std::mem::take(&mut work.synced_bytes),
-            dropped: work.dropped.take_due(),
-            purged: work.purged.take_due(),
-            removed_runs: std::mem::take(&mut work.removed_runs),
-            closing: work.closing,
+            None => self.wake.wait_while(self.lock(), waits).unpoisoned(),
         }
     }
 }

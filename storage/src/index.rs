@@ -1,11 +1,11 @@
 //! [`Index`]: the database, which knows where everything in the journal is.
 //!
 //! It has no log of its own. A record of the journal is applied to it once that is on the disk, and a start applies those that it
-//! lacks ([`crate::journal`]). [`Index::flush`] bounds how many these are, and gives segments free.
+//! lacks ([`crate::journal`]). [`Index::flush`] bounds how many these are. A startup never reads
+//! segments before the flushed position, so only those may be freed.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rocksdb::{
     ColumnFamilyRef, DB, DEFAULT_COLUMN_FAMILY_NAME, Error, FlushOptions, ReadOptions, WriteBatch,
@@ -15,22 +15,23 @@ use rocksdb::{
 use crate::group_id::GroupId;
 use crate::journal::{Content, Held, Occupancy, Position, Segments};
 use crate::keys::{self, Kind};
-use crate::limits::UNFLUSHED_BYTES_MAX;
 use crate::planted_bugs::last_step;
 use crate::poison::Unpoisoned;
-
-/// Time for looking at segments in each round of housekeeping, about one a second.
-const LOOK: Duration = Duration::from_millis(20);
+use crate::sizes::Sizes;
 
 /// The database and the segments that it refers to.
 pub(crate) struct Index {
     pub(crate) db: DB,
     pub(crate) segments: Arc<Segments>,
     occupancy: Mutex<Occupancy>,
-    /// Up to here, the files of the database have all changes. Locked while that moves.
-    flushed: Mutex<Position>,
-    /// Bytes of the journal since then.
+    /// Held during a flush.
+    flushing: Mutex<()>,
+    /// The tables have the changes of all segments before this one.
+    flushed_segment: AtomicU32,
+    /// Bytes of the journal since the last flush.
     unflushed_bytes: AtomicU64,
+    /// Bytes of index changes among them.
+    unflushed_changes: AtomicU64,
 }
 
 /// A column family that every database has.
@@ -49,7 +50,9 @@ impl Index {
             db,
             segments,
             occupancy: Mutex::new(occupancy),
-            flushed: Mutex::new(flushed),
+            flushing: Mutex::default(),
+            flushed_segment: AtomicU32::new(flushed.segment),
+            unflushed_changes: AtomicU64::new(0),
             unflushed_bytes: AtomicU64::new(0),
         }
     }
@@ -62,9 +65,11 @@ impl Index {
         end: Position,
     ) -> Result<(), Error> {
         if !changes.is_empty() {
+            let bytes = changes.size_in_bytes() as u64;
             write(&self.db, changes)?;
+            self.unflushed_changes.fetch_add(bytes, Ordering::Relaxed);
         }
-        let mut occupancy = self.occupancy.lock().unpoisoned();
+        let mut occupancy = self.occupancy();
         let start = occupancy.position();
         occupancy.apply(contents, end);
         let before = if start.segment == end.segment {
@@ -79,33 +84,39 @@ impl Index {
 
     /// The end of the last record that was applied.
     pub(crate) fn end(&self) -> Position {
-        self.occupancy.lock().unpoisoned().position()
+        self.occupancy().position()
     }
 
-    /// Whether a start would have much to replay, or segments could be used again after a flush.
-    pub(crate) fn wants_flush(&self) -> bool {
-        self.unflushed_bytes.load(Ordering::Relaxed) >= UNFLUSHED_BYTES_MAX || {
-            let occupancy = self.occupancy.lock().unpoisoned();
-            let end = occupancy.position().segment;
-            !occupancy.empty_before(end).is_empty()
-        }
+    pub(crate) fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
+        self.occupancy.lock().unpoisoned()
     }
 
-    /// The segment whose payloads are to be written again, so that its file can be used for others.
-    pub(crate) fn to_gather(&self) -> Option<u32> {
-        let flushed = self.flushed.lock().unpoisoned().segment;
-        let occupancy = self.occupancy.lock().unpoisoned();
-        occupancy.to_gather(flushed, |number| self.bytes_of(number))
+    /// The first segment that a startup would read.
+    pub(crate) fn flushed_segment(&self) -> u32 {
+        self.flushed_segment.load(Ordering::Acquire)
     }
 
-    /// Bytes of all complete segments, and how many of them are of no use.
-    pub(crate) fn dead(&self) -> (u64, u64) {
-        let occupancy = self.occupancy.lock().unpoisoned();
-        let end = occupancy.position().segment;
-        occupancy.dead(end, |number| self.bytes_of(number))
+    /// Bytes that the next flush writes, at most.
+    pub(crate) fn unflushed_changes(&self) -> u64 {
+        self.unflushed_changes.load(Ordering::Relaxed)
     }
 
-    fn bytes_of(&self, segment: u32) -> u64 {
+    /// Whether a startup would have too much to replay.
+    pub(crate) fn has_much_unflushed(&self, sizes: &Sizes) -> bool {
+        self.unflushed_bytes.load(Ordering::Relaxed) >= sizes.unflushed_bytes_max
+            || self.unflushed_changes() >= sizes.unflushed_changes_max()
+    }
+
+    /// Bytes of the live tables of all column families.
+    pub(crate) fn table_bytes(&self) -> u64 {
+        let families = families(&self.db).into_iter();
+        families
+            .map(|family| property(&self.db, &family, TABLE_BYTES))
+            .sum()
+    }
+
+    /// Bytes that a segment's file occupies.
+    pub(crate) fn bytes_of(&self, segment: u32) -> u64 {
         (self.segments.get(segment)).map_or(0, |segment| segment.bytes())
     }
 
@@ -113,7 +124,7 @@ impl Index {
     pub(crate) fn held_in(&self, segment: u32) -> Result<Vec<(GroupId, Held)>, Error> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
-        let unstored = self.occupancy.lock().unpoisoned().unstored(segment);
+        let unstored = self.occupancy().unstored(segment);
         let stored = match unstored {
             Some(_) => None,
             None => self.db.get_pinned_opt(keys::segment(segment), &options)?,
@@ -121,7 +132,7 @@ impl Index {
         // Without anything, nobody had a payload in it when it was stored.
         let stored = (unstored.as_deref().or(stored.as_deref())).unwrap_or_default();
         let (unknown, deletions) = {
-            let occupancy = self.occupancy.lock().unpoisoned();
+            let occupancy = self.occupancy();
             (occupancy.unknown(stored), occupancy.deletions())
         };
         let state = family(&self.db, keys::STATE);
@@ -131,46 +142,46 @@ impl Index {
                 .get_pinned_cf(&state, keys::kind_start(group, Kind::Purged))?;
             let purged = purged.and_then(|value| keys::decode_purged(&value));
             let before = purged.map_or(0, |(index, _)| index.saturating_add(1));
-            self.occupancy.lock().unpoisoned().know(group, before);
+            self.occupancy().know(group, before);
         }
-        let mut occupancy = self.occupancy.lock().unpoisoned();
+        let mut occupancy = self.occupancy();
         let live = occupancy.live_in(segment, stored);
         occupancy.looked_at(segment, &live, deletions);
         Ok(live)
     }
 
-    /// Finds out, for a while, where nobody has payloads any more. Returns whether there is more to look at.
-    pub(crate) fn look_around(&self) -> Result<bool, Error> {
-        let until = Instant::now() + LOOK;
-        loop {
-            let segment = self.occupancy.lock().unpoisoned().to_look_at();
-            match segment {
-                None => return Ok(false),
-                Some(_) if Instant::now() > until => return Ok(true),
-                Some(segment) => drop(self.held_in(segment)?),
-            }
-        }
+    /// Updates the oldest estimate of a segment's live bytes. Returns `false` if all are current.
+    pub(crate) fn estimate_next(&self) -> Result<bool, Error> {
+        let Some(segment) = self.occupancy().to_look_at() else {
+            return Ok(false);
+        };
+        self.held_in(segment).map(|_| true)
     }
 
-    /// Has a segment gathered no more, until the next start.
-    pub(crate) fn leave(&self, segment: u32) {
-        self.occupancy.lock().unpoisoned().leave(segment);
-    }
-
-    /// Notes that all payloads have left a segment.
-    pub(crate) fn moved_out(&self, segment: u32) {
-        self.occupancy.lock().unpoisoned().moved_out(segment);
-    }
-
-    /// Writes all changes to files of the database, then gives segments free that nobody needs any more.
-    pub(crate) fn flush(&self) -> Result<(), Error> {
-        let mut flushed = self.flushed.lock().unpoisoned();
+    /// Forgets segments without live payloads. Their files become spare.
+    pub(crate) fn free(&self, numbers: &[u32]) -> Result<(), Error> {
         let mut batch = WriteBatch::default();
-        let (position, free) = {
-            let mut occupancy = self.occupancy.lock().unpoisoned();
+        for number in numbers {
+            assert!(*number < self.flushed_segment(), "a startup reads it");
+            batch.delete(keys::segment(*number));
+        }
+        write(&self.db, batch)?;
+        for number in numbers {
+            self.occupancy().forget(*number);
+            self.segments.free(*number);
+            last_step::FREED.end_here();
+        }
+        Ok(())
+    }
+
+    /// Writes all changes to tables.
+    pub(crate) fn flush(&self) -> Result<(), Error> {
+        let _one_at_a_time = self.flushing.lock().unpoisoned();
+        let changes = self.unflushed_changes();
+        let mut batch = WriteBatch::default();
+        let position = {
+            let mut occupancy = self.occupancy();
             self.unflushed_bytes.store(0, Ordering::Relaxed);
-            // What made them empty is in the database, and in its files after this.
-            let free = occupancy.empty_before(occupancy.position().segment);
             let unstored = occupancy.take_written();
             for (number, stored) in unstored.segments {
                 batch.put(keys::segment(number), stored);
@@ -181,25 +192,15 @@ impl Index {
             for group in occupancy.take_obsolete() {
                 batch.delete(keys::dropped(group));
             }
-            (occupancy.position(), free)
+            occupancy.position()
         };
         batch.put(keys::JOURNAL_KEY, position.to_u64().to_be_bytes());
-        for number in &free {
-            batch.delete(keys::segment(*number));
-        }
         write(&self.db, batch)?;
         flush_files(&self.db)?;
         last_step::FLUSHED.end_here();
-        *flushed = position;
-        {
-            let mut occupancy = self.occupancy.lock().unpoisoned();
-            occupancy.stored(position);
-            free.iter().for_each(|number| occupancy.forget(*number));
-        }
-        for number in free {
-            self.segments.free(number);
-            last_step::FREED.end_here();
-        }
+        self.unflushed_changes.fetch_sub(changes, Ordering::Relaxed);
+        self.occupancy().stored(position);
+        (self.flushed_segment).store(position.segment, Ordering::Release);
         Ok(())
     }
 }
@@ -211,17 +212,29 @@ pub(crate) fn write(db: &DB, changes: WriteBatch) -> Result<(), Error> {
     db.write_opt(changes, &options)
 }
 
-/// Writes all memtables to files, as of one moment.
-pub(crate) fn flush_files(db: &DB) -> Result<(), Error> {
+/// All column families that exist.
+pub(crate) fn families(db: &DB) -> Vec<ColumnFamilyRef<'_>> {
     let names = [
         keys::LOG,
         keys::STATE,
         keys::RUNS,
         DEFAULT_COLUMN_FAMILY_NAME,
     ];
-    let families: Vec<_> = (names.iter())
-        .filter_map(|name| db.cf_handle(name))
-        .collect();
+    names.iter().filter_map(|name| db.cf_handle(name)).collect()
+}
+
+/// The property with the bytes of a column family's live tables.
+pub(crate) const TABLE_BYTES: &str = "rocksdb.live-sst-files-size";
+
+/// An integer property of a column family. RocksDB fails only for a name that it does not know.
+pub(crate) fn property(db: &DB, family: &ColumnFamilyRef<'_>, name: &str) -> u64 {
+    let value = db.property_int_value_cf(family, name).ok().flatten();
+    value.expect("RocksDB has the property")
+}
+
+/// Writes all memtables to files, as of one moment.
+pub(crate) fn flush_files(db: &DB) -> Result<(), Error> {
+    let families = families(db);
     let families: Vec<_> = families.iter().collect();
     db.flush_cfs_opt(&families, &FlushOptions::default())
 }

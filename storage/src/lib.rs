@@ -14,7 +14,10 @@ pub mod planted_bugs;
 pub mod unusable_directory;
 
 mod blob_files;
+mod blob_garbage;
 mod change;
+mod collector;
+mod committer;
 mod damage;
 mod disk_space;
 mod error;
@@ -23,7 +26,6 @@ mod fatal;
 mod files;
 #[cfg(test)]
 mod fuzz_tests;
-mod gather;
 mod group_id;
 mod group_log;
 mod group_state;
@@ -34,6 +36,7 @@ mod index;
 mod journal;
 mod keys;
 mod layout;
+mod ledger;
 mod limits;
 mod log_ends;
 mod manifest;
@@ -44,13 +47,17 @@ mod reader;
 mod reclaim;
 mod recovery;
 mod recycled_logs;
-
 mod run_reader;
 mod run_table;
 mod scrub;
 mod shared;
+#[cfg(test)]
+mod simulation;
+mod sizes;
+mod space;
 mod store;
 mod tail_cache;
+mod upkeep;
 mod watermark;
 mod writer;
 
@@ -62,6 +69,7 @@ pub use error::StorageError;
 pub use fatal::abort;
 pub use group_id::GroupId;
 pub use incarnations::Incarnations;
+pub use ledger::{Ledger, Priority, Reservation};
 pub use log::{
     Checkpoint, Completion, Entry, GroupState, Log, RunRecord, SharedLog, TermStart, WouldBlock,
     Write,

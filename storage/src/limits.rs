@@ -15,16 +15,28 @@ pub(crate) const QUEUE_BYTES_MAX_DEFAULT: usize = 256 * MIB;
 pub(crate) const WRITE_BUFFER_BYTES_DEFAULT: usize = 16 * MIB;
 /// A segment of the journal has this share of the disk …
 pub(crate) const SEGMENTS_OF_A_DISK: u64 = 4_096;
-/// … but at least so many bytes …
+/// … but at least so many bytes, except on a small disk …
 pub(crate) const SEGMENT_BYTES_MIN: u32 = 16 * MIB as u32;
 /// … and at most so many.
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 1_024 * MIB as u32;
+/// A segment's file grows by this many bytes at a time, so that a small store stays small.
+pub(crate) const SEGMENT_ALLOCATION_BYTES: u64 = 4 * MIB as u64;
+/// Bytes after an empty record header that a startup searches for a sound record.
+pub(crate) const RECORD_SEARCH_BYTES: usize = 2 * WRITE_BATCH_BYTES_MAX;
+/// Largest table that a compaction of RocksDB writes.
+pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
+/// Largest default of the reserve.
+pub(crate) const RESERVE_BYTES_MAX: u64 = 1_024 * MIB as u64;
+/// Largest ballast file.
+pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
+/// Bytes that an entry takes in the journal, and again in the index, beside its payload.
+pub(crate) const ENTRY_DISK_OVERHEAD_BYTES: u64 = 96;
 /// Smaller payloads lie in the database, which reads many of them at once.
 pub(crate) const PLACED_BYTES_MIN: usize = 512;
 /// Bytes of the journal that the database need not have: a start replays them.
 pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
-/// Bytes that are moved at a time when a segment is gathered: producers wait for them.
-pub(crate) const GATHERED_BYTES: usize = 512 * KIB;
+/// Bytes that garbage collection moves at a time unless it is urgent: producers wait for them.
+pub(crate) const MOVED_BYTES: usize = 512 * KIB;
 /// Payloads with less between them are read at once.
 pub(crate) const READ_GAP_BYTES_MAX: u32 = 4 * KIB as u32;
 /// Default of the block cache: keys, indexes and state.
@@ -45,8 +57,8 @@ pub(crate) const SMALL_LOG_ENTRIES_MAX: u64 = 32;
 pub(crate) const SMALL_LOG_BYTES_MAX: u64 = 4 * KIB as u64;
 /// Records that are read to find the blob file of a damaged payload.
 pub(crate) const BLOB_RECORDS_SEARCHED_MAX: usize = 200_000;
-/// Deletions of runs that wait until they free enough. More are left to RocksDB, which gets to them by and by.
-pub(crate) const REMOVED_RUNS_MAX: usize = 4_096;
+/// Corrupt entries that wait for their owner to start a repair.
+pub(crate) const CORRUPT_ENTRIES_REPORTED_MAX: usize = 256;
 /// Records of a run with at least so many bytes are written as a table of their own; fewer are not worth a file.
 pub(crate) const RUN_TABLE_BYTES_MIN: usize = MIB;
 /// Bytes of such a table that are synced at a time.

@@ -18,6 +18,7 @@ use crate::keys;
 use crate::options::{self, EngineOptions, Families};
 use crate::reader::io_error;
 use crate::recycled_logs;
+use crate::sizes::Sizes;
 use crate::watermark::Synced;
 
 const DOING: &str = "opening the database";
@@ -34,12 +35,14 @@ pub(crate) fn open(
     path: &Path,
     synced: Option<Synced>,
     engine_options: &EngineOptions,
+    sizes: &Sizes,
+    compacts: bool,
 ) -> Result<(DB, Families), StorageError> {
     let io = |source| StorageError::Io {
         doing: DOING,
         source,
     };
-    let mut options = options::database(engine_options);
+    let mut options = options::database(engine_options, sizes);
     let was_synced = synced.is_some();
     if !matches!(synced, Some(Synced::Journal(_))) {
         options::verify_write_ahead_logs(&mut options);
@@ -56,7 +59,7 @@ pub(crate) fn open(
             .map_err(|error| failed(path, error))?
             .iter()
             .any(|name| name == keys::RUNS);
-    let families = options::families(engine_options);
+    let families = options::families(engine_options, sizes, compacts);
     let open = |options: &Options| {
         let families = families.descriptors(has_runs);
         DB::open_cf_descriptors(options, path, families)
@@ -69,6 +72,15 @@ pub(crate) fn open(
     }
     let db = opened.map_err(|error| failed(path, error))?;
     Ok((db, families))
+}
+
+/// Bytes of the tables of a database that is not open.
+pub(crate) fn table_bytes(path: &Path) -> u64 {
+    let files = fs::read_dir(path).into_iter().flatten().flatten();
+    let tables = files.filter(|file| file.path().extension() == Some(OsStr::new("sst")));
+    tables
+        .filter_map(|file| Some(file.metadata().ok()?.len()))
+        .sum()
 }
 
 /// Whether a database has no file that could hold a record.

@@ -5,14 +5,14 @@ use rocksdb::{
     DEFAULT_COLUMN_FAMILY_NAME, Options,
 };
 
-use crate::disk_space::DiskSpace;
 use crate::error::StorageError;
 use crate::fatal::fatal;
 use crate::keys;
 use crate::limits::{
-    BLOCK_CACHE_BYTES_DEFAULT, QUEUE_BYTES_MAX_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
-    SEGMENTS_OF_A_DISK, TAIL_CACHE_BYTES_DEFAULT, WRITE_BUFFER_BYTES_DEFAULT,
+    BLOCK_CACHE_BYTES_DEFAULT, QUEUE_BYTES_MAX_DEFAULT, TAIL_CACHE_BYTES_DEFAULT,
+    WRITE_BUFFER_BYTES_DEFAULT,
 };
+use crate::sizes::Sizes;
 
 /// Options of an engine. With the defaults, a broker's memory stays below 300 MB.
 #[derive(Clone, Debug)]
@@ -29,6 +29,10 @@ pub struct EngineOptions {
     pub block_cache_bytes: usize,
     /// Tables and files of the journal that are open at once. `None`: unlimited.
     pub open_files_max: Option<usize>,
+    /// Bytes that producers must leave free on the disk. `None`: by the size of the disk.
+    pub reserve_bytes: Option<u64>,
+    /// Whether the store keeps a ballast file, which it deletes when the disk is full.
+    pub keeps_ballast: bool,
     /// Called when the database turns out to be damaged beyond payloads. Nothing that it returns
     /// can be trusted then. By default the process ends.
     pub on_damage: fn(&StorageError),
@@ -43,19 +47,15 @@ impl Default for EngineOptions {
             write_buffer_bytes: WRITE_BUFFER_BYTES_DEFAULT,
             block_cache_bytes: BLOCK_CACHE_BYTES_DEFAULT,
             open_files_max: None,
+            reserve_bytes: None,
+            keeps_ballast: false,
             on_damage: |error| fatal("reading", error),
         }
     }
 }
 
-/// Bytes of a file of the journal on a disk of this size: enough that there are no more than some thousand.
-pub(crate) fn segment_bytes(disk: DiskSpace) -> u32 {
-    let share = u32::try_from(disk.total / SEGMENTS_OF_A_DISK).unwrap_or(u32::MAX);
-    share.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
-}
-
 /// Options of the whole database.
-pub(crate) fn database(options: &EngineOptions) -> Options {
+pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     let mut db = Options::default();
     db.create_missing_column_families(true);
     db.set_paranoid_checks(true);
@@ -66,7 +66,7 @@ pub(crate) fn database(options: &EngineOptions) -> Options {
     // Files are written little by little, or syncs of the journal would wait for many pages at once.
     db.set_bytes_per_sync(1 << 20);
     // The manifest is read at every start, twice.
-    db.set_max_manifest_file_size(64 << 20);
+    db.set_max_manifest_file_size(sizes.table_bytes.max(1 << 20) as usize);
     // RocksDB closes the least used files beyond this. Running out of descriptors would end the process.
     let open_files_max = (options.open_files_max).map(|max| i32::try_from(max - max / 2));
     db.set_max_open_files(open_files_max.and_then(Result::ok).unwrap_or(-1));
@@ -80,11 +80,14 @@ pub(crate) fn database(options: &EngineOptions) -> Options {
     db.set_stats_dump_period_sec(0);
     db.set_stats_persist_period_sec(0);
     db.set_keep_log_file_num(3);
-    db.set_max_log_file_size(8 << 20);
+    db.set_max_log_file_size((sizes.table_bytes / 8).max(256 << 10) as usize);
     // The bindings have no setters for these: they keep RocksDB from freeing many blocks at once, preallocated ones included.
     // Disks that are told of it make syncs wait.
-    db.get_options_from_string("allow_fallocate=false;env=quiet-files")
-        .expect("an environment of drave-rocksdb")
+    let is_stepped = sizes.is_stepped;
+    db.get_options_from_string(format!(
+        "allow_fallocate=false;env=quiet-files;avoid_flush_during_shutdown={is_stepped}"
+    ))
+    .expect("an environment of drave-rocksdb")
 }
 
 /// Has an earlier version's write-ahead logs checked. Each records where the previous one ended: if one lost its end and others
@@ -118,35 +121,43 @@ impl Families {
     }
 }
 
-/// Options of the column families that hold data.
-pub(crate) fn families(options: &EngineOptions) -> Families {
+/// Options of the column families. Without `compacts`, RocksDB starts no compaction.
+pub(crate) fn families(options: &EngineOptions, sizes: &Sizes, compacts: bool) -> Families {
     let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let mut log = family(&cache, None);
-    log.set_write_buffer_size(options.write_buffer_bytes);
-    log.set_max_write_buffer_number(3);
-    let mut state = family(&cache, Some(10.0));
-    state.set_write_buffer_size(8 << 20);
-    state.set_max_write_buffer_number(2);
-    let mut runs = family(&cache, None);
-    runs.set_write_buffer_size(options.write_buffer_bytes / 4);
-    runs.set_max_write_buffer_number(2);
+    let family = |bloom_bits, memtable_bytes: u64, memtables| {
+        let mut family = family(&cache, bloom_bits, sizes);
+        family.set_disable_auto_compactions(!compacts || sizes.is_stepped);
+        if !sizes.is_stepped {
+            family.set_write_buffer_size(memtable_bytes as usize);
+        }
+        family.set_max_write_buffer_number(memtables);
+        family
+    };
     Families {
-        log,
-        state,
-        runs,
-        others: family(&cache, None),
+        log: family(None, sizes.memtable_bytes, 3),
+        state: family(Some(10.0), sizes.table_bytes.min(8 << 20), 2),
+        runs: family(None, sizes.memtable_bytes / 4, 2),
+        others: family(None, sizes.table_bytes, 2),
     }
 }
 
-fn family(cache: &Cache, bloom_bits: Option<f64>) -> Options {
+fn family(cache: &Cache, bloom_bits: Option<f64>, sizes: &Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
-    table.set_block_size(16 << 10);
+    table.set_block_size((sizes.table_bytes / 4).min(16 << 10) as usize);
     if let Some(bits) = bloom_bits {
         table.set_bloom_filter(bits, false);
     }
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     family.set_compression_type(DBCompressionType::None);
+    // These keep every compaction within `Sizes::compaction_bytes`. One from level 0 takes all of
+    // that level, and the base level.
+    family.set_target_file_size_base(sizes.table_bytes);
+    family.set_max_bytes_for_level_base(4 * sizes.table_bytes);
+    family.set_max_compaction_bytes(16 * sizes.table_bytes);
+    let level_0_tables = (16 * sizes.table_bytes / sizes.memtable_bytes.max(1)).min(36) as i32;
+    family.set_level_zero_stop_writes_trigger(level_0_tables);
+    family.set_level_zero_slowdown_writes_trigger((level_0_tables - 4).min(20));
     family
 }

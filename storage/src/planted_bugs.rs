@@ -2,7 +2,7 @@
 //!
 //! A build with the feature `planted-bugs` has the bug that `DRAVE_PLANTED_BUG` names. Any other
 //! build has none, nor their names: [`PlantedBug::is_planted`] is a constant there. Each crate
-//! declares its own bugs in a file like this one.
+//! declares its own bugs in a file like this one. This crate's unit tests plant a bug on one thread.
 
 /// Completes writes when the operating system has them, without a sync.
 pub const ACKNOWLEDGE_BEFORE_SYNC: PlantedBug = PlantedBug::named("acknowledge-before-sync");
@@ -15,6 +15,36 @@ pub(crate) const SKIP_RECORDS: PlantedBug = PlantedBug::named("skip-records");
 
 /// A start leaves out the last record of the journal.
 pub(crate) const STOP_REPLAY_EARLY: PlantedBug = PlantedBug::named("stop-replay-early");
+
+/// A trim of a run deletes tables up to and including the first record to keep.
+pub(crate) const TRIM_INCLUDES_END: PlantedBug = PlantedBug::named("trim-includes-end");
+
+/// Garbage collection reads the index while a truncation is queued.
+pub(crate) const MOVE_TRUNCATED: PlantedBug = PlantedBug::named("move-truncated");
+
+/// A file without a valid header is spare, and a startup accepts missing segments.
+pub(crate) const REUSE_UNRECOGNIZED_FILES: PlantedBug = PlantedBug::named("reuse-unrecognized");
+
+/// A corrupt record ends the journal although a sound one follows.
+pub(crate) const CORRUPTION_AS_TORN: PlantedBug = PlantedBug::named("corruption-as-torn");
+
+/// A startup takes what it reads for durable once a sync has succeeded.
+pub(crate) const TRUST_PAGE_CACHE: PlantedBug = PlantedBug::named("trust-page-cache");
+
+/// The header of a segment is synced only with the first record.
+pub(crate) const SKIP_HEADER_SYNC: PlantedBug = PlantedBug::named("skip-header-sync");
+
+/// A reader reports corruption if garbage collection has moved the payload meanwhile.
+pub(crate) const READ_STALE_PLACE: PlantedBug = PlantedBug::named("read-stale-place");
+
+/// The ledger counts spare files as free, and sets nothing aside for RocksDB.
+pub(crate) const SPARE_FILES_COUNT_AS_FREE: PlantedBug = PlantedBug::named("spare-counts-as-free");
+
+/// The ballast is never deleted.
+pub(crate) const KEEP_BALLAST: PlantedBug = PlantedBug::named("keep-ballast");
+
+/// Garbage collection behaves on a full disk as it does on an empty one.
+pub(crate) const IGNORE_PRESSURE: PlantedBug = PlantedBug::named("ignore-pressure");
 
 /// Steps of the store. Each can be the last thing that a process does.
 pub mod last_step {
@@ -41,23 +71,23 @@ pub mod last_step {
 
 /// A bug that can be selected by name.
 #[derive(Clone, Copy)]
-pub struct PlantedBug(#[cfg(feature = "planted-bugs")] &'static str);
+pub struct PlantedBug(#[cfg(any(test, feature = "planted-bugs"))] &'static str);
 
 impl PlantedBug {
     /// Declares the bug of this name.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(any(test, feature = "planted-bugs"))]
     pub const fn named(name: &'static str) -> PlantedBug {
         PlantedBug(name)
     }
 
     /// Declares a bug; this build does not keep its name.
-    #[cfg(not(feature = "planted-bugs"))]
+    #[cfg(not(any(test, feature = "planted-bugs")))]
     pub const fn named(_: &'static str) -> PlantedBug {
         PlantedBug()
     }
 
     /// Its name.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(any(test, feature = "planted-bugs"))]
     pub const fn name(self) -> &'static str {
         self.0
     }
@@ -86,17 +116,37 @@ impl PlantedBug {
     pub(crate) const fn end_here(self) {}
 
     /// Whether this process has the bug.
-    #[cfg(not(feature = "planted-bugs"))]
+    #[cfg(not(any(test, feature = "planted-bugs")))]
     #[inline]
     pub const fn is_planted(self) -> bool {
         false
     }
 
     /// Whether this process has the bug.
-    #[cfg(feature = "planted-bugs")]
+    #[cfg(all(feature = "planted-bugs", not(test)))]
     pub fn is_planted(self) -> bool {
         chosen() == Some(self.0)
     }
+
+    /// Whether this thread has the bug.
+    #[cfg(test)]
+    pub fn is_planted(self) -> bool {
+        PLANTED.get() == Some(self.0)
+    }
+
+    /// Runs `test` with the bug on this thread.
+    #[cfg(test)]
+    pub(crate) fn planted_in<T>(self, test: impl FnOnce() -> T) -> T {
+        PLANTED.set(Some(self.0));
+        let result = test();
+        PLANTED.set(None);
+        result
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<&'static str>> = const { std::cell::Cell::new(None) };
 }
 
 /// Value of `DRAVE_PLANTED_BUG`.

@@ -1,6 +1,7 @@
 //! Reads the database: entries, state records, and whole groups when they are opened.
 
-use std::ops::Range;
+use std::io;
+use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use crate::limits::{
 };
 use crate::log::{Entry, GroupState};
 use crate::log_ends::LogEnd;
+use crate::planted_bugs::READ_STALE_PLACE;
 
 /// What is on disk at an index of a log.
 #[derive(Debug)]
@@ -114,15 +116,60 @@ impl<'a> Reader<'a> {
             };
         };
         let checked = match place_of(key, value) {
-            Some(place) => (self.segments.payload(place))
-                .map_err(|error| error.to_string())
-                .and_then(|payload| check(&header, &payload)),
+            Some(place) => (self.verified(&header, place, self.segments.payload(place)))
+                .map(|payload| payload.len() as u64),
             None => check(&header, value),
         };
         match checked {
             Ok(bytes) => StoredEntry::Sound { header, bytes },
             Err(reason) => StoredEntry::WrongChecksum { header, reason },
         }
+    }
+
+    /// Verifies a payload that was `read` at `place`. Garbage collection may have moved the payload
+    /// and freed that place since the index was read, so a failure counts only at the current place.
+    pub(crate) fn verified(
+        &self,
+        header: &EntryKey,
+        mut place: Place,
+        mut read: io::Result<Bytes>,
+    ) -> Result<Bytes, String> {
+        loop {
+            let reason = match read.map(|payload| check(header, &payload).map(|_| payload)) {
+                Ok(Ok(payload)) => return Ok(payload),
+                Ok(Err(reason)) => reason,
+                Err(error) => error.to_string(),
+            };
+            match self.placed(header.group, header.index) {
+                _ if READ_STALE_PLACE.is_planted() => return Err(reason),
+                Some((now, moved)) if now == *header && moved != place => place = moved,
+                _ => return Err(reason),
+            }
+            read = self.segments.payload(place);
+        }
+    }
+
+    /// Calls `visit` for each entry of `indexes` whose payload is in `segment`, in index order.
+    pub(crate) fn visit_placed(
+        &self,
+        segment: u32,
+        group: GroupId,
+        indexes: RangeInclusive<u64>,
+        mut visit: impl FnMut(EntryKey, Place),
+    ) -> Result<(), StorageError> {
+        let lower = keys::entry_bound(group, *indexes.start());
+        let upper = keys::entry_bound(group, indexes.end().saturating_add(1));
+        let is_few = indexes.end() - indexes.start() < SMALL_LOG_ENTRIES_MAX;
+        let read_ahead = if is_few { 0 } else { READ_AHEAD_BYTES };
+        let mut iterator = self.iterate(&self.log, &lower, &upper, read_ahead);
+        iterator.seek_to_first();
+        while let Some((key, value)) = iterator.item() {
+            if let Some(place) = place_of(key, value).filter(|place| place.segment == segment) {
+                visit(entry_key(group, key)?, place);
+            }
+            iterator.next();
+        }
+        (iterator.status()).map_err(|error| self.failed("listing a segment's payloads", error))
     }
 
     /// Header of the entry at `index`, and where its payload lies if that is in the journal.
@@ -200,12 +247,13 @@ impl<'a> Reader<'a> {
         let places = found.iter().filter_map(|(_, payload)| payload.place());
         let mut payloads = self.segments.payloads(places.collect());
         for (header, payload) in found {
-            let payload = match payload {
-                Stored::Database(payload) => Ok(payload),
-                Stored::Journal(_) => payloads.next().expect("there is one for each place"),
+            let checked = match payload {
+                Stored::Database(payload) => check(&header, &payload).map(|_| payload),
+                Stored::Journal(place) => {
+                    let read = payloads.next().expect("there is one for each place");
+                    self.verified(&header, place, read)
+                }
             };
-            let checked = (payload.map_err(|error| error.to_string()))
-                .and_then(|payload| check(&header, &payload).map(|_| payload));
             match checked {
                 Ok(payload) => out.push(Entry {
                     index: header.index,
@@ -266,7 +314,12 @@ impl<'a> Reader<'a> {
         // The end is an estimate, perhaps too low, if the last entry was damaged when it was read.
         let is_whole =
             read.is_ok() && entries.len() as u64 == to - from && payload_bytes as u64 <= end;
-        if is_whole { entries } else { Vec::new() }
+        let has_term = |entry: &Entry| state.term_at(entry.index) == Some(entry.term);
+        if is_whole && entries.iter().all(has_term) {
+            entries
+        } else {
+            Vec::new()
+        }
     }
 
     /// Byte positions where the payload of an entry starts and ends.

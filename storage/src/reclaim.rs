@@ -1,272 +1,249 @@
-//! Returns the disk space of dropped groups and purged entries to the file system.
+//! Returns the space of deleted keys in RocksDB's tables to the file system, on a thread of its own.
 //!
-//! Compacting a group's key range rewrites keys only and releases the payloads. RocksDB deletes a
-//! blob file when none of its payloads is live, but all groups that wrote at the same time share
-//! it. So when a drop leaves much garbage, the live payloads are moved out. Blob garbage collection
-//! is on only for that: retention frees whole files, oldest first, without it.
+//! A deletion only writes a tombstone. The reclaimer finds the gaps between the live keys, asks
+//! RocksDB how many bytes the tables hold there, and compacts the gaps when that frees enough for
+//! the bytes that it rewrites. It keeps no list of deletions, so a restart forgets nothing. A
+//! compaction never loses a live key, so a stale gap is harmless.
+//!
+//! The reclaimer also suspends RocksDB's own compactions while the disk has no space for them.
 
-use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
-use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, Error, Range, ReadOptions};
+use rocksdb::{ColumnFamilyRef, DB, Error, Range, ReadOptions};
 
-use crate::disk_space::DiskSpace;
-use crate::group_id::GroupId;
-use crate::keys::{self, RunRange};
-use crate::limits::{READ_AHEAD_BYTES, REMOVED_RUNS_MAX};
+use crate::blob_garbage::{self, blob_bytes};
+use crate::change::Garbage;
+use crate::error::StorageError;
+use crate::fatal::AbortOnPanic;
+use crate::index::{TABLE_BYTES, families, property};
+use crate::keys;
+use crate::ledger::Pressure;
+use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
+use crate::reader::io_error;
+use crate::shared::Shared;
 
-/// Dropped groups wait until they free this much together.
-const DROPPED_BYTES_MIN: u64 = 1 << 20;
-/// Purged entries wait until they free about this much together.
-const PURGED_BYTES_MIN: u64 = 16 << 20;
-/// With this much, the housekeeper stops waiting for more: a replica that installs a snapshot drops
-/// its log at once, and the new one arrives faster than any producer writes.
-const PURGED_BYTES_URGENT: u64 = 64 << 20;
-/// Live payloads are moved only if that frees at least this much …
-const GARBAGE_BYTES_MIN: u64 = 8 << 20;
-/// … and a fifth of all blob files, so that at most four bytes are moved for each byte freed.
-const GARBAGE_FRACTION: u64 = 5;
+/// Column families, with the length of the prefix whose keys are deleted from the lowest on.
+const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::RUNS, 16)];
+/// Sorts after every key.
+const KEYS_END: [u8; 25] = [u8::MAX; 25];
+/// Deleted payloads wait until they may free this much in blob files, without pressure.
+const BLOB_BYTES_MIN: u64 = 16 << 20;
+const PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a survey is at least this multiple of its duration.
+const SURVEY_PAUSE_RATIO: u32 = 10;
 
-/// Dropped groups whose space is not reclaimed yet.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Dropped {
-    range: Option<(GroupId, GroupId)>,
+/// A key range without live keys.
+struct Gap {
+    family: &'static str,
+    from: Vec<u8>,
+    to: Vec<u8>,
     bytes: u64,
 }
 
-impl Dropped {
-    pub(crate) fn add(&mut self, group: GroupId, bytes: u64) {
-        let (first, last) = self.range.unwrap_or((group, group));
-        self.range = Some((first.min(group), last.max(group)));
-        self.bytes += bytes;
-    }
+/// The state of the reclaimer between its steps.
+pub(crate) struct Reclaimer {
+    /// Whether RocksDB starts compactions.
+    compacts: bool,
+    /// Number of column families to which `compacts` was applied. Zero: as they were opened.
+    families: usize,
+    /// Deletions since the last survey.
+    unsurveyed: Garbage,
+    /// Deletions since blob files were last reclaimed.
+    blob_garbage: Garbage,
+    /// The pressure at the last survey. `None`: the next step surveys.
+    surveyed_at: Option<Pressure>,
+    /// Gaps to compact, the largest last.
+    plan: Vec<Gap>,
+    /// Whether the plan is for blob files, whose bytes a gap does not show.
+    is_for_blobs: bool,
+}
 
-    pub(crate) fn is_due(&self) -> bool {
-        self.bytes >= DROPPED_BYTES_MIN
-    }
-
-    /// Takes everything if enough is due; else leaves it to add up.
-    pub(crate) fn take_due(&mut self) -> Dropped {
-        if self.is_due() {
-            std::mem::take(self)
-        } else {
-            Dropped::default()
+impl Reclaimer {
+    /// `compacts` says how the database was opened.
+    pub(crate) fn new(compacts: bool) -> Reclaimer {
+        Reclaimer {
+            compacts,
+            families: 0,
+            unsurveyed: Garbage::default(),
+            blob_garbage: Garbage::default(),
+            surveyed_at: None,
+            plan: Vec::new(),
+            is_for_blobs: false,
         }
     }
-}
 
-/// Purged logs whose space is not reclaimed yet.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Purged {
-    /// Last purged index of each log.
-    logs: HashMap<GroupId, u64>,
-    bytes: u64,
-}
-
-impl Purged {
-    pub(crate) fn add(&mut self, group: GroupId, index: u64, bytes: u64) {
-        let last = self.logs.entry(group).or_default();
-        *last = index.max(*last);
-        self.bytes += bytes;
+    /// Whether RocksDB may start compactions.
+    #[cfg(test)]
+    pub(crate) fn compacts(&self) -> bool {
+        self.compacts
     }
 
-    pub(crate) fn is_due(&self) -> bool {
-        self.bytes >= PURGED_BYTES_MIN
-    }
-
-    pub(crate) fn is_urgent(&self) -> bool {
-        self.bytes >= PURGED_BYTES_URGENT
-    }
-
-    /// Takes everything if enough is due; else leaves it to add up.
-    pub(crate) fn take_due(&mut self) -> Purged {
-        if self.is_due() {
-            std::mem::take(self)
-        } else {
-            Purged::default()
-        }
-    }
-}
-
-/// Deletes the keys of purged entries, and with them every blob file without live payloads. Moves nothing.
-pub(crate) fn reclaim_purged(db: &DB, purged: &Purged) {
-    let log = db.cf_handle(keys::LOG).expect("opened with it");
-    for (&group, &index) in &purged.logs {
-        let range = (
-            keys::entry_bound(group, 0),
-            keys::entry_bound(group, index + 1),
-        );
-        db.compact_range_cf(&log, Some(range.0), Some(range.1));
-    }
-    if !purged.logs.is_empty() {
-        let (logs, bytes) = (purged.logs.len(), purged.bytes);
-        tracing::debug!(logs, bytes, "reclaimed the space of purged entries");
-    }
-}
-
-/// Deletes the tables that hold only keys of the half-open range. Nothing may have been written to
-/// the range since its deletion.
-pub(crate) fn delete_run_files(db: &DB, (from, to): &RunRange) -> Result<(), Error> {
-    // `DeleteFilesInRange` includes its end key, unlike `DeleteRange`.
-    match (db.cf_handle(keys::RUNS), keys::run_key_before(to)) {
-        (Some(runs), Some(last)) if *from <= last => db.delete_file_in_range_cf(&runs, from, &last),
-        _ => Ok(()),
-    }
-}
-
-/// Deleted records of runs in files that have others too.
-#[derive(Debug, Default)]
-pub(crate) struct RemovedRuns(Vec<RunRange>);
-
-impl RemovedRuns {
-    /// Adds ranges, and compacts all of them when that frees enough.
-    pub(crate) fn reclaim(&mut self, db: &DB, removed: Vec<RunRange>) {
-        self.0.extend(removed);
-        let Some(runs) = db.cf_handle(keys::RUNS).filter(|_| !self.0.is_empty()) else {
-            return self.0.clear();
-        };
-        let ranges: Vec<_> = (self.0.iter())
-            .map(|(from, to)| Range::new(from, to))
-            .collect();
-        let bytes: u64 = db.get_approximate_sizes_cf(&runs, &ranges).iter().sum();
-        if bytes >= PURGED_BYTES_MIN {
-            for (from, to) in &self.0 {
-                db.compact_range_cf(&runs, Some(from), Some(to));
+    /// Body of the thread.
+    pub(crate) fn run(mut self, shared: &Shared) {
+        let _guard = AbortOnPanic;
+        let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);
+        while shared.housekeeper.wait_for_garbage(deadline, pause) {
+            let (began, mut surveying) = (Instant::now(), None);
+            while !shared.housekeeper.is_closing() {
+                let step = self.step(shared);
+                surveying.get_or_insert(began.elapsed());
+                match step {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => {
+                        tracing::warn!(%error, "can't reclaim space in the index");
+                        break;
+                    }
+                }
             }
-            tracing::debug!(runs = self.0.len(), bytes, "reclaimed the space of runs");
+            // Another program can free or take space at any time.
+            let is_waiting = !self.compacts || self.surveyed_at != Some(Pressure::None);
+            deadline = is_waiting.then_some(began);
+            pause = PAUSE.max(surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO);
         }
-        if bytes >= PURGED_BYTES_MIN || self.0.len() > REMOVED_RUNS_MAX {
-            self.0.clear();
+    }
+
+    /// Surveys the tables or compacts one gap. Returns whether work is left.
+    pub(crate) fn step(&mut self, shared: &Shared) -> Result<bool, StorageError> {
+        let db = &shared.index.db;
+        let failed = |error| io_error(db.path(), "compacting the index", error);
+        let measured =
+            (shared.measure_space()).and_then(|it| Ok((it, shared.device.space()?.free)));
+        let (pressure, free) = measured.map_err(|source| StorageError::Io {
+            doing: "measuring the disk",
+            source,
+        })?;
+        let table_bytes = shared.index.table_bytes();
+        let has_space = |live_bytes| {
+            free >= shared.sizes.compaction_bytes(live_bytes)
+                || SPARE_FILES_COUNT_AS_FREE.is_planted()
+        };
+        self.allow_compactions(shared, has_space(table_bytes))
+            .map_err(failed)?;
+        let Some(gap) = self.plan.pop() else {
+            self.survey_if_due(shared, pressure).map_err(failed)?;
+            return Ok(!self.plan.is_empty());
+        };
+        if let Some(family) = db.cf_handle(gap.family) {
+            // The compaction of another gap may have covered this one.
+            let bytes = approximate_bytes(db, &family, std::slice::from_ref(&gap))[0];
+            let planned: u64 = self.plan.iter().map(|gap| gap.bytes).sum();
+            if !has_space(table_bytes.saturating_sub(bytes + planned)) {
+                self.plan.clear();
+            } else if bytes > 0 || self.is_for_blobs && gap.family == keys::LOG {
+                db.compact_range_cf(&family, Some(&gap.from), Some(&gap.to));
+            }
         }
+        if self.plan.is_empty()
+            && std::mem::take(&mut self.is_for_blobs)
+            && std::mem::take(&mut self.blob_garbage).has_drop
+        {
+            blob_garbage::collect(db, shared.ledger.space().free).map_err(failed)?;
+        }
+        Ok(!self.plan.is_empty())
+    }
+
+    fn allow_compactions(&mut self, shared: &Shared, compacts: bool) -> Result<(), Error> {
+        let db = &shared.index.db;
+        let families = families(db);
+        // A new column family gets the options with which the database was opened.
+        if compacts == self.compacts && [0, families.len()].contains(&self.families) {
+            return Ok(());
+        }
+        let disabled = (!compacts || shared.sizes.is_stepped).to_string();
+        let options = [("disable_auto_compactions", disabled.as_str())];
+        // RocksDB applies the option even if it cannot save its options file on a full disk.
+        let results: Vec<_> = (families.iter())
+            .map(|family| db.set_options_cf(family, &options))
+            .collect();
+        if compacts && !self.compacts {
+            // Gaps may have been skipped for lack of space.
+            self.surveyed_at = None;
+        }
+        (self.compacts, self.families) = (compacts, families.len());
+        results.into_iter().collect()
+    }
+
+    fn survey_if_due(&mut self, shared: &Shared, pressure: Pressure) -> Result<(), Error> {
+        let (db, table) = (&shared.index.db, shared.sizes.table_bytes);
+        let garbage = shared.housekeeper.take_garbage();
+        self.unsurveyed.add(garbage);
+        self.blob_garbage.add(garbage);
+        // At least this many dead bytes, and one of them in this many that are rewritten.
+        let (bytes_min, fraction) = match pressure {
+            Pressure::None => (table / 4, 2),
+            Pressure::Tight => (table / 16, 4),
+            Pressure::Critical => (table / 64, 32),
+        };
+        let blob_bytes_min = match pressure {
+            Pressure::None => BLOB_BYTES_MIN.max(4 * shared.index.table_bytes()),
+            Pressure::Tight | Pressure::Critical => 1,
+        };
+        self.is_for_blobs = blob_bytes(db) > 0
+            && (self.blob_garbage.payload_bytes >= blob_bytes_min || self.blob_garbage.has_drop);
+        let has_risen = self.surveyed_at.replace(pressure) < Some(pressure);
+        if self.unsurveyed.table_bytes < bytes_min && !has_risen && !self.is_for_blobs {
+            return Ok(());
+        }
+        self.unsurveyed = Garbage::default();
+        for (name, prefix_bytes) in FAMILIES {
+            let Some(family) = db.cf_handle(name) else {
+                continue;
+            };
+            let mut gaps = gaps(db, &family, name, prefix_bytes)?;
+            if !self.is_for_blobs || name != keys::LOG {
+                gaps.retain(|gap| gap.bytes > 0);
+                let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
+                // Level 0, the base level, and the tables at both ends of each gap.
+                let touched = dead + (8 + 2 * gaps.len() as u64) * table;
+                let touched = touched.min(property(db, &family, TABLE_BYTES));
+                if dead < bytes_min || dead * fraction < touched {
+                    gaps.retain(|gap| gap.bytes >= 4 * table);
+                }
+            }
+            self.plan.append(&mut gaps);
+        }
+        self.plan.sort_by_key(|gap| gap.bytes);
+        Ok(())
     }
 }
 
-/// Returns why a live payload can't be read, if there is such a one. If RocksDB met it while moving
-/// payloads, it would stop taking writes.
-fn unreadable_payload(db: &DB) -> Option<String> {
-    let log = db.cf_handle(keys::LOG).expect("opened with it");
+/// The gaps before the first live key of each prefix, and after the last prefix.
+fn gaps(
+    db: &DB,
+    family: &ColumnFamilyRef<'_>,
+    name: &'static str,
+    prefix_bytes: usize,
+) -> Result<Vec<Gap>, Error> {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
-    options.set_readahead_size(READ_AHEAD_BYTES);
-    let mut payloads = db.raw_iterator_cf_opt(&log, options);
-    payloads.seek_to_first();
-    while payloads.valid() {
-        payloads.next();
+    let mut iterator = db.raw_iterator_cf_opt(family, options);
+    let (mut gaps, mut from) = (Vec::new(), vec![0]);
+    loop {
+        iterator.seek(&from);
+        iterator.status()?;
+        let key = iterator.key();
+        gaps.push(Gap {
+            family: name,
+            from,
+            to: key.unwrap_or(&KEYS_END).to_vec(),
+            bytes: 0,
+        });
+        let Some(prefix) = key.and_then(|key| key.get(..prefix_bytes)) else {
+            break;
+        };
+        from = [prefix, &KEYS_END].concat();
     }
-    payloads.status().err().map(Error::into_string)
+    gaps.retain(|gap| gap.from < gap.to);
+    let bytes = approximate_bytes(db, family, &gaps);
+    (gaps.iter_mut().zip(bytes)).for_each(|(gap, bytes)| gap.bytes = bytes);
+    Ok(gaps)
 }
 
-/// Reclaims the space of dropped groups.
-pub(crate) fn reclaim_dropped(db: &DB, dropped: &Dropped) -> Result<(), Error> {
-    let Some((first, last)) = dropped.range else {
-        return Ok(());
-    };
-    let log = db.cf_handle(keys::LOG).expect("opened with it");
-    let range = (keys::entry_bound(first, 0), keys::entries_end(last));
-    db.compact_range_cf(&log, Some(range.0), Some(range.1));
-    let size = |name: &str| {
-        let value = db.property_int_value_cf(&log, name);
-        value.map(Option::unwrap_or_default)
-    };
-    let all = size("rocksdb.live-blob-file-size")?;
-    let garbage = size("rocksdb.live-blob-file-garbage-size")?;
-    // Moved payloads exist twice for a while.
-    let has_space =
-        DiskSpace::at(db.path()).is_ok_and(|space| space.free / 2 > all.saturating_sub(garbage));
-    let is_worth_it = garbage >= GARBAGE_BYTES_MIN && garbage >= all / GARBAGE_FRACTION;
-    let unreadable_payload = (is_worth_it && has_space)
-        .then(|| unreadable_payload(db))
-        .flatten();
-    if let Some(reason) = &unreadable_payload {
-        tracing::warn!(
-            reason,
-            "a payload can't be read, the space of dropped groups is reclaimed after its repair"
-        );
-    }
-    let moved = is_worth_it && has_space && unreadable_payload.is_none();
-    if moved {
-        let collect = |on: &str| {
-            let age = ("blob_garbage_collection_age_cutoff", "1.0");
-            db.set_options_cf(&log, &[("enable_blob_garbage_collection", on), age])
-        };
-        let mut options = CompactOptions::default();
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
-        collect("true")?;
-        db.compact_range_cf_opt(&log, None::<&[u8]>, None::<&[u8]>, &options);
-        collect("false")?;
-    }
-    tracing::info!(
-        groups_first = first.0,
-        groups_last = last.0,
-        dropped_bytes = dropped.bytes,
-        garbage_bytes = garbage,
-        blob_bytes = all,
-        moved,
-        "reclaimed the space of dropped groups"
-    );
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::path::PathBuf;
-
-    use super::*;
-    use crate::{EngineOptions, options};
-
-    const EACH: usize = 1 << 20;
-
-    fn blob_files(db: &DB) -> Vec<PathBuf> {
-        let files = fs::read_dir(db.path()).unwrap();
-        let paths = files.map(|file| file.unwrap().path());
-        let mut blobs: Vec<_> = paths
-            .filter(|path| path.extension().is_some_and(|kind| kind == "blob"))
-            .collect();
-        blobs.sort();
-        blobs
-    }
-
-    #[test]
-    fn a_damaged_payload_is_not_moved_and_the_database_still_takes_writes() {
-        let folder = tempfile::tempdir().unwrap();
-        let sizes = EngineOptions::default();
-        let mut database = options::database(&sizes);
-        database.create_if_missing(true);
-        let families = options::families(&sizes).descriptors(false);
-        let db = DB::open_cf_descriptors(&database, folder.path(), families).unwrap();
-        let log = db.cf_handle(keys::LOG).unwrap();
-        // As versions without a journal wrote payloads.
-        let blobs = [
-            ("enable_blob_files", "true"),
-            ("blob_file_size", "16777216"),
-        ];
-        db.set_options_cf(&log, &blobs).unwrap();
-        let (kept, gone) = (GroupId(1), GroupId(2));
-        let put = |group: GroupId, index: u64| {
-            let payload = vec![group.0 as u8; EACH];
-            db.put_cf(&log, keys::entry_bound(group, index), payload)
-        };
-        (0..3).for_each(|index| put(kept, index).unwrap());
-        (0..12).for_each(|index| put(gone, index).unwrap());
-        db.flush_cf(&log).unwrap();
-        let shared = &blob_files(&db)[0];
-        let mut bytes = fs::read(shared).unwrap();
-        let payload = bytes.windows(64).position(|window| window == [1; 64]);
-        bytes[payload.unwrap() + EACH / 2] ^= 4;
-        fs::write(shared, &bytes).unwrap();
-
-        let (from, to) = (keys::entry_bound(gone, 0), keys::entries_end(gone));
-        db.delete_range_cf(&log, from, to).unwrap();
-        let mut dropped = Dropped::default();
-        dropped.add(gone, 12 * EACH as u64);
-        reclaim_dropped(&db, &dropped).unwrap();
-        assert!(shared.exists(), "what is sound in it is still there");
-        // The same entry from another replica.
-        put(kept, 0).expect("the database takes writes");
-        db.flush_cf(&log).unwrap();
-        reclaim_dropped(&db, &dropped).unwrap();
-        assert!(!shared.exists(), "all that is live was moved");
-        let found = db.get_cf(&log, keys::entry_bound(kept, 2)).unwrap();
-        assert_eq!(found.unwrap(), vec![1; EACH]);
-    }
+fn approximate_bytes(db: &DB, family: &ColumnFamilyRef<'_>, gaps: &[Gap]) -> Vec<u64> {
+    let ranges: Vec<_> = gaps
+        .iter()
+        .map(|gap| Range::new(&gap.from, &gap.to))
+        .collect();
+    db.get_approximate_sizes_cf(family, &ranges)
 }

@@ -1,22 +1,20 @@
 //! Brings database and journal together at a start, whatever state the last one left them in.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 
-use rocksdb::{DB, Direction, IteratorMode, WriteBatch};
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::{Index, flush_files, write};
-use crate::journal::{Applier, Occupancy, Position, ReadRecord, Replayed, Segments, replay};
+use crate::journal::{
+    Applier, Occupancy, Position, RECORDS_START, ReadRecord, Replayed, Segments, replay,
+};
 use crate::keys::{self, FORMAT_VERSION, FORMAT_WITHOUT_JOURNAL};
-use crate::planted_bugs::SKIP_RECORDS;
-use crate::reader::io_error;
+use crate::planted_bugs::{REUSE_UNRECOGNIZED_FILES, SKIP_RECORDS};
+use crate::reader::{Reader, io_error};
 use crate::watermark::Synced;
-
-/// Name of the journal's folder, beside the database.
-const JOURNAL: &str = "journal";
 
 /// Why a store can't be used as it is.
 pub(crate) enum Refusal {
@@ -37,28 +35,28 @@ impl From<StorageError> for Refusal {
 /// Applies to the database what it lacks of the journal. Returns both, and where the journal ends.
 pub(crate) fn recover(
     db: DB,
-    store: &Path,
     synced: Option<Synced>,
-    segment_bytes: u32,
-    segments_open_max: usize,
+    open_segments: impl FnOnce() -> io::Result<Segments>,
 ) -> Result<(Index, Position), Refusal> {
     let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
     take_over(&db, synced)?;
-    let segments = Segments::open(&store.join(JOURNAL), segment_bytes, segments_open_max);
-    let segments = segments.map_err(io("opening the journal"))?;
+    let segments = open_segments().map_err(io("opening the journal"))?;
     let (occupancy, flushed) = stored(&db, &segments)?;
     let mut recovery = Recovery {
         db: &db,
         flushed,
         occupancy,
     };
-    let end = match replay(&segments, flushed, &mut recovery).map_err(io("reading the journal"))? {
+    let synced = match synced {
+        Some(Synced::Journal(synced)) => synced,
+        Some(Synced::Sequence(_)) | None => Position::default(),
+    };
+    let replayed = replay(&segments, flushed, synced, &mut recovery);
+    let end = match replayed.map_err(io("reading the journal"))? {
         Replayed::Until(end) => end,
         Replayed::Damaged(reason) => return Err(Refusal::Lost(reason)),
     };
-    if let Some(Synced::Journal(synced)) = synced
-        && end < synced
-    {
+    if end < synced {
         return Err(Refusal::Lost(format!(
             "synced data was lost, the journal ends at byte {} of segment {}, but was synced up to byte {} of segment {}",
             end.offset, end.segment, synced.offset, synced.segment
@@ -68,12 +66,74 @@ pub(crate) fn recover(
     // The last segment may have no record.
     occupancy.set_position(end);
     let index = Index::new(db, Arc::new(segments), occupancy, flushed);
+    if !REUSE_UNRECOGNIZED_FILES.is_planted() {
+        check_segments(&index, flushed)?;
+    }
     if end != flushed
         && let Err(error) = index.flush()
     {
         tracing::warn!(%error, "the next start has the same to replay, and more");
     }
     Ok((index, end))
+}
+
+/// Refuses a journal that lacks a segment with live payloads, or the one where the replay began.
+fn check_segments(index: &Index, flushed: Position) -> Result<(), Refusal> {
+    let failed = |error| io_error(index.db.path(), "checking the journal's segments", error);
+    let missing = |number: u32| {
+        let mut reason = format!("segment {number} of the journal is missing");
+        for path in &index.segments.unrecognized {
+            reason += &format!(", {} has no usable header", path.display());
+        }
+        Refusal::Lost(reason)
+    };
+    if flushed.offset > RECORDS_START && index.segments.get(flushed.segment).is_none() {
+        return Err(missing(flushed.segment));
+    }
+    // A freed segment keeps its key until the next flush.
+    let freed = keys_without_files(index, flushed.segment).map_err(failed)?;
+    for &number in &freed {
+        let mut is_needed = false;
+        for (group, held) in index.held_in(number).map_err(failed)? {
+            let reader = Reader::new(index);
+            reader.visit_placed(number, group, held.first..=held.last, |_, _| {
+                is_needed = true
+            })?;
+        }
+        if is_needed {
+            return Err(missing(number));
+        }
+    }
+    if !freed.is_empty() {
+        index.free(&freed).map_err(failed)?;
+    }
+    for path in &index.segments.unrecognized {
+        tracing::warn!(
+            path = %path.display(),
+            "a journal file has no valid header and no live entry refers to it; \
+             it is never reused, and can be deleted after `drave cluster verify`"
+        );
+    }
+    Ok(())
+}
+
+/// The segments before `end` that have a key in the database, but no file. Reads only the gaps
+/// between the files, since the values are large.
+fn keys_without_files(index: &Index, end: u32) -> Result<Vec<u32>, rocksdb::Error> {
+    let (mut found, mut from) = (Vec::new(), 0);
+    let numbers = index.segments.numbers().into_iter();
+    for to in numbers.filter(|number| *number < end).chain([end]) {
+        if from < to {
+            let mut options = ReadOptions::default();
+            options.set_iterate_range(keys::segment(from)..keys::segment(to));
+            for item in index.db.iterator_opt(IteratorMode::Start, options) {
+                let key = item?.0;
+                found.extend(key.last_chunk().map(|number| u32::from_be_bytes(*number)));
+            }
+        }
+        from = to + 1;
+    }
+    Ok(found)
 }
 
 /// Checks the version of the format, and gives a database the current one that is new or of a version without a journal.

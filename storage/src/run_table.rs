@@ -14,9 +14,10 @@ use rocksdb::{DB, IngestExternalFileOptions, Options, SstFileWriter};
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::keys;
-use crate::limits::{RUN_TABLE_BYTES_MIN, RUN_TABLE_SYNC_BYTES};
+use crate::limits::RUN_TABLE_SYNC_BYTES;
 use crate::log::RunRecord;
 use crate::reader::io_error;
+use crate::sizes::Sizes;
 
 /// Pause after each sync, as a multiple of how long it took: the busier the disk, the longer it is left to producers.
 const SYNC_PAUSE_RATIO: u32 = 4;
@@ -29,9 +30,9 @@ pub(crate) struct RunTable(PathBuf);
 
 impl RunTable {
     /// Whether records are worth a file.
-    pub(crate) fn is_worth_it(records: &[RunRecord]) -> bool {
+    pub(crate) fn is_worth_it(records: &[RunRecord], sizes: &Sizes) -> bool {
         let bytes: usize = records.iter().map(|record| record.bytes.len()).sum();
-        bytes >= RUN_TABLE_BYTES_MIN
+        bytes >= sizes.run_table_bytes_min
     }
 
     /// Writes a table, durably, for the database at `database`.

@@ -10,20 +10,23 @@ use std::sync::{Arc, Mutex, RwLock};
 use bytes::Bytes;
 use rocksdb::Options;
 
-use crate::change::Change;
+use crate::change::{Change, Garbage};
 use crate::damage::Repair;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::group_log::{GroupLog, Inner};
 use crate::housekeeper::Housekeeper;
 use crate::index::Index;
+use crate::journal::{Ballast, Device};
 use crate::keys;
-use crate::limits::RECORD_OVERHEAD_BYTES;
+use crate::ledger::Ledger;
+use crate::limits::{PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
 use crate::log::{Completion, Entry, WouldBlock, Write};
 use crate::log_ends::LogEnd;
 use crate::poison::Unpoisoned;
 use crate::reader::{Reader, io_error};
 use crate::run_table::RunTable;
+use crate::sizes::Sizes;
 use crate::writer::Writer;
 
 /// State that the engine shares with its threads.
@@ -34,8 +37,14 @@ pub(crate) struct Shared {
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<GroupLog>>>,
     /// Ends of the groups that have not been loaded since the last clean stop.
     pub(crate) unloaded_ends: Mutex<HashMap<GroupId, LogEnd>>,
-    /// Bytes that were written again to make room in the journal.
-    pub(crate) gathered_bytes: AtomicU64,
+    /// Bytes that garbage collection has moved.
+    pub(crate) moved_bytes: AtomicU64,
+    /// Corrupt entries that garbage collection has met, until the owner takes them.
+    pub(crate) corrupt: Mutex<Vec<StorageError>>,
+    pub(crate) sizes: Sizes,
+    pub(crate) device: Arc<dyn Device>,
+    pub(crate) ballast: Arc<Ballast>,
+    pub(crate) ledger: Arc<Ledger>,
     pub(crate) writer: Writer,
     pub(crate) housekeeper: Housekeeper,
 }
@@ -91,14 +100,12 @@ impl Shared {
     /// Called after a change is written: queues the space that it frees for reclaiming.
     pub(crate) fn removed(&self, change: &Change) {
         match change.write {
-            Write::Purge { index, .. } => {
-                (self.housekeeper).purged(change.group.id, index, change.freed_bytes);
-            }
+            Write::Repair(_) if !change.is_move => self.index.occupancy().unpin_all(),
             Write::Drop => self.close_dropped(change),
             _ => {}
         }
-        if let Some(range) = change.runs_removed() {
-            self.housekeeper.removed_runs(range);
+        if change.garbage != Garbage::default() {
+            self.housekeeper.add_garbage(change.garbage);
         }
     }
 
@@ -109,8 +116,6 @@ impl Shared {
         if (groups.get(&id)).is_some_and(|group| Arc::ptr_eq(group, &change.group)) {
             groups.remove(&id);
         }
-        drop(groups);
-        self.housekeeper.dropped(id, change.freed_bytes);
     }
 
     pub(crate) fn submit(
@@ -120,7 +125,7 @@ impl Shared {
         completion: Option<Completion>,
     ) -> Result<(), StorageError> {
         let table = match &mut write {
-            Write::Run { run, records } if RunTable::is_worth_it(records) => {
+            Write::Run { run, records } if RunTable::is_worth_it(records, &self.sizes) => {
                 self.settle_runs(group)?;
                 let (id, records) = ((group.id, *run), std::mem::take(records));
                 let written =
@@ -186,6 +191,7 @@ impl Shared {
             {
                 continue;
             }
+            let truncations = inner.truncations;
             let change = Change {
                 table,
                 ..self.apply(group, &mut inner, write, preread)
@@ -194,6 +200,9 @@ impl Shared {
             let ticket = self.writer.push(Some(change), completion, bytes);
             if !is_append {
                 inner.state_ticket = ticket;
+            }
+            if inner.truncations != truncations {
+                inner.truncation_ticket = ticket;
             }
             return Ok(());
         }
@@ -269,10 +278,12 @@ impl Shared {
         write: Write,
         preread: Option<Preread>,
     ) -> Change {
+        let (first, next) = (inner.state.first_index(), inner.state.next_index());
         let effects = inner.state.apply(group.id, &write);
         inner.submission += 1;
         let end = inner.end;
-        let mut freed_bytes = 0;
+        let payload_bytes = end.saturating_sub(inner.start.unwrap_or(0));
+        let mut garbage = Garbage::default();
         match &write {
             Write::Append(entries) => {
                 for entry in entries {
@@ -292,17 +303,22 @@ impl Shared {
                 }
             }
             Write::Purge { index, .. } if effects.entries_removed.is_some() => {
-                let entries = effects.entries_removed.map_or(0, |(from, to)| to - from);
-                freed_bytes = entries * (inner.end / inner.state.next_index().max(1));
+                garbage =
+                    entries_garbage(inner.state.first_index().min(next) - first, payload_bytes);
                 inner.tail.purge(*index);
                 let empty = inner.state.last == inner.state.purged;
                 inner.start = empty.then_some(inner.end);
             }
-            Write::TrimRun { .. } => inner.runs_settled = false,
+            Write::TrimRun { .. } => {
+                inner.runs_settled = false;
+                // The size of a run is unknown here.
+                garbage.table_bytes = self.sizes.table_bytes / 16;
+            }
             Write::Repair(_) => {
                 // A repaired entry may be at another byte position than before.
                 let last = preread.as_ref().and_then(|preread| preread.repairs.last());
                 if let Some(Repair { key, .. }) = last {
+                    inner.truncations += 1;
                     inner.start = None;
                     if key.index + 1 == inner.state.next_index() {
                         inner.end = key.end;
@@ -313,7 +329,9 @@ impl Shared {
                 inner.dropped = true;
                 inner.truncations += 1;
                 inner.tail.clear();
-                freed_bytes = end.saturating_sub(inner.start.unwrap_or(0));
+                garbage = entries_garbage(next - first, payload_bytes);
+                garbage.table_bytes += self.sizes.table_bytes / 16;
+                garbage.has_drop = true;
                 inner.end = 0;
                 inner.start = Some(0);
             }
@@ -321,11 +339,13 @@ impl Shared {
         }
         Change {
             group: group.clone(),
+            is_move: false,
+            empties_tables: garbage.table_bytes >= self.sizes.table_bytes / 2,
             write,
             effects,
             repairs: preread.map(|preread| preread.repairs).unwrap_or_default(),
             end,
-            freed_bytes,
+            garbage,
             submission: inner.submission,
             table: None,
         }
@@ -403,11 +423,25 @@ impl Shared {
                 disk_end = inner.tail.first_index().map_or(end, |first| first.min(end));
             }
             let reader = Reader::new(&self.index);
+            let before = out.len();
             let read = reader.entries(group.id, next, disk_end, bytes_max, &mut bytes, &mut out);
             let reached = out.last().map_or(from, |entry| entry.index + 1);
             let inner = group.lock();
             if inner.truncations != truncations {
                 continue;
+            }
+            let is_stale = |entry: &Entry| {
+                let expected = inner.state.term_at(entry.index);
+                expected.is_some_and(|term| term != entry.term)
+            };
+            if let Some(stale) = out[before..].iter().position(is_stale) {
+                let Entry { index, term, .. } = out[before + stale];
+                out.truncate(before + stale);
+                if !out.is_empty() {
+                    return Ok(out);
+                }
+                let reason = format!("it is a truncated entry of term {term}");
+                return Err(reader.damaged(group.id, index, reason));
             }
             if read.is_err() && next < inner.state.first_index() {
                 // It was purged meanwhile, and where it was is used again.
@@ -450,6 +484,18 @@ impl Preread {
     /// Whether no entry was truncated or purged since it was read.
     fn is_current(&self, inner: &Inner) -> bool {
         (self.truncations, self.purged) == (inner.truncations, inner.state.purged)
+    }
+}
+
+/// The garbage of `count` deleted entries of a log with `payload_bytes`, at most.
+fn entries_garbage(count: u64, payload_bytes: u64) -> Garbage {
+    let inline = count
+        .saturating_mul(PLACED_BYTES_MIN as u64)
+        .min(payload_bytes);
+    Garbage {
+        table_bytes: inline.saturating_add(count.saturating_mul(RECORD_OVERHEAD_BYTES as u64)),
+        payload_bytes,
+        has_drop: false,
     }
 }
 

@@ -1,10 +1,12 @@
 //! The interface of the store: many logs on one disk.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::durations::DurationCounts;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::ledger::Ledger;
 use crate::log::SharedLog;
 use crate::scrub::{ScrubCursor, ScrubStep};
 
@@ -21,10 +23,8 @@ pub struct StoreActivity {
     pub unflushed_bytes: u64,
     /// Bytes of the journal's files.
     pub journal_bytes: u64,
-    /// Bytes that were written again, to make room in them.
+    /// Bytes that garbage collection has moved.
     pub gathered_bytes: u64,
-    /// Bytes of files that are used again before new ones are made.
-    pub reusable_bytes: u64,
 }
 
 /// Storage for many logs.
@@ -40,6 +40,22 @@ pub trait LogStore: Send + Sync + 'static {
 
     /// Returns the current load.
     fn activity(&self) -> StoreActivity;
+
+    /// The ledger of the store's disk. `None` for a store without a disk.
+    fn ledger(&self) -> Option<&Arc<Ledger>> {
+        None
+    }
+
+    /// Updates the ledger from the file system. May block.
+    fn measure_space(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Takes the corrupt entries that garbage collection has met. Each is a
+    /// [`StorageError::Corrupt`], and keeps its segment in use until [`crate::Write::Repair`].
+    fn take_corrupt_entries(&self) -> Vec<StorageError> {
+        Vec::new()
+    }
 
     /// Whether no call ever waits for a device or another thread. Callers then need no thread of
     /// their own for those that may block.

@@ -8,11 +8,12 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use drave_storage::{Entry, GroupId, SharedLog, SharedStore, StorageError, Unpoisoned, Write};
+use drave_storage::{
+    Entry, GroupId, Priority, SharedLog, SharedStore, StorageError, Unpoisoned, Write,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -100,24 +101,17 @@ pub(crate) struct Repairs {
     transport: Arc<Transport>,
     runtime: Handle,
     answers: Semaphore,
-    /// Bytes that the disk still has room for; set again whenever it is checked.
-    append_budget: Arc<AtomicU64>,
     state: Mutex<State>,
 }
 
 impl Repairs {
     /// Must be called within the runtime that is to run the repairs.
-    pub(crate) fn new(
-        store: SharedStore,
-        transport: Arc<Transport>,
-        append_budget: Arc<AtomicU64>,
-    ) -> Arc<Repairs> {
+    pub(crate) fn new(store: SharedStore, transport: Arc<Transport>) -> Arc<Repairs> {
         Arc::new(Repairs {
             store,
             transport,
             runtime: Handle::current(),
             answers: Semaphore::new(REPAIR_READS_MAX),
-            append_budget,
             state: Mutex::default(),
         })
     }
@@ -242,14 +236,10 @@ impl Repairs {
         }
     }
 
-    /// Takes the bytes of entries from the budget for the disk. Returns `false` if they exceed it.
-    fn take_append_budget(&self, entries: &[Entry]) -> bool {
-        let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-        let less = |budget: u64| budget.checked_sub(bytes as u64);
-        let budget = &self.append_budget;
-        budget
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, less)
-            .is_ok()
+    /// Takes the disk space for entries. A repair lets garbage collection free the old segment.
+    fn take_space(&self, entries: &[Entry]) -> bool {
+        let bytes: usize = entries.iter().map(Entry::weight).sum();
+        (self.store.ledger()).is_none_or(|ledger| ledger.take(Priority::Cleaning, bytes as u64))
     }
 
     /// Repairs a damaged entry, and returns when it should be read again. Fails when the group is closed or
@@ -412,7 +402,7 @@ impl Task {
             let Some(last) = entries.last().map(|entry| entry.index) else {
                 continue;
             };
-            if !self.repairs.take_append_budget(&entries) {
+            if !self.repairs.take_space(&entries) {
                 return Err(Obstacle::DiskFull);
             }
             if self.write(entries).await.is_ok() && self.damaged_at(index).await.is_none() {

@@ -3,13 +3,12 @@
 //! It owns every task of this crate; [`RaftNode::shutdown`] ends them.
 
 use std::any::TypeId;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use drave_storage::{DataDirectory, GroupId, SharedStore, Unpoisoned};
+use drave_storage::{DataDirectory, GroupId, SharedStore, StorageError, Unpoisoned};
 use futures_util::future::BoxFuture;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
@@ -139,15 +138,13 @@ impl RaftNode {
         };
         let transport =
             Transport::start(transport_config, config.listener, sync_age, inbound).await?;
-        let append_budget = Arc::new(AtomicU64::new(u64::MAX));
         let inner = Arc::new(NodeInner {
             replica: config.replica,
             leaders: Arc::default(),
-            repairs: Repairs::new(store.clone(), transport.clone(), append_budget.clone()),
+            repairs: Repairs::new(store.clone(), transport.clone()),
             commit_notes: Arc::default(),
             activity: Arc::default(),
             pasts: Arc::default(),
-            append_budget,
             transport,
             elections: Arc::default(),
             store,
@@ -255,6 +252,12 @@ impl RaftNode {
     /// one.
     pub fn group_of<M: StateMachine>(&self, group: GroupId) -> Option<Group<M>> {
         self.group(group).map(Group::of)
+    }
+
+    /// Starts to repair the entry that a [`StorageError::Corrupt`] names from another replica. Does
+    /// nothing for other errors, for a closed group, or while the group's previous repair runs.
+    pub fn repair(&self, corrupt: &StorageError) {
+        self.inner.repairs.start(corrupt);
     }
 
     /// Groups that this node leads and serves.
@@ -424,12 +427,6 @@ impl RaftNode {
     /// after all were down.
     pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         self.inner.transport.note_registrations(nodes).await;
-    }
-
-    /// Sets how many bytes of records the disk has room for. Larger appends of other nodes are
-    /// dropped beyond that, to be sent again; small ones are always taken.
-    pub fn set_append_budget(&self, bytes: u64) {
-        self.inner.append_budget.store(bytes, Ordering::Release);
     }
 
     /// Sets how fast replicas that catch up get entries from the groups that are led here.

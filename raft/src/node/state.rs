@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
@@ -44,9 +43,6 @@ pub(crate) struct NodeInner {
     pub(crate) commit_notes: Arc<CommitNotes>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) pasts: Arc<Pasts>,
-    /// Bytes of records that may still be taken from other nodes; set again whenever the disk is
-    /// checked.
-    pub(crate) append_budget: Arc<AtomicU64>,
     pub(crate) learner_pace: Arc<LearnerPace>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
     /// Counts the open groups; see [`crate::machine::apply::CheckpointPolicy`].

@@ -4,12 +4,11 @@
 //! peer stay in order: each such stream has a feed, a task that lives while appends arrive.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_storage::{GroupId, Unpoisoned};
+use drave_storage::{GroupId, Priority, Unpoisoned};
 use futures_util::StreamExt;
 use openraft::StoredMembership;
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
@@ -19,7 +18,10 @@ use tracing::{debug, warn};
 
 use crate::codec;
 use crate::config::Types;
-use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, BULK_APPEND_BYTES_MIN};
+use crate::limits::{
+    APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, BULK_APPEND_BYTES_MIN, RECORDS_APPEND_BYTES_MIN,
+    SMALL_ENTRIES_EXTRA_BYTES,
+};
 use crate::log::entry::decode_membership;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
@@ -353,7 +355,7 @@ impl Inbound for Receiver {
             return;
         };
         match message.kind {
-            kind::APPEND if group.purged_by_owner && !take_append_budget(&node, &message) => {
+            kind::APPEND if group.purged_by_owner && !take_space(&node, &message) => {
                 debug!(%from, group = %group.id, "append refused, the disk is full");
             }
             kind::APPEND => self.on_append(&group, from, &message, reply),
@@ -392,16 +394,18 @@ impl Inbound for Receiver {
     }
 }
 
-/// Takes the bytes of an append from the budget for the disk. Returns whether it may be written.
-/// Small appends always may, as may those of groups that purge themselves: the command that frees
-/// space may be on its way to one.
-fn take_append_budget(node: &NodeInner, message: &Message) -> bool {
+/// Takes the disk space for an append to a partition. Returns whether it may be written. Smaller
+/// appends may use more of the reserve, since the command that frees space may be among them.
+fn take_space(node: &NodeInner, message: &Message) -> bool {
     let bytes = message.payload.iter().map(Bytes::len).sum::<usize>() as u64;
-    let less = |budget: u64| budget.checked_sub(bytes);
-    let taken = node
-        .append_budget
-        .fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
-    bytes < BULK_APPEND_BYTES_MIN || taken.is_ok()
+    let priority = match bytes {
+        ..RECORDS_APPEND_BYTES_MIN => return true,
+        RECORDS_APPEND_BYTES_MIN..BULK_APPEND_BYTES_MIN => Priority::Control,
+        _ => Priority::Replication,
+    };
+    // Small entries are written to the journal and to a table, each time with a key.
+    let cost = bytes + bytes.min(SMALL_ENTRIES_EXTRA_BYTES);
+    (node.store.ledger()).is_none_or(|ledger| ledger.take(priority, cost))
 }
 
 fn on_leaderships(node: &NodeInner, from: ReplicaId, message: &Message) {

@@ -7,9 +7,12 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
+#include <cstdint>
 #include <deque>
 #include <memory>
 #include <mutex>
@@ -57,6 +60,8 @@ class DeletedFiles {
   static constexpr std::chrono::microseconds kPause{20'000};
   // With so many bytes more, it goes twice as fast, with twice as many three times: whoever deletes fast needs the space soon.
   static constexpr off_t kBytesForDouble = 512 << 20;
+  // A disk with this much free space, or with a third of its size, is not short of space.
+  static constexpr uint64_t kAmpleBytes = uint64_t{8} << 30;
 
   struct File {
     std::string name;
@@ -76,7 +81,7 @@ class DeletedFiles {
         struct stat status;
         is_cut = fstat(file, &status) == 0 && status.st_size > kStepBytes &&
                  ftruncate(file, status.st_size - kStepBytes) == 0;
-        std::this_thread::sleep_for(Pause());
+        std::this_thread::sleep_for(Pause(file));
       }
       if (file >= 0) {
         close(file);
@@ -87,8 +92,17 @@ class DeletedFiles {
     }
   }
 
-  std::chrono::microseconds Pause() {
+  // There is no pause when the disk is short of space: compactions write faster than this frees.
+  std::chrono::microseconds Pause(int file) {
+    struct statvfs disk;
+    bool is_measured = fstatvfs(file, &disk) == 0;
     std::lock_guard<std::mutex> lock(mutex_);
+    if (is_measured) {
+      uint64_t ample = std::min<uint64_t>(disk.f_blocks * disk.f_frsize / 3, kAmpleBytes);
+      if (disk.f_bavail * disk.f_frsize < ample + bytes_) {
+        return {};
+      }
+    }
     return kPause * kBytesForDouble / (kBytesForDouble + bytes_);
   }
 

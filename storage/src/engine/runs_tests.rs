@@ -176,9 +176,14 @@ fn tables_survive_the_end_of_the_process() {
     engine.flush().unwrap();
     let files = |folder: &str| fs::read_dir(directory.path().join(folder)).unwrap();
     fs::create_dir_all(copy.path().join("rocksdb")).unwrap();
+    fs::create_dir_all(copy.path().join("journal")).unwrap();
     fs::create_dir_all(copy.path().join("new-tables")).unwrap();
     fs::write(copy.path().join("new-tables/7-1-0.sst"), b"half a table").unwrap();
-    for file in files("").chain(files("rocksdb")).map(Result::unwrap) {
+    for file in ["", "journal", "rocksdb"]
+        .into_iter()
+        .flat_map(files)
+        .map(Result::unwrap)
+    {
         let name = file
             .path()
             .strip_prefix(directory.path())

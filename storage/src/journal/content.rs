@@ -4,7 +4,7 @@ use super::Place;
 use crate::group_id::GroupId;
 
 /// Kind, group, index, bytes and checksum of the payload.
-const CONTENT_BYTES: usize = 1 + 8 + 8 + 4 + 4;
+pub(super) const CONTENT_BYTES: usize = 1 + 8 + 8 + 4 + 4;
 
 /// What a record means for the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

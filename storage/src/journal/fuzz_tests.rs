@@ -6,8 +6,7 @@ use std::sync::LazyLock;
 use proptest::prelude::*;
 
 use super::content;
-use super::tests::{SEGMENT_BYTES, START, open, replayed, write};
-use super::*;
+use super::tests::{START, journal_at, open, replayed, write};
 use crate::fuzz_tests::corpus;
 
 const RECORDS: u64 = 70;
@@ -15,7 +14,7 @@ const RECORDS: u64 = 70;
 /// The files of a journal.
 static SEGMENTS: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
     let folder = tempfile::tempdir().unwrap();
-    let mut journal = Journal::new(open(folder.path()), START, SEGMENT_BYTES);
+    let mut journal = journal_at(open(folder.path()), START);
     write(&mut journal, 0..RECORDS);
     let files = 0..journal.end().segment;
     let path = |file| folder.path().join(format!("{file:06}.journal"));

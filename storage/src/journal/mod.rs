@@ -13,16 +13,19 @@
 //! | --- | --- | --- |
 //! | writing or syncing a record | a part of it, at the end of the last segment | ends there: nobody was told that it is durable |
 //! | changing the database | a record that the database lacks, wholly or in part | applies it again: all changes from that position on, in order, come to the same end |
-//! | beginning a segment | a file with no header, a torn one, or that of its last use | takes it for free |
-//! | giving a segment free | its file as it was; the database does not refer to it | finds nothing alive in it |
+//! | a sync that fails | a record in the page cache that may not be on the disk | writes it again and syncs it before it is applied |
+//! | beginning a segment | an empty file, or one with the header of its last use | takes it for a spare file |
+//! | freeing a segment or a part of it | a file to which only the flushed database refers | replays the deletions and moves, and finds nothing live in it |
 //!
-//! A record in the middle that can't be read is damage, and so is a segment that is missing: each segment says where the one
-//! before it ended, and the watermark ([`crate::watermark`]) how far the journal was synced.
+//! An unreadable record is corruption if a sound record or another segment follows it, or if the
+//! watermark ([`crate::watermark`]) is beyond it. A missing segment with live payloads is corruption too.
 //!
 //! Of the disk is assumed: what fdatasync has reported stays, and a write to a page leaves those of its bytes as they were that
 //! it does not change. Bytes of a former use are never taken for new ones, since checksums begin with a segment's own random seed.
 
+mod ballast;
 mod content;
+mod device;
 mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
@@ -34,6 +37,8 @@ mod replay;
 mod segment;
 mod segments;
 #[cfg(test)]
+pub(crate) mod simulated_device;
+#[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod tests;
 
@@ -42,10 +47,15 @@ use std::sync::Arc;
 
 use segment::Segment;
 
+use crate::planted_bugs::SKIP_HEADER_SYNC;
+
+pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
-pub(crate) use occupancy::{Held, Occupancy};
+pub(crate) use device::{Device, FileSystem};
+pub(crate) use occupancy::{Held, Occupancy, Victim};
 pub(crate) use record::{Place, ReadRecord, Record};
 pub(crate) use replay::{Applier, Replayed, replay};
+pub(crate) use segment::RECORDS_START;
 pub(crate) use segments::Segments;
 
 /// A place between two records. Later ones are greater.
@@ -76,6 +86,7 @@ const PAGE_BYTES: usize = 4096;
 /// The end of the journal, where one thread writes.
 pub(crate) struct Journal {
     segments: Arc<Segments>,
+    ballast: Arc<Ballast>,
     /// A process writes only to segments that it has begun.
     current: Option<Arc<Segment>>,
     end: Position,
@@ -85,9 +96,15 @@ pub(crate) struct Journal {
 
 impl Journal {
     /// Goes on at `end`.
-    pub(crate) fn new(segments: Arc<Segments>, end: Position, segment_bytes: u32) -> Journal {
+    pub(crate) fn new(
+        segments: Arc<Segments>,
+        ballast: Arc<Ballast>,
+        end: Position,
+        segment_bytes: u32,
+    ) -> Journal {
         Journal {
             segments,
+            ballast,
             current: None,
             end,
             segment_bytes,
@@ -103,14 +120,24 @@ impl Journal {
     pub(crate) fn record<'a>(&mut self, bytes: usize) -> io::Result<Record<'a>> {
         let has_room = self.end.offset as usize + bytes <= self.segment_bytes as usize;
         if self.current.is_none() || !has_room {
-            let segment = self.segments.begin(self.end)?;
-            self.end = Position {
-                segment: segment.number,
-                offset: segment::RECORDS_START,
-            };
-            self.current = Some(segment);
+            self.roll()?;
         }
         Ok(Record::at(self.end))
+    }
+
+    /// Completes the current segment and begins the next one. Its header is durable on return, so
+    /// the watermark may name the new end, and a file with records always has a valid header.
+    pub(crate) fn roll(&mut self) -> io::Result<()> {
+        let segment = self.ballast.retry(|| self.segments.begin(self.end))?;
+        if !SKIP_HEADER_SYNC.is_planted() {
+            segment.sync()?;
+        }
+        self.end = Position {
+            segment: segment.number,
+            offset: RECORDS_START,
+        };
+        self.current = Some(segment);
+        Ok(())
     }
 
     /// Writes a record behind the last one, with its changes to the database.
@@ -118,24 +145,24 @@ impl Journal {
         let segment = self.current.as_ref().expect("the record began in it");
         assert_eq!(record.start(), self.end, "records are written in order");
         let (header, contents) = record.frame(segment.seed, changes)?;
-        let mut slices = Vec::with_capacity(record.payloads().len() + 3);
-        slices.push(IoSlice::new(&header));
-        slices.extend(
-            record
-                .payloads()
-                .iter()
-                .map(|payload| IoSlice::new(payload)),
-        );
-        slices.extend([&contents, changes].map(IoSlice::new));
-        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        let parts = || {
+            let payloads = record.payloads().iter().copied();
+            std::iter::once(&header[..])
+                .chain(payloads)
+                .chain([&contents[..], changes])
+        };
+        let bytes: usize = parts().map(<[u8]>::len).sum();
         let end = u32::try_from(self.end.offset as usize + bytes)
             .map_err(|_| io::Error::other("a record has more than 4 GiB"))?;
         segment.allocate(end, self.segment_bytes)?;
         // Whole pages, or the system reads from the disk what a former use of the file has left in the last one.
         let page_end = u64::from(end).next_multiple_of(PAGE_BYTES as u64);
-        let rest = page_end.min(segment.bytes()) - u64::from(end);
-        slices.push(IoSlice::new(&[0; PAGE_BYTES][..rest as usize]));
-        segment.write(self.end.offset, &mut slices)?;
+        let padding =
+            &[0; PAGE_BYTES][..(page_end.min(segment.length()) - u64::from(end)) as usize];
+        self.ballast.retry(|| {
+            let mut slices: Vec<_> = parts().chain([padding]).map(IoSlice::new).collect();
+            segment.write(self.end.offset, &mut slices)
+        })?;
         self.segments.reads.written(bytes);
         self.end.offset = end;
         Ok(())

@@ -6,17 +6,23 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
-use super::{Content, Position};
+use super::{Content, Position, RECORDS_START};
 use crate::group_id::GroupId;
+use crate::ledger::Pressure;
+use crate::limits::ENTRY_DISK_OVERHEAD_BYTES;
 use crate::planted_bugs::REUSE_SEGMENTS_EARLY;
 
 /// Group, first and last index, bytes.
 const HELD_BYTES: usize = 4 * 8;
-/// A segment is worth being gathered if at least one byte in so many of its file is of no use …
+/// The payloads of a segment are moved if at least one byte in this many of its file is dead …
 const DEAD_FRACTION_MIN: u64 = 4;
-/// … and so is at least one byte in so many of all segments.
+/// … and, while the disk has space, at least one byte in this many of all segments.
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
+/// Under pressure, a segment is examined again when one more byte in this many may be dead. Under
+/// critical pressure, that is also enough to move its payloads.
+const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
 
 /// Payloads of one group in one segment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +31,7 @@ pub(crate) struct Held {
     pub(crate) first: u64,
     /// No entry has a greater one.
     pub(crate) last: u64,
+    /// Bytes in the journal, with overhead.
     bytes: u64,
 }
 
@@ -38,38 +45,93 @@ struct Deleted {
 }
 
 impl Deleted {
-    fn includes(self, segment: u32, held: &Held) -> bool {
+    /// The part of `held` that is not deleted. Its bytes are an estimate, but never zero.
+    fn rest_of(self, segment: u32, held: Held) -> Option<Held> {
         let end = if REUSE_SEGMENTS_EARLY.is_planted() {
             held.first
         } else {
             held.last
         };
-        self.before.is_some_and(|before| end < before) || segment < self.segment
+        let first = held.first.max(self.before.unwrap_or(0));
+        if end < first || segment < self.segment {
+            return None;
+        }
+        let count = |first: u64| u128::from(held.last - first) + 1;
+        let bytes = u128::from(held.bytes) * count(first) / count(held.first);
+        Some(Held {
+            first,
+            last: held.last,
+            bytes: (bytes as u64).max(1),
+        })
     }
 }
 
 /// What is known of a segment without reading who is in it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// Bytes of payloads that are needed; `None`: nobody has looked since the start.
+    /// Estimate of the live bytes. Zero is exact. `None`: not estimated since the startup.
     live: Option<u64>,
-    /// How many deletions there were when somebody looked.
+    /// Number of deletions at the time of the estimate.
     deletions: u64,
-    /// This process can't gather it.
-    is_left: bool,
-    /// All that was needed in it is elsewhere now.
-    is_moved: bool,
+    examined: Option<Examined>,
+    /// Garbage collection has met corruption in it and leaves it alone for now.
+    is_pinned: bool,
+}
+
+/// The result of looking up every payload of a segment in the index.
+#[derive(Clone, Copy, Debug)]
+struct Examined {
+    live: u64,
+    /// The estimate at that time.
+    estimate: u64,
 }
 
 impl Known {
-    /// How many of the `bytes` of its file are of no use.
+    fn is_empty(&self) -> bool {
+        self.live == Some(0) || self.examined.is_some_and(|it| it.live == 0)
+    }
+
+    /// Estimated bytes that were deleted since the segment was examined.
+    fn unexamined(&self) -> Option<u64> {
+        Some(self.examined?.estimate.saturating_sub(self.live?))
+    }
+
+    /// How many of the `bytes` of its file are dead.
     fn dead(&self, bytes: u64) -> u64 {
-        let live = match self.live {
-            _ if self.is_moved => 0,
-            Some(live) => live,
-            None => bytes,
+        let live = match (self.examined, self.live) {
+            (Some(examined), _) => examined.live.saturating_sub(self.unexamined().unwrap_or(0)),
+            (None, live) => live.unwrap_or(bytes),
         };
-        bytes.saturating_sub(live)
+        Victim::gain(bytes, live)
+    }
+}
+
+/// A segment that garbage collection should work on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Victim {
+    pub(crate) segment: u32,
+    /// Whether its payloads may be moved. Otherwise holes are tried first.
+    pub(crate) may_move: bool,
+}
+
+impl Victim {
+    /// Bytes that moving `live` bytes out of a file of `bytes` frees. The header and the last
+    /// partial page do not count, because the destination has them too.
+    pub(crate) fn gain(bytes: u64, live: u64) -> u64 {
+        let unavoidable = if live == 0 {
+            0
+        } else {
+            2 * u64::from(RECORDS_START)
+        };
+        bytes.saturating_sub(live + unavoidable)
+    }
+
+    /// Whether freeing `dead` of `bytes` is worth moving the rest.
+    pub(crate) fn is_worth_moving(dead: u64, bytes: u64, pressure: Pressure) -> bool {
+        match pressure {
+            Pressure::None | Pressure::Tight => dead * DEAD_FRACTION_MIN >= bytes,
+            Pressure::Critical => dead * DEAD_FRACTION_MIN_PRESSED >= bytes,
+        }
     }
 }
 
@@ -165,9 +227,10 @@ impl Occupancy {
                     });
                     held.first = held.first.min(index);
                     held.last = held.last.max(index);
-                    held.bytes += u64::from(place.bytes);
+                    let bytes = u64::from(place.bytes) + ENTRY_DISK_OVERHEAD_BYTES;
+                    held.bytes += bytes;
                     if let Some(live) = &mut known.live {
-                        *live += u64::from(place.bytes);
+                        *live += bytes;
                     }
                 }
                 Content::Purged(group, index) => {
@@ -191,7 +254,7 @@ impl Occupancy {
         let complete = self.segments.range(..self.position.segment);
         let unseen = complete.filter(|(_, known)| {
             let is_seen = known.live.is_some() && known.deletions == self.deletions;
-            !is_seen && !known.is_moved
+            !is_seen && !known.is_empty()
         });
         let oldest = unseen.min_by_key(|(_, known)| (known.live.is_some(), known.deletions));
         oldest.map(|(number, _)| *number)
@@ -226,13 +289,15 @@ impl Occupancy {
 
     /// Who still has payloads in a segment, of those `stored`.
     pub(crate) fn live_in(&self, segment: u32, stored: &[u8]) -> Vec<(GroupId, Held)> {
-        let is_live = |(group, held): &(GroupId, Held)| {
-            let deleted = self.deleted.get(group).copied().unwrap_or_default();
-            !deleted.includes(segment, held)
-        };
-        let mut live: Vec<_> = decode(stored).filter(is_live).collect();
+        let rest = |(group, held)| Some((group, self.rest_of(group, segment, held)?));
+        let mut live: Vec<_> = decode(stored).filter_map(rest).collect();
         live.sort_unstable_by_key(|(group, _)| *group);
         live
+    }
+
+    fn rest_of(&self, group: GroupId, segment: u32, held: Held) -> Option<Held> {
+        let deleted = self.deleted.get(&group).copied().unwrap_or_default();
+        deleted.rest_of(segment, held)
     }
 
     /// Notes who has payloads in a segment, when there had been so many deletions.
@@ -246,7 +311,7 @@ impl Occupancy {
     /// Segments before `number` in which nobody has anything.
     pub(crate) fn empty_before(&self, number: u32) -> Vec<u32> {
         let segments = self.segments.range(..number);
-        let empty = segments.filter(|(_, known)| known.is_moved || known.live == Some(0));
+        let empty = segments.filter(|(_, known)| known.is_empty());
         empty.map(|(number, _)| *number).collect()
     }
 
@@ -256,41 +321,83 @@ impl Occupancy {
         self.written.remove(&segment);
     }
 
-    /// Bytes of all segments before `number`, and how many of them are of no use. `bytes_of` is how long the file of a segment is.
-    pub(crate) fn dead(&self, number: u32, bytes_of: impl Fn(u32) -> u64) -> (u64, u64) {
-        let segments = self.segments.range(..number);
+    /// Bytes of the segments in a range, and how many of them are dead. `bytes_of` returns the
+    /// size of a segment's file.
+    pub(crate) fn dead(&self, numbers: Range<u32>, bytes_of: impl Fn(u32) -> u64) -> (u64, u64) {
+        let segments = self.segments.range(numbers);
         segments.fold((0, 0), |(all, all_dead), (number, known)| {
             let bytes = bytes_of(*number);
             (all + bytes, all_dead + known.dead(bytes))
         })
     }
 
-    /// The segment before `number` whose file has the most room for little that is moved, if too much room is lost in all.
-    pub(crate) fn to_gather(&self, number: u32, bytes_of: impl Fn(u32) -> u64) -> Option<u32> {
-        let (all, all_dead) = self.dead(number, &bytes_of);
-        if all_dead * ALL_DEAD_FRACTION_MIN < all {
+    /// Dead bytes in the segment that is being written.
+    pub(crate) fn dead_in_current(&self) -> u64 {
+        let Position { segment, offset } = self.position;
+        let groups = self.written.get(&segment).into_iter().flatten();
+        let live = groups.filter_map(|(group, held)| self.rest_of(*group, segment, *held));
+        let live: u64 = live.map(|held| held.bytes).sum();
+        u64::from(offset.saturating_sub(RECORDS_START)).saturating_sub(live)
+    }
+
+    /// The segment before `number` that frees the most space for the least work.
+    pub(crate) fn victim(
+        &self,
+        number: u32,
+        pressure: Pressure,
+        bytes_of: impl Fn(u32) -> u64,
+    ) -> Option<Victim> {
+        let (all, all_dead) = self.dead(0..number, &bytes_of);
+        if pressure == Pressure::None && all_dead * ALL_DEAD_FRACTION_MIN < all {
             return None;
         }
-        let segments = self.segments.range(..number);
-        let gathered = segments.filter(|(_, known)| !known.is_left && !known.is_moved);
-        let worth = gathered.filter_map(|(number, known)| {
+        let ranked = self.segments.range(..number).filter_map(|(number, known)| {
             let bytes = bytes_of(*number);
             let dead = known.dead(bytes);
-            // In thousandths of the file.
-            (dead * DEAD_FRACTION_MIN >= bytes).then(|| (dead * 1_000 / bytes.max(1), *number))
+            let is_small = |part: u64| part * DEAD_FRACTION_MIN_PRESSED < bytes;
+            let may_move = pressure == Pressure::None || known.unexamined().is_some_and(is_small);
+            let is_candidate = if may_move {
+                Victim::is_worth_moving(dead, bytes, pressure)
+            } else {
+                // An estimate misses truncated entries, and those that an earlier process moved.
+                !is_small(dead) || pressure == Pressure::Critical
+            };
+            // Holes may free nothing. With half the rank, not every segment is tried before the
+            // first one is moved.
+            let rank = dead * if may_move { 2_000 } else { 1_000 } / bytes.max(1);
+            (is_candidate && !known.is_pinned && !known.is_empty()).then_some((
+                rank,
+                Reverse(*number),
+                may_move,
+            ))
         });
-        let best = worth.max_by_key(|(share, number)| (*share, Reverse(*number)));
-        best.map(|(_, number)| number)
+        let (_, Reverse(segment), may_move) = ranked.max()?;
+        Some(Victim { segment, may_move })
     }
 
-    /// Has a segment gathered no more, until the next start.
-    pub(crate) fn leave(&mut self, segment: u32) {
-        self.segments.entry(segment).or_default().is_left = true;
+    /// Notes the exact live bytes of a complete segment.
+    pub(crate) fn examined(&mut self, segment: u32, live: u64) {
+        if let Some(known) = self.segments.get_mut(&segment) {
+            let estimate = known.live.unwrap_or(live);
+            known.examined = Some(Examined { live, estimate });
+        }
     }
 
-    /// Notes that all payloads have left a segment.
-    pub(crate) fn moved_out(&mut self, segment: u32) {
-        self.segments.entry(segment).or_default().is_moved = true;
+    /// Excludes a segment from garbage collection until [`Occupancy::unpin_all`].
+    pub(crate) fn pin(&mut self, segment: u32) {
+        if let Some(known) = self.segments.get_mut(&segment) {
+            known.is_pinned = true;
+        }
+    }
+
+    pub(crate) fn has_pinned(&self) -> bool {
+        self.segments.values().any(|known| known.is_pinned)
+    }
+
+    pub(crate) fn unpin_all(&mut self) {
+        for known in self.segments.values_mut().filter(|known| known.is_pinned) {
+            (known.is_pinned, known.examined) = (false, None);
+        }
     }
 
     /// Takes what is to be stored: segments with who is in them, and the groups that were dropped.

@@ -5,6 +5,7 @@ use std::io;
 use super::segment::Segment;
 use super::{Content, Position, content};
 use crate::keys::EntryKey;
+use crate::limits::{READ_AHEAD_BYTES, RECORD_SEARCH_BYTES};
 
 /// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.
 pub(crate) const HEADER_BYTES: usize = 4 + 3 * 4;
@@ -143,7 +144,7 @@ pub(super) fn read(segment: &Segment, offset: u32) -> io::Result<Option<ReadReco
         [0, 1, 2, 3].map(|at| u32::from_be_bytes(numbers[at]));
     let start = u64::from(offset) + HEADER_BYTES as u64 + u64::from(payload_bytes);
     let end = start + u64::from(content_bytes) + u64::from(change_bytes);
-    if end > segment.bytes().min(u64::from(u32::MAX)) {
+    if end > segment.length().min(u64::from(u32::MAX)) {
         return Ok(None);
     }
     let rest = segment.read(start as u32, content_bytes as usize + change_bytes as usize)?;
@@ -161,4 +162,56 @@ pub(super) fn read(segment: &Segment, offset: u32) -> io::Result<Option<ReadReco
         changes: changes.to_vec(),
         end: end as u32,
     }))
+}
+
+/// Returns the offset of the first whole record at or after `from`. Tries every byte, since the
+/// lengths in a corrupt header cannot be trusted.
+pub(super) fn search(segment: &Segment, from: u32) -> io::Result<Option<u32>> {
+    static ZEROS: [u8; 512] = [0; 512];
+    let length = segment.length().min(u64::from(u32::MAX)) as usize;
+    let from = from as usize;
+    // The writer pads a record with zeros, so this is how a journal usually ends.
+    let is_padding =
+        segment.read(from as u32, HEADER_BYTES)?.as_deref() == Some(&ZEROS[..HEADER_BYTES]);
+    let to = if is_padding {
+        length.min(from + RECORD_SEARCH_BYTES)
+    } else {
+        length
+    };
+    // Payloads can imitate headers. The budget keeps the search linear in the size of the file.
+    let mut budget = 8 * length;
+    for start in (from..to).step_by(READ_AHEAD_BYTES) {
+        let bytes = (READ_AHEAD_BYTES + HEADER_BYTES - 1).min(length - start);
+        let bytes = segment.read(start as u32, bytes)?.unwrap_or_default();
+        let mut at = 0;
+        while at + HEADER_BYTES <= bytes.len() {
+            if bytes[at] == 0 && bytes[at..].starts_with(&ZEROS) {
+                at += ZEROS.len() - HEADER_BYTES;
+                continue;
+            }
+            // No record has 256 MiB of contents, which rules out most bytes cheaply.
+            if bytes[at + 8] < 16
+                && let Some(frame) = frame_bytes(&bytes[at..], length - start - at)
+                && frame <= budget
+            {
+                budget -= frame;
+                if read(segment, (start + at) as u32)?.is_some() {
+                    return Ok(Some((start + at) as u32));
+                }
+            }
+            at += 1;
+        }
+    }
+    Ok(None)
+}
+
+/// Bytes of contents and changes, if `header` could begin a record of at most `room` bytes.
+fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
+    let length = |at: usize| Some(u32::from_be_bytes(*header[at..].first_chunk()?) as usize);
+    let (payloads, contents, changes) = (length(4)?, length(8)?, length(12)?);
+    let is_plausible = changes > 0
+        && contents % content::CONTENT_BYTES == 0
+        && (payloads == 0 || contents > 0)
+        && HEADER_BYTES + payloads + contents + changes <= room;
+    is_plausible.then_some(contents + changes)
 }

@@ -1,10 +1,10 @@
-//! Reads the journal from a position on, as a start does.
+//! Reads the journal from a position on, as a startup does.
 
 use std::io;
 
 use super::segment::{RECORDS_START, Segment};
 use super::{Content, Position, ReadRecord, Segments, record};
-use crate::planted_bugs::STOP_REPLAY_EARLY;
+use crate::planted_bugs::{CORRUPTION_AS_TORN, STOP_REPLAY_EARLY, TRUST_PAGE_CACHE};
 
 /// How a replay ended.
 #[derive(Debug)]
@@ -15,76 +15,115 @@ pub(crate) enum Replayed {
     Damaged(String),
 }
 
-/// Who gets the records.
+/// Receives the records.
 pub(crate) trait Applier {
-    /// Applies a record that ends at `end`.
+    /// Applies a durable record that ends at `end`.
     fn apply(&mut self, record: ReadRecord, end: Position) -> io::Result<()>;
 }
 
-/// Applies every record from `from` on. What was found is on the disk afterwards.
+/// Applies every record from `from` on. The journal is known to be durable up to `synced`. A record
+/// beyond that is made durable before it is applied.
 pub(crate) fn replay(
     segments: &Segments,
     from: Position,
+    synced: Position,
     applier: &mut impl Applier,
 ) -> io::Result<Replayed> {
     let mut end = from;
-    let mut last = segments.get(from.segment);
-    if let Some(segment) = &last {
-        read(segments, segment, &mut end, applier)?;
-    }
-    while let Some(next) = segments.from(end.segment + 1) {
-        if next.previous != end {
-            return Ok(Replayed::Damaged(format!(
-                "{} follows byte {} of segment {}, but the journal ends at byte {} of segment {}",
-                next.path.display(),
-                next.previous.offset,
-                next.previous.segment,
-                end.offset,
-                end.segment
-            )));
+    let mut next = segments.from(from.segment);
+    while let Some(segment) = next {
+        if segment.number != end.segment {
+            if segment.previous != end {
+                return Ok(Replayed::Damaged(format!(
+                    "{} follows byte {} of segment {}, but the journal ends at byte {} of segment {}",
+                    segment.path.display(),
+                    segment.previous.offset,
+                    segment.previous.segment,
+                    end.offset,
+                    end.segment
+                )));
+            }
+            end = Position {
+                segment: segment.number,
+                offset: RECORDS_START,
+            };
         }
-        end = Position {
-            segment: next.number,
-            offset: RECORDS_START,
-        };
-        read(segments, &next, &mut end, applier)?;
-        last = Some(next);
-    }
-    // A process that was killed may have left the last record to the operating system.
-    if let Some(last) = last {
-        last.sync()?;
+        next = segments.from(segment.number + 1);
+        match &next {
+            Some(next) => read_complete(&segment, next.previous, &mut end, applier)?,
+            None => return read_last(segments, &segment, end, synced, applier),
+        }
     }
     Ok(Replayed::Until(end))
 }
 
-/// Applies the records of a segment from `end` on, which moves to the end of the last one.
-fn read(
-    segments: &Segments,
+/// Applies the records of a segment that another one follows, from `end` up to `limit`. Bytes
+/// beyond the limit are the rest of a torn record. A corrupt payload is repaired when it is read.
+fn read_complete(
     segment: &Segment,
+    limit: Position,
     end: &mut Position,
     applier: &mut impl Applier,
 ) -> io::Result<()> {
-    // What lies behind the place where the next segment was begun is the rest of a torn record.
-    let limit = (segments.from(segment.number + 1))
-        .filter(|next| next.previous.segment == segment.number)
-        .map(|next| next.previous.offset);
-    while limit.is_none_or(|limit| end.offset < limit)
+    while *end < limit
         && let Some(record) = record::read(segment, end.offset)?
     {
-        // Only the last record can be torn. In another one a payload was damaged later, and is repaired like any other.
-        let is_last =
-            || io::Result::Ok(limit.is_none() && record::read(segment, record.end)?.is_none());
-        let is_torn = STOP_REPLAY_EARLY.is_planted() || !has_payloads(segments, &record)?;
-        if is_torn && is_last()? {
-            break;
-        }
-        *end = Position {
-            segment: segment.number,
-            offset: record.end,
-        };
+        end.offset = record.end;
         applier.apply(record, *end)?;
     }
     Ok(())
+}
+
+/// Applies the records of the last segment. Only its last record can be torn or not yet durable,
+/// because no record is written before the previous one is synced.
+fn read_last(
+    segments: &Segments,
+    segment: &Segment,
+    mut end: Position,
+    synced: Position,
+    applier: &mut impl Applier,
+) -> io::Result<Replayed> {
+    let persist = |range| match TRUST_PAGE_CACHE.is_planted() {
+        false => segment.persist(range),
+        _ => segment.sync(),
+    };
+    if synced.segment < segment.number {
+        persist(0..RECORDS_START)?;
+    }
+    let mut next = record::read(segment, end.offset)?;
+    while let Some(record) = next {
+        next = record::read(segment, record.end)?;
+        let record_end = Position {
+            offset: record.end,
+            ..end
+        };
+        if next.is_none() && STOP_REPLAY_EARLY.is_planted() {
+            return Ok(Replayed::Until(end));
+        }
+        if next.is_none() && record_end > synced {
+            persist(end.offset..record.end)?;
+            // The page cache may have dropped the record since it was read.
+            if record::read(segment, end.offset)?.is_none() || !has_payloads(segments, &record)? {
+                return ended(segment, end, record.end);
+            }
+        }
+        end = record_end;
+        applier.apply(record, end)?;
+    }
+    ended(segment, end, end.offset)
+}
+
+/// Judges the bytes at `end`, which are not a whole record: a sound record from `later` on proves
+/// that they once were.
+fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
+    match record::search(segment, later)? {
+        Some(sound) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
+            "the record at byte {} of {} is corrupt, and a sound record follows at byte {sound}",
+            end.offset,
+            segment.path.display()
+        ))),
+        _ => Ok(Replayed::Until(end)),
+    }
 }
 
 /// Whether all payloads of a record are as they were written.

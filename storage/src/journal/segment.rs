@@ -1,18 +1,18 @@
 //! One file of the journal.
 
-use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::unix::fs::FileExt;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
 use uuid::Uuid;
 
-use super::Position;
+use super::device::{Device, DeviceFile, FileSize, is_out_of_space};
 use super::disk_reads::DiskReads;
+use super::{PAGE_BYTES, Position};
+use crate::limits::SEGMENT_ALLOCATION_BYTES;
+use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
 use crate::poison::Unpoisoned;
 
 /// Includes the version.
@@ -21,11 +21,10 @@ const MAGIC: [u8; 8] = *b"DRAVEJR1";
 const HEADER_BYTES: usize = 8 + 4 + 4 + 4 + 16 + 4;
 /// Where the first record begins: no later write touches the page with the header.
 pub(crate) const RECORDS_START: u32 = 4096;
-/// Blocks are allocated so many bytes at a time, so that a store with little in it stays small.
-const ALLOCATED_BYTES: u64 = 4 << 20;
+
+type Header = [u8; HEADER_BYTES];
 
 /// A segment, in this use of its file.
-#[derive(Debug)]
 pub(crate) struct Segment {
     /// Segments are numbered from 1 in the order of writing.
     pub(crate) number: u32,
@@ -34,51 +33,111 @@ pub(crate) struct Segment {
     /// What the checksums of its records begin with.
     pub(crate) seed: u32,
     pub(crate) path: PathBuf,
+    device: Arc<dyn Device>,
     /// `None`: it is opened for each read.
-    file: RwLock<Option<Arc<File>>>,
-    allocated: AtomicU64,
+    file: RwLock<Option<Arc<dyn DeviceFile>>>,
+    length: AtomicU64,
+    /// Bytes within the length that do not occupy the disk.
+    hole_bytes: AtomicU64,
+}
+
+/// What a file in the journal's directory holds.
+pub(super) enum Found {
+    Segment(Segment),
+    /// No record. A crash interrupted the creation of the file.
+    Blank(FileSize),
+    /// Data without a valid header.
+    Unrecognized,
+}
+
+fn number_at(header: &Header, at: usize) -> u32 {
+    u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"))
+}
+
+fn is_valid(header: &Header) -> bool {
+    let checksum = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
+    header[..8] == MAGIC && checksum == number_at(header, HEADER_BYTES - 4)
+}
+
+/// Corrects one flipped bit. At this length, valid CRC-32C words differ in at least six bits.
+fn corrected(header: &Header) -> Option<Header> {
+    let flipped = (0..HEADER_BYTES * 8).map(|bit| {
+        let mut flipped = *header;
+        flipped[bit / 8] ^= 1 << (bit % 8);
+        flipped
+    });
+    flipped.into_iter().find(is_valid)
+}
+
+/// Whether a file without a valid header provably holds no record.
+fn is_blank(file: &dyn DeviceFile, length: u64) -> io::Result<bool> {
+    if length <= u64::from(RECORDS_START) {
+        return Ok(true);
+    }
+    if length > SEGMENT_ALLOCATION_BYTES {
+        return Ok(false);
+    }
+    let bytes = file.read(0, length as usize)?;
+    Ok(bytes.is_some_and(|bytes| bytes.iter().all(|byte| *byte == 0)))
 }
 
 impl Segment {
-    /// Reads the header of a file. `None` if it has no sound one.
-    pub(super) fn open(path: &Path) -> io::Result<Result<Segment, File>> {
-        let file = File::options().read(true).write(true).open(path)?;
-        let mut header = [0; HEADER_BYTES];
-        match file.read_exact_at(&mut header, 0) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Err(file)),
-            read => read?,
-        }
-        let number = |at: usize| {
-            let bytes = header[at..at + 4].try_into().expect("four bytes");
-            u32::from_be_bytes(bytes)
-        };
-        let seed = number(HEADER_BYTES - 4);
-        if header[..8] != MAGIC || crc32c::crc32c(&header[..HEADER_BYTES - 4]) != seed {
-            return Ok(Err(file));
-        }
-        Ok(Ok(Segment {
-            number: number(8),
+    fn new(
+        device: &Arc<dyn Device>,
+        file: Arc<dyn DeviceFile>,
+        path: PathBuf,
+        header: &Header,
+    ) -> io::Result<Segment> {
+        let size = file.size()?;
+        Ok(Segment {
+            number: number_at(header, 8),
             previous: Position {
-                segment: number(12),
-                offset: number(16),
+                segment: number_at(header, 12),
+                offset: number_at(header, 16),
             },
-            seed,
-            path: path.to_owned(),
-            allocated: AtomicU64::new(file.metadata()?.len()),
-            file: RwLock::new(Some(Arc::new(file))),
-        }))
+            seed: number_at(header, HEADER_BYTES - 4),
+            path,
+            device: device.clone(),
+            file: RwLock::new(Some(file)),
+            length: AtomicU64::new(size.length),
+            hole_bytes: AtomicU64::new(size.length - size.allocated),
+        })
     }
 
-    /// Begins a new use of a file. The header is durable with the first record.
+    /// Reads the header of a file, and repairs a single flipped bit in it.
+    pub(super) fn open(device: &Arc<dyn Device>, path: &Path) -> io::Result<Found> {
+        let file = device.open(path)?;
+        let read = file.read(0, HEADER_BYTES)?;
+        let mut header: Header = (read.and_then(|bytes| bytes.try_into().ok())).unwrap_or([0; _]);
+        if !is_valid(&header) {
+            let size = file.size()?;
+            if REUSE_UNRECOGNIZED_FILES.is_planted() {
+                return Ok(Found::Blank(size));
+            }
+            match corrected(&header) {
+                Some(corrected) => header = corrected,
+                None if is_blank(&*file, size.length)? => return Ok(Found::Blank(size)),
+                None => return Ok(Found::Unrecognized),
+            }
+            file.write(0, &mut [IoSlice::new(&header)])?;
+            file.sync()?;
+            tracing::warn!(
+                path = %path.display(),
+                "a flipped bit in the header of a journal segment is repaired; check the disk"
+            );
+        }
+        Segment::new(device, file, path.to_owned(), &header).map(Found::Segment)
+    }
+
+    /// Begins a new use of a file. The caller syncs the header before it writes a record.
     pub(super) fn begin(
-        file: File,
+        device: &Arc<dyn Device>,
+        file: Arc<dyn DeviceFile>,
         path: PathBuf,
         number: u32,
         previous: Position,
     ) -> io::Result<Segment> {
-        // All of its page: see [`super::Journal::write`].
-        let mut page = [0; RECORDS_START as usize];
-        let header = &mut page[..HEADER_BYTES];
+        let mut header = [0; HEADER_BYTES];
         header[..8].copy_from_slice(&MAGIC);
         header[8..12].copy_from_slice(&number.to_be_bytes());
         header[12..16].copy_from_slice(&previous.segment.to_be_bytes());
@@ -86,21 +145,20 @@ impl Segment {
         header[20..36].copy_from_slice(Uuid::new_v4().as_bytes());
         let seed = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
         header[HEADER_BYTES - 4..].copy_from_slice(&seed.to_be_bytes());
-        file.write_all_at(&page, 0)?;
-        Ok(Segment {
-            number,
-            previous,
-            seed,
-            path,
-            allocated: AtomicU64::new(file.metadata()?.len()),
-            file: RwLock::new(Some(Arc::new(file))),
-        })
+        // All of its page: see [`super::Journal::write`].
+        let mut page = [0; RECORDS_START as usize];
+        page[..HEADER_BYTES].copy_from_slice(&header);
+        file.write(0, &mut [IoSlice::new(&page)])?;
+        let segment = Segment::new(device, file, path, &header)?;
+        // Some file systems count blocks only after a sync.
+        segment.hole_bytes.store(0, Ordering::Relaxed);
+        Ok(segment)
     }
 
-    fn file(&self) -> io::Result<Arc<File>> {
+    pub(super) fn file(&self) -> io::Result<Arc<dyn DeviceFile>> {
         match &*self.file.read().unpoisoned() {
             Some(file) => Ok(file.clone()),
-            None => File::open(&self.path).map(Arc::new),
+            None => self.device.open(&self.path),
         }
     }
 
@@ -111,56 +169,84 @@ impl Segment {
 
     /// Makes the file at least `end` long, so that a sync needs not wait for its length.
     pub(super) fn allocate(&self, end: u32, segment_bytes: u32) -> io::Result<()> {
-        let (end, allocated) = (u64::from(end), self.allocated.load(Ordering::Relaxed));
-        if end <= allocated {
+        let (end, length, segment_bytes) =
+            (u64::from(end), self.length(), u64::from(segment_bytes));
+        if end <= length {
             return Ok(());
         }
-        let next = (allocated + ALLOCATED_BYTES).min(u64::from(segment_bytes));
-        let next = next.max(end);
-        match rustix::fs::fallocate(&*self.file()?, FallocateFlags::empty(), 0, next) {
-            Ok(()) => {}
+        let step = SEGMENT_ALLOCATION_BYTES.min(segment_bytes / 4);
+        let next = (length + step).min(segment_bytes).max(end);
+        let next = match self.file()?.allocate(length..next) {
+            Ok(()) => next,
             // The write allocates what it needs.
-            Err(Errno::OPNOTSUPP | Errno::NOSPC) => {
-                self.allocated.store(end, Ordering::Relaxed);
-                return Ok(());
-            }
-            Err(error) => return Err(error.into()),
-        }
-        self.allocated.store(next, Ordering::Relaxed);
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => end,
+            Err(error) if is_out_of_space(&error) => end,
+            Err(error) => return Err(error),
+        };
+        self.length.store(next, Ordering::Relaxed);
         Ok(())
     }
 
     pub(super) fn write(&self, offset: u32, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
-        let file = self.file()?;
-        let (mut rest, mut at) = (slices, u64::from(offset));
-        while !rest.is_empty() {
-            // More than the system takes at a time are refused.
-            let some = &rest[..rest.len().min(SLICES_MAX)];
-            match rustix::io::pwritev(&*file, some, at) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(written) => {
-                    at += written as u64;
-                    IoSlice::advance_slices(&mut rest, written);
-                }
-                Err(Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(())
+        self.file()?.write(u64::from(offset), slices)
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.file()?.sync_data()
+        self.file()?.sync()
     }
 
-    /// Bytes of the file, which are allocated.
+    /// Makes a range durable exactly as it reads now. A sync alone does not: after a failed
+    /// `fdatasync` Linux keeps the pages in its cache and marks them clean.
+    pub(super) fn persist(&self, range: Range<u32>) -> io::Result<()> {
+        if let Some(bytes) = self.read(range.start, range.len())? {
+            self.write(range.start, &mut [IoSlice::new(&bytes)])?;
+        }
+        self.sync()
+    }
+
+    /// Frees every page from `from` on that overlaps no range of `live`, which is sorted by start.
+    /// The end of the file is truncated, which every file system supports. Gaps become holes.
+    pub(crate) fn release(
+        &self,
+        from: u64,
+        live: impl Iterator<Item = Range<u64>>,
+    ) -> io::Result<()> {
+        let (file, page) = (self.file()?, PAGE_BYTES as u64);
+        let mut dead_from = from.max(u64::from(RECORDS_START)).next_multiple_of(page);
+        let mut punches = true;
+        for range in live {
+            let dead_to = range.start - range.start % page;
+            if punches && dead_from < dead_to {
+                match file.punch_hole(dead_from..dead_to) {
+                    Err(error) if error.kind() == io::ErrorKind::Unsupported => punches = false,
+                    // Splitting an extent can take a block.
+                    Err(error) if is_out_of_space(&error) => {}
+                    result => result?,
+                }
+            }
+            dead_from = dead_from.max(range.end.next_multiple_of(page));
+        }
+        if dead_from < self.length() {
+            file.truncate(dead_from)?;
+        }
+        let size = file.size()?;
+        self.length.store(size.length, Ordering::Relaxed);
+        (self.hole_bytes).store(size.length - size.allocated, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn length(&self) -> u64 {
+        self.length.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that the file occupies on the disk.
     pub(crate) fn bytes(&self) -> u64 {
-        self.allocated.load(Ordering::Relaxed)
+        (self.length()).saturating_sub(self.hole_bytes.load(Ordering::Relaxed))
     }
 
     /// Reads so many bytes; `None` if the file ends before.
     pub(super) fn read(&self, offset: u32, bytes: usize) -> io::Result<Option<Vec<u8>>> {
-        read(&*self.file()?, offset, bytes)
+        self.file()?.read(u64::from(offset), bytes)
     }
 
     /// The same, after others if it takes the disk.
@@ -171,25 +257,9 @@ impl Segment {
         reads: &DiskReads,
     ) -> io::Result<Option<Vec<u8>>> {
         let file = self.file()?;
-        reads.load(&file, u64::from(offset), bytes);
-        read(&file, offset, bytes)
-    }
-}
-
-fn read(file: &File, offset: u32, bytes: usize) -> io::Result<Option<Vec<u8>>> {
-    let mut read = Vec::with_capacity(bytes);
-    while read.len() < bytes {
-        let at = u64::from(offset) + read.len() as u64;
-        match rustix::io::pread(file, rustix::buffer::spare_capacity(&mut read), at) {
-            Ok(0) => return Ok(None),
-            Ok(_) | Err(Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
+        if let Some(file) = file.os_file() {
+            reads.load(file, u64::from(offset), bytes);
         }
+        file.read(u64::from(offset), bytes)
     }
-    // The buffer may have got more room than was asked for.
-    read.truncate(bytes);
-    Ok(Some(read))
 }
-
-/// `IOV_MAX` of Linux.
-const SLICES_MAX: usize = 1024;

@@ -1,23 +1,23 @@
-//! All segments, as readers and the writer share them, and the files that wait for another use.
+//! All segments, as readers and the writer share them, and the spare files that wait for reuse.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::Position;
+use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
-use super::segment::Segment;
-use crate::files::sync_directory;
-use crate::planted_bugs::last_step;
+use super::segment::{Found, Segment};
+use crate::ledger::Pressure;
+use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
 
-/// One file for so many in use is kept for another use; more are deleted. With a sixth of all that is dead before anything is
-/// gathered, files have 1.3 times what is needed.
-const IN_USE_FOR_FREE: usize = 16;
+const EXTENSION: &str = "journal";
+/// One spare file is kept for this many segments in use.
+const IN_USE_FOR_SPARE: usize = 16;
 /// With fewer files none is kept: the store is small, and stays so.
 const IN_USE_MIN: usize = 4;
 /// Bytes that are freed at a time …
@@ -29,21 +29,23 @@ const FREED_BYTES_BESIDE: u64 = 128 << 10;
 
 /// The segments by number.
 pub(crate) struct Segments {
+    device: Arc<dyn Device>,
     folder: PathBuf,
     /// Longer files are not used again.
     segment_bytes: u32,
     /// The newest so many are kept open.
     open_max: usize,
     in_use: RwLock<BTreeMap<u32, Arc<Segment>>>,
-    free: Mutex<Free>,
+    spare: Mutex<Spare>,
+    /// Files without a valid header, or with the number of another one. They are never modified.
+    pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
 }
 
 #[derive(Default)]
-struct Free {
-    /// With their length.
-    files: Vec<(PathBuf, u64)>,
-    /// Given free while somebody still read them.
+struct Spare {
+    files: Vec<(PathBuf, FileSize)>,
+    /// Segments that were freed while a reader held them.
     being_read: Vec<Arc<Segment>>,
     /// The next new file gets this name.
     next_name: u64,
@@ -51,32 +53,46 @@ struct Free {
 
 impl Segments {
     /// Opens the files in a folder, which is created if it is missing.
-    pub(crate) fn open(folder: &Path, segment_bytes: u32, open_max: usize) -> io::Result<Segments> {
-        fs::create_dir_all(folder)?;
-        let (mut in_use, mut free) = (BTreeMap::new(), Free::default());
-        for file in fs::read_dir(folder)? {
-            let path = file?.path();
+    pub(crate) fn open(
+        device: Arc<dyn Device>,
+        folder: &Path,
+        segment_bytes: u32,
+        open_max: usize,
+    ) -> io::Result<Segments> {
+        let (mut in_use, mut spare) = (BTreeMap::new(), Spare::default());
+        let (mut unrecognized, mut ambiguous) = (Vec::new(), Vec::new());
+        for path in device.list(folder)? {
             let stem = path.file_stem().and_then(|stem| stem.to_str());
-            let Some(name) = stem.and_then(|stem| stem.parse::<u64>().ok()) else {
+            let name = stem.and_then(|stem| stem.parse::<u32>().ok());
+            let Some(name) = name.filter(|_| path.extension().is_some_and(|it| it == EXTENSION))
+            else {
                 continue;
             };
-            free.next_name = free.next_name.max(name + 1);
-            if in_use.len() > open_max {
-                in_use
-                    .values()
-                    .for_each(|segment: &Arc<Segment>| segment.close());
-            }
-            match Segment::open(&path)? {
-                Ok(segment) => drop(in_use.insert(segment.number, Arc::new(segment))),
-                Err(file) => free.files.push((path, file.metadata()?.len())),
+            spare.next_name = spare.next_name.max(u64::from(name) + 1);
+            match Segment::open(&device, &path)? {
+                Found::Segment(segment) => {
+                    if in_use.len() >= open_max {
+                        segment.close();
+                    }
+                    if let Some(other) = in_use.insert(segment.number, Arc::new(segment)) {
+                        ambiguous.push(other.number);
+                        unrecognized.push(other.path.clone());
+                    }
+                }
+                Found::Blank(size) => spare.files.push((path, size)),
+                Found::Unrecognized => unrecognized.push(path),
             }
         }
+        let ambiguous = ambiguous.iter().filter_map(|number| in_use.remove(number));
+        unrecognized.extend(ambiguous.map(|segment| segment.path.clone()));
         Ok(Segments {
+            device,
             folder: folder.to_owned(),
             segment_bytes,
             open_max,
             in_use: RwLock::new(in_use),
-            free: Mutex::new(free),
+            spare: Mutex::new(spare),
+            unrecognized,
             reads: DiskReads::default(),
         })
     }
@@ -95,15 +111,15 @@ impl Segments {
         self.in_use.read().unpoisoned().keys().copied().collect()
     }
 
-    /// Begins the next segment, in a file that was used before if there is one.
+    /// Begins the next segment, in a spare file if there is one.
     pub(super) fn begin(&self, previous: Position) -> io::Result<Arc<Segment>> {
         let last = (self.in_use.read().unpoisoned().keys().next_back()).copied();
         let number = last.unwrap_or(0).max(previous.segment) + 1;
-        let (file, path) = match self.take_free() {
-            Some(path) => (File::options().read(true).write(true).open(&path)?, path),
+        let (file, path) = match self.take_spare() {
+            Some(path) => (self.device.open(&path)?, path),
             None => self.create()?,
         };
-        let segment = Arc::new(Segment::begin(file, path, number, previous)?);
+        let segment = Arc::new(Segment::begin(&self.device, file, path, number, previous)?);
         last_step::BEGUN.end_here();
         let mut in_use = self.in_use.write().unpoisoned();
         in_use.insert(number, segment.clone());
@@ -114,83 +130,90 @@ impl Segments {
         Ok(segment)
     }
 
-    fn create(&self) -> io::Result<(File, PathBuf)> {
+    fn create(&self) -> io::Result<(Arc<dyn DeviceFile>, PathBuf)> {
         let name = {
-            let mut free = self.free.lock().unpoisoned();
-            free.next_name += 1;
-            free.next_name - 1
+            let mut spare = self.spare.lock().unpoisoned();
+            spare.next_name += 1;
+            spare.next_name - 1
         };
-        let path = self.folder.join(format!("{name:06}.journal"));
-        let mut options = File::options();
-        let file = options
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .open(&path)?;
-        // The name must survive a power cut as its content does.
-        sync_directory(&self.folder)?;
-        Ok((file, path))
+        let path = self.folder.join(format!("{name:06}.{EXTENSION}"));
+        Ok((self.device.create(&path)?, path))
     }
 
-    fn take_free(&self) -> Option<PathBuf> {
-        let mut free = self.free.lock().unpoisoned();
-        free.collect();
-        free.files.pop().map(|(path, _)| path)
+    fn is_reusable(&self, size: FileSize) -> bool {
+        size.length <= u64::from(self.segment_bytes) && size.allocated == size.length
     }
 
-    /// Bytes of all files, those that wait for another use among them.
+    fn take_spare(&self) -> Option<PathBuf> {
+        let mut spare = self.spare.lock().unpoisoned();
+        spare.collect();
+        let at = (spare.files.iter()).rposition(|(_, size)| self.is_reusable(*size))?;
+        Some(spare.files.remove(at).0)
+    }
+
+    /// Bytes of all files, including the spare ones.
     pub(crate) fn bytes(&self) -> u64 {
         let in_use = self.in_use.read().unpoisoned();
         let bytes: u64 = in_use.values().map(|segment| segment.bytes()).sum();
-        bytes + self.free_bytes()
+        bytes + self.spare_bytes()
     }
 
-    /// Bytes of the files that wait for another use.
-    pub(crate) fn free_bytes(&self) -> u64 {
-        let free = self.free.lock().unpoisoned();
-        free.files.iter().map(|(_, bytes)| bytes).sum()
+    /// Bytes of the spare files.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let spare = self.spare.lock().unpoisoned();
+        spare.files.iter().map(|(_, size)| size.allocated).sum()
     }
 
     /// Ends the use of a segment: nothing refers to it any more, neither now nor after a crash.
     pub(crate) fn free(&self, number: u32) {
         let freed = self.in_use.write().unpoisoned().remove(&number);
-        let mut free = self.free.lock().unpoisoned();
-        free.being_read.extend(freed);
-        free.collect();
+        let mut spare = self.spare.lock().unpoisoned();
+        spare.being_read.extend(freed);
+        spare.collect();
     }
 
-    /// Deletes files that no other use waits for, until then. Returns whether some are left; a start finds those too.
-    pub(crate) fn delete_surplus(&self, until: Instant) -> bool {
-        while let Some((path, bytes)) = self.take_surplus() {
-            if let Err(error) = self.delete(&path, bytes) {
-                tracing::warn!(path = %path.display(), %error, "can't delete a file of the journal");
-            }
-            if Instant::now() > until {
-                return true;
-            }
+    /// Whether a freed segment waits for a reader before its file can be reused or deleted.
+    pub(crate) fn awaits_readers(&self) -> bool {
+        !self.spare.lock().unpoisoned().being_read.is_empty()
+    }
+
+    /// Deletes one surplus spare file. Under pressure all of them are surplus, because RocksDB
+    /// cannot use their space. Returns whether there was one.
+    pub(crate) fn delete_surplus(&self, pressure: Pressure) -> bool {
+        let Some((path, size)) = self.take_surplus(pressure) else {
+            return false;
+        };
+        let deleted = match pressure {
+            Pressure::None => self.shrink(&path, size.length),
+            Pressure::Tight | Pressure::Critical => Ok(()),
+        };
+        if let Err(error) = deleted.and(self.device.remove(&path)) {
+            tracing::warn!(path = %path.display(), %error, "can't delete a file of the journal");
         }
-        false
+        true
     }
 
-    fn take_surplus(&self) -> Option<(PathBuf, u64)> {
+    fn take_surplus(&self, pressure: Pressure) -> Option<(PathBuf, FileSize)> {
         let kept = match self.in_use.read().unpoisoned().len() {
             ..IN_USE_MIN => 0,
-            count => count.div_ceil(IN_USE_FOR_FREE),
+            _ if pressure > Pressure::None && !SPARE_FILES_COUNT_AS_FREE.is_planted() => 0,
+            count => count.div_ceil(IN_USE_FOR_SPARE),
         };
-        let mut free = self.free.lock().unpoisoned();
-        let is_too_long = |(_, bytes): &(PathBuf, u64)| *bytes > u64::from(self.segment_bytes);
-        let surplus = (free.files.iter().position(is_too_long))
-            .or_else(|| (free.files.len() > kept).then_some(0))?;
-        Some(free.files.remove(surplus))
+        let mut spare = self.spare.lock().unpoisoned();
+        spare.collect();
+        let surplus = (spare.files.iter())
+            .position(|(_, size)| !self.is_reusable(*size))
+            .or_else(|| (spare.files.len() > kept).then_some(0))?;
+        Some(spare.files.remove(surplus))
     }
 
-    /// Deletes a file little by little: disks that are told of freed blocks make syncs wait for all that are freed at once.
-    fn delete(&self, path: &Path, mut bytes: u64) -> io::Result<()> {
-        let file = File::options().write(true).open(path)?;
+    /// Truncates a file in steps: with `discard`, a sync waits for all blocks freed before it.
+    fn shrink(&self, path: &Path, mut length: u64) -> io::Result<()> {
+        let file = self.device.open(path)?;
         let mut pauses = true;
-        while bytes > FREED_BYTES {
-            bytes -= FREED_BYTES;
-            file.set_len(bytes)?;
+        while length > FREED_BYTES {
+            length -= FREED_BYTES;
+            file.truncate(length)?;
             if pauses {
                 let before = self.reads.written_bytes();
                 thread::sleep(FREED_PAUSE);
@@ -199,16 +222,19 @@ impl Segments {
                 pauses = written < FREED_BYTES_BESIDE && self.reads.has_writes();
             }
         }
-        fs::remove_file(path)
+        Ok(())
     }
 }
 
-impl Free {
-    /// Takes back the files of which nobody reads any more.
+impl Spare {
+    /// Takes back the files that have no reader any more.
     fn collect(&mut self) {
         for segment in std::mem::take(&mut self.being_read) {
             match Arc::try_unwrap(segment) {
-                Ok(segment) => self.files.push((segment.path.clone(), segment.bytes())),
+                Ok(segment) => {
+                    let (length, allocated) = (segment.length(), segment.bytes());
+                    (self.files).push((segment.path, FileSize { length, allocated }));
+                }
                 Err(segment) => self.being_read.push(segment),
             }
         }

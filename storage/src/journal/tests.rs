@@ -6,12 +6,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::segment::RECORDS_START;
+use super::simulated_device::SimulatedDevice;
 use super::*;
 use crate::group_id::GroupId;
 use crate::keys::EntryKey;
 
-pub(super) const SEGMENT_BYTES: u32 = 64 << 10;
+const SEGMENT_BYTES: u32 = 64 << 10;
 pub(super) const START: Position = Position {
     segment: 0,
     offset: 0,
@@ -29,7 +29,14 @@ impl Applier for Applied {
 }
 
 pub(super) fn open(folder: &Path) -> Arc<Segments> {
-    Arc::new(Segments::open(folder, SEGMENT_BYTES, 8).unwrap())
+    let device = Arc::new(FileSystem(folder.to_owned()));
+    Arc::new(Segments::open(device, folder, SEGMENT_BYTES, 8).unwrap())
+}
+
+pub(super) fn journal_at(segments: Arc<Segments>, end: Position) -> Journal {
+    let no_disk = Arc::new(SimulatedDevice::new(0, 0));
+    let ballast = Ballast::open(no_disk, "ballast".into(), 0, false).unwrap();
+    Journal::new(segments, Arc::new(ballast), end, SEGMENT_BYTES)
 }
 
 fn payload(number: u64) -> Vec<u8> {
@@ -70,7 +77,7 @@ fn numbers(applied: &Applied) -> Vec<u64> {
 /// Replays all of a journal; the numbers of its records and its end, or why it is damaged.
 pub(super) fn replayed(segments: &Segments) -> Result<(Vec<u64>, Position), String> {
     let mut applied = Applied::default();
-    match replay(segments, START, &mut applied).unwrap() {
+    match replay(segments, START, START, &mut applied).unwrap() {
         Replayed::Until(end) => Ok((numbers(&applied), end)),
         Replayed::Damaged(reason) => Err(reason),
     }
@@ -83,7 +90,7 @@ fn all(numbers: std::ops::Range<u64>) -> Vec<u64> {
 #[test]
 fn the_layout_is_golden() {
     let folder = tempfile::tempdir().unwrap();
-    let mut journal = Journal::new(open(folder.path()), START, SEGMENT_BYTES);
+    let mut journal = journal_at(open(folder.path()), START);
     let key = EntryKey {
         group: GroupId(0x11),
         index: 0x22,
@@ -130,7 +137,7 @@ fn each_process_goes_on_where_the_last_one_ended() {
         let (found, replayed_end) = replayed(&segments).unwrap();
         assert_eq!(found, all(0..process * 40));
         assert!(replayed_end >= end);
-        let mut journal = Journal::new(segments, replayed_end, SEGMENT_BYTES);
+        let mut journal = journal_at(segments, replayed_end);
         write(&mut journal, process * 40..(process + 1) * 40);
         end = journal.end();
         assert!(end.segment > 1, "a segment holds some thirty records");
@@ -141,7 +148,7 @@ fn each_process_goes_on_where_the_last_one_ended() {
 fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
-    let mut journal = Journal::new(segments, START, SEGMENT_BYTES);
+    let mut journal = journal_at(segments, START);
     write(&mut journal, 0..5);
     let before = journal.end().offset;
     write(&mut journal, 5..6);
@@ -158,7 +165,7 @@ fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
         let (found, end) = replayed(&segments).unwrap();
         assert_eq!((found, end.offset), (all(0..5), before), "torn at {lost}");
         // What is written afterwards does not bring it back, nor anything behind it.
-        let mut journal = Journal::new(segments, end, SEGMENT_BYTES);
+        let mut journal = journal_at(segments, end);
         write(&mut journal, 10..12);
         let (found, _) = replayed(&open(folder.path())).unwrap();
         assert_eq!(found, [0, 1, 2, 3, 4, 10, 11], "torn at {lost}");
@@ -169,7 +176,7 @@ fn a_torn_record_is_the_end_wherever_it_is_torn_and_stays_it() {
 #[test]
 fn damage_before_the_end_is_told() {
     let folder = tempfile::tempdir().unwrap();
-    let mut journal = Journal::new(open(folder.path()), START, SEGMENT_BYTES);
+    let mut journal = journal_at(open(folder.path()), START);
     write(&mut journal, 0..100);
     assert!(journal.end().segment > 3);
     let path = folder.path().join("000001.journal");
@@ -194,7 +201,7 @@ fn damage_before_the_end_is_told() {
 fn bytes_of_a_former_use_are_never_read() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
-    let mut journal = Journal::new(segments.clone(), START, SEGMENT_BYTES);
+    let mut journal = journal_at(segments.clone(), START);
     write(&mut journal, 0..300);
     let last = journal.end().segment;
     assert!(last > 9, "a file is kept for so many in use");
@@ -214,7 +221,7 @@ fn bytes_of_a_former_use_are_never_read() {
         offset: RECORDS_START,
     };
     let mut applied = Applied::default();
-    let end = replay(&open(folder.path()), from, &mut applied).unwrap();
+    let end = replay(&open(folder.path()), from, START, &mut applied).unwrap();
     assert!(matches!(end, Replayed::Until(end) if end == journal.end()));
     assert_eq!(numbers(&applied), all(next - 1..next + 2));
 }
@@ -223,7 +230,7 @@ fn bytes_of_a_former_use_are_never_read() {
 fn a_segment_that_is_read_is_not_used_again() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
-    let mut journal = Journal::new(segments.clone(), START, SEGMENT_BYTES);
+    let mut journal = journal_at(segments.clone(), START);
     write(&mut journal, 0..300);
     let held = segments.get(1).unwrap();
     let seen = held.read(RECORDS_START, 2_000).unwrap();
@@ -240,7 +247,7 @@ fn a_segment_that_is_read_is_not_used_again() {
 fn a_file_that_is_used_again_is_not_read_for_that() {
     let folder = tempfile::tempdir().unwrap();
     let segments = open(folder.path());
-    let mut journal = Journal::new(segments.clone(), START, SEGMENT_BYTES);
+    let mut journal = journal_at(segments.clone(), START);
     // With fewer files in use none is kept for another one.
     write(&mut journal, 0..200);
     segments.free(1);
@@ -249,15 +256,113 @@ fn a_file_that_is_used_again_is_not_read_for_that() {
         file.sync_all().unwrap();
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
     }
-    assert!(segments.free_bytes() > 0);
+    assert!(segments.spare_bytes() > 0);
     let read_bytes = || {
         let io = fs::read_to_string("/proc/thread-self/io").unwrap();
         let line = io.lines().find(|line| line.starts_with("read_bytes"));
         line.unwrap().to_owned()
     };
-    let mut journal = Journal::new(segments.clone(), journal.end(), SEGMENT_BYTES);
+    let mut journal = journal_at(segments.clone(), journal.end());
     let before = read_bytes();
     write(&mut journal, 200..210);
-    assert_eq!(segments.free_bytes(), 0, "the file is used again");
+    assert_eq!(segments.spare_bytes(), 0, "the file is used again");
     assert_eq!(read_bytes(), before);
+}
+
+#[test]
+fn a_sound_later_record_proves_corruption_of_any_byte_of_a_frame() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut journal = journal_at(open(folder.path()), START);
+    write(&mut journal, 0..3);
+    let start = journal.end().offset as usize;
+    write(&mut journal, 3..4);
+    let end = journal.end().offset as usize;
+    write(&mut journal, 4..5);
+    let path = folder.path().join("000000.journal");
+    let whole = fs::read(&path).unwrap();
+    let flipped = (start..start + 16).chain(end - 58..end).map(|at| {
+        let mut bytes = whole.clone();
+        bytes[at] ^= 0x10;
+        bytes
+    });
+    // A write that the disk has lost leaves the padding of the record before.
+    let mut lost = whole.clone();
+    lost[start..end].fill(0);
+    for bytes in flipped.chain([lost]) {
+        fs::write(&path, bytes).unwrap();
+        let reason = replayed(&open(folder.path())).unwrap_err();
+        assert!(
+            reason.ends_with(&format!("follows at byte {end}")),
+            "{reason}"
+        );
+    }
+}
+
+#[test]
+fn any_flipped_header_bit_is_repaired_and_a_worse_header_is_left_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    write(&mut journal_at(open(folder.path()), START), 0..3);
+    let path = folder.path().join("000000.journal");
+    let file = File::options().write(true).open(&path).unwrap();
+    let mut whole = fs::read(&path).unwrap();
+    for bit in (0..40 * 8).step_by(3) {
+        let byte = whole[bit / 8] ^ 1 << (bit % 8);
+        file.write_all_at(&[byte], bit as u64 / 8).unwrap();
+        assert_eq!(open(folder.path()).numbers(), [1], "bit {bit}");
+        assert!(fs::read(&path).unwrap() == whole, "bit {bit}");
+    }
+    whole[..40].fill(0);
+    fs::write(&path, &whole).unwrap();
+    let segments = open(folder.path());
+    assert_eq!(segments.unrecognized, [path.as_path()]);
+    while segments.delete_surplus(crate::ledger::Pressure::Critical) {}
+    write(&mut journal_at(segments, START), 0..100);
+    assert!(fs::read(&path).unwrap() == whole);
+}
+
+#[test]
+fn a_record_is_on_the_disk_before_it_is_applied() {
+    struct Durable(SimulatedDevice, usize);
+    impl Applier for Durable {
+        fn apply(&mut self, _: ReadRecord, end: Position) -> io::Result<()> {
+            let state = self.0.state();
+            let (file, end) = (state.files.values().next().unwrap(), end.offset as usize);
+            assert!(file.disk.get(..end) == file.cache.get(..end));
+            self.1 += 1;
+            Ok(())
+        }
+    }
+    for seed in 0..20 {
+        let device = SimulatedDevice::new(seed, 1 << 30);
+        let open = || Segments::open(Arc::new(device.clone()), Path::new("j"), SEGMENT_BYTES, 8);
+        let mut journal = journal_at(Arc::new(open().unwrap()), START);
+        write(&mut journal, 0..2);
+        let record = journal.record(5_000).unwrap();
+        journal.write(&record, &[7; 5_000]).unwrap();
+        device.state().fails_after = Some(0);
+        journal.sync().unwrap_err();
+        let mut applied = Durable(device.clone(), 0);
+        replay(&open().unwrap(), START, START, &mut applied).unwrap();
+        assert_eq!(applied.1, 3);
+    }
+}
+
+#[test]
+fn a_release_frees_only_whole_pages_between_live_ranges() {
+    let folder = tempfile::tempdir().unwrap();
+    let segments = open(folder.path());
+    write(&mut journal_at(segments.clone(), START), 0..25);
+    let path = folder.path().join("000000.journal");
+    let mut expected = fs::read(&path).unwrap();
+    let live = [8_191..8_193, 16_384..20_480, 28_671..28_672, 36_864..36_865];
+    segments
+        .get(1)
+        .unwrap()
+        .release(0, live.into_iter())
+        .unwrap();
+    for hole in [12_288..16_384, 20_480..24_576, 28_672..36_864] {
+        expected[hole].fill(0);
+    }
+    expected.truncate(40_960);
+    assert!(fs::read(&path).unwrap() == expected);
 }

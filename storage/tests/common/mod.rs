@@ -24,8 +24,8 @@ pub(crate) fn small() -> EngineOptions {
         segment_bytes: Some(256 << 10),
         write_buffer_bytes: 256 << 10,
         block_cache_bytes: 1 << 20,
-        open_files_max: None,
         on_damage: |_| {},
+        ..EngineOptions::default()
     }
 }
 

@@ -1,0 +1,112 @@
+//! The ballast: a file that holds disk space for the day another program fills the disk.
+//!
+//! The store deletes it only when it needs the space: at startup, or for a write that would fail.
+//! A deletion ahead of need would hand the space to the other program.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use super::device::{Device, is_out_of_space};
+use crate::planted_bugs::KEEP_BALLAST;
+use crate::poison::Unpoisoned;
+
+/// The ballast is created when this multiple of its size is free.
+const FREE_MULTIPLE_MIN: u64 = 3;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The file may exist, but this process has not allocated it.
+    Missing,
+    Allocated,
+    /// The store is to have no ballast, or the file system cannot allocate one.
+    Unwanted,
+}
+
+/// The ballast file of a store.
+pub(crate) struct Ballast {
+    device: Arc<dyn Device>,
+    path: PathBuf,
+    bytes: u64,
+    state: Mutex<State>,
+}
+
+impl Ballast {
+    /// Opens the ballast, and deletes it if a startup may need its space.
+    pub(crate) fn open(
+        device: Arc<dyn Device>,
+        path: PathBuf,
+        bytes: u64,
+        is_wanted: bool,
+    ) -> io::Result<Ballast> {
+        let size = device.open(&path).and_then(|file| file.size());
+        let state = match size {
+            _ if !is_wanted => State::Unwanted,
+            Ok(size) if size.allocated >= bytes => State::Allocated,
+            _ => State::Missing,
+        };
+        let ballast = Ballast {
+            device,
+            path,
+            bytes,
+            state: Mutex::new(state),
+        };
+        ballast.make_room(bytes)?;
+        Ok(ballast)
+    }
+
+    /// Bytes that the ballast will take when it is created. No other writer may count on them.
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        match *self.state.lock().unpoisoned() {
+            State::Missing => self.bytes,
+            State::Allocated | State::Unwanted => 0,
+        }
+    }
+
+    /// Creates a missing ballast if the disk has ample space.
+    pub(crate) fn restore(&self) -> io::Result<()> {
+        let mut state = self.state.lock().unpoisoned();
+        if *state != State::Missing || self.device.space()?.free < FREE_MULTIPLE_MIN * self.bytes {
+            return Ok(());
+        }
+        let file = (self.device.open(&self.path)).or_else(|_| self.device.create(&self.path))?;
+        match file.allocate(0..self.bytes) {
+            Ok(()) => *state = State::Allocated,
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => *state = State::Unwanted,
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Deletes the ballast if fewer than `bytes` are free. Returns the free bytes afterwards.
+    pub(crate) fn make_room(&self, bytes: u64) -> io::Result<u64> {
+        let free = self.device.space()?.free;
+        if free < bytes && self.delete() {
+            return Ok(self.device.space()?.free);
+        }
+        Ok(free)
+    }
+
+    /// Runs `write`. If the disk is full, deletes the ballast and runs `write` once more.
+    pub(super) fn retry<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match write() {
+            Err(error) if is_out_of_space(&error) && self.delete() => write(),
+            result => result,
+        }
+    }
+
+    fn delete(&self) -> bool {
+        let mut state = self.state.lock().unpoisoned();
+        if KEEP_BALLAST.is_planted() || self.device.remove(&self.path).is_err() {
+            return false;
+        }
+        if *state == State::Allocated {
+            *state = State::Missing;
+        }
+        tracing::warn!(
+            path = %self.path.display(),
+            "the disk is full: the ballast file is deleted so that reads and deletions continue"
+        );
+        true
+    }
+}

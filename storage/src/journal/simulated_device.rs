@@ -1,0 +1,299 @@
+//! A [`Device`] in memory, with a page cache and the faults of a real one.
+//!
+//! A power cut keeps any subset of the dirty sectors. A failed sync writes any subset of them and
+//! marks all of them clean, as Linux does. Names, truncations and holes are durable at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use super::PAGE_BYTES;
+use super::device::{Device, DeviceFile, FileSize};
+use crate::disk_space::DiskSpace;
+use crate::poison::Unpoisoned;
+
+const SECTOR_BYTES: usize = 512;
+
+/// A seeded random source (SplitMix64).
+#[derive(Clone, Default)]
+pub(crate) struct Random(pub(crate) u64);
+
+impl Random {
+    /// A number in `0..end`.
+    pub(crate) fn below(&mut self, end: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        (mixed ^ mixed >> 31) % end
+    }
+
+    pub(crate) fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub(crate) fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.below(items.len() as u64) as usize].clone()
+    }
+}
+
+/// The content of a file.
+#[derive(Clone, Default)]
+pub(crate) struct Inode {
+    pub(crate) cache: Vec<u8>,
+    pub(crate) disk: Vec<u8>,
+    dirty: BTreeSet<usize>,
+    allocated: BTreeSet<usize>,
+}
+
+impl Inode {
+    /// Writes the dirty sectors that `keeps` selects, and marks every page clean.
+    fn write_back(&mut self, mut keeps: impl FnMut() -> bool) {
+        self.disk.resize(self.cache.len(), 0);
+        for page in std::mem::take(&mut self.dirty) {
+            let end = self.cache.len().min((page + 1) * PAGE_BYTES);
+            for from in (page * PAGE_BYTES..end).step_by(SECTOR_BYTES) {
+                let sector = from..end.min(from + SECTOR_BYTES);
+                if keeps() {
+                    self.disk[sector.clone()].copy_from_slice(&self.cache[sector]);
+                }
+            }
+        }
+    }
+
+    /// Inverts bits of a byte, on the disk and in the cache.
+    pub(crate) fn flip(&mut self, offset: usize, bits: u8) {
+        for bytes in [&mut self.cache, &mut self.disk] {
+            if let Some(byte) = bytes.get_mut(offset) {
+                *byte ^= bits;
+            }
+        }
+    }
+}
+
+/// The device's files and faults.
+#[derive(Default)]
+pub(crate) struct State {
+    pub(crate) files: BTreeMap<PathBuf, Inode>,
+    pub(crate) capacity: u64,
+    /// Bytes of RocksDB's tables, which are real files elsewhere.
+    pub(crate) table_bytes: u64,
+    /// Bytes that another program has taken.
+    pub(crate) foreign_bytes: u64,
+    pub(crate) punches_holes: bool,
+    /// This many writes and syncs succeed, and the next one fails.
+    pub(crate) fails_after: Option<u64>,
+    /// Runs before the next read.
+    pub(crate) before_read: Option<Box<dyn FnOnce() + Send>>,
+    /// File and offset of each record that was synced.
+    pub(crate) records: Vec<(PathBuf, usize)>,
+    unsynced_record: Option<(PathBuf, usize)>,
+    random: Random,
+}
+
+impl State {
+    pub(crate) fn used(&self) -> u64 {
+        let pages: usize = self.files.values().map(|file| file.allocated.len()).sum();
+        (pages * PAGE_BYTES) as u64 + self.table_bytes + self.foreign_bytes
+    }
+
+    pub(crate) fn free(&self) -> u64 {
+        self.capacity.saturating_sub(self.used())
+    }
+
+    pub(crate) fn cut_power(&mut self) {
+        for file in self.files.values_mut() {
+            let (length, lost_in_8) = (file.disk.len(), self.random.pick(&[0, 1, 4, 8]));
+            file.write_back(|| self.random.below(8) >= lost_in_8);
+            if lost_in_8 > 0 && self.random.one_in(3) {
+                file.disk.truncate(length);
+            }
+            file.cache.clone_from(&file.disk);
+            let pages = file.disk.len().div_ceil(PAGE_BYTES);
+            file.allocated.retain(|page| *page < pages);
+        }
+    }
+
+    fn inode(&mut self, path: &Path) -> io::Result<&mut Inode> {
+        (self.files.get_mut(path)).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn fails(&mut self) -> bool {
+        let left = self.fails_after.take();
+        self.fails_after = left.and_then(|left| left.checked_sub(1));
+        left == Some(0)
+    }
+
+    /// Allocates a range of a file and extends the file to it.
+    fn allocate(&mut self, path: &Path, range: Range<usize>) -> io::Result<&mut Inode> {
+        let free = self.free();
+        let file = self.inode(path)?;
+        let pages = range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES);
+        let new = pages.clone().filter(|page| !file.allocated.contains(page));
+        if (new.count() * PAGE_BYTES) as u64 > free {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        file.allocated.extend(pages);
+        file.cache.resize(file.cache.len().max(range.end), 0);
+        Ok(file)
+    }
+}
+
+/// Clones are the same device.
+#[derive(Clone)]
+pub(crate) struct SimulatedDevice(Arc<Mutex<State>>);
+
+impl SimulatedDevice {
+    pub(crate) fn new(seed: u64, capacity: u64) -> SimulatedDevice {
+        SimulatedDevice(Arc::new(Mutex::new(State {
+            capacity,
+            punches_holes: true,
+            random: Random(seed),
+            ..State::default()
+        })))
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unpoisoned()
+    }
+}
+
+impl Device for SimulatedDevice {
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let state = self.state();
+        let paths = state
+            .files
+            .keys()
+            .filter(|path| path.starts_with(directory));
+        Ok(paths.cloned().collect())
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
+        self.state().inode(path)?;
+        Ok(Arc::new(SimulatedFile(self.clone(), path.to_owned())))
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
+        let replaced = self.state().files.insert(path.to_owned(), Inode::default());
+        assert!(replaced.is_none(), "{} exists", path.display());
+        self.open(path)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        let removed = self.state().files.remove(path);
+        removed.map(drop).ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn space(&self) -> io::Result<DiskSpace> {
+        let state = self.state();
+        Ok(DiskSpace {
+            total: state.capacity,
+            free: state.free(),
+        })
+    }
+}
+
+struct SimulatedFile(SimulatedDevice, PathBuf);
+
+impl DeviceFile for SimulatedFile {
+    fn read(&self, offset: u64, bytes: usize) -> io::Result<Option<Vec<u8>>> {
+        let before_read = self.0.state().before_read.take();
+        if let Some(before_read) = before_read {
+            before_read();
+        }
+        let range = offset as usize..offset as usize + bytes;
+        Ok(self
+            .0
+            .state()
+            .inode(&self.1)?
+            .cache
+            .get(range)
+            .map(<[u8]>::to_vec))
+    }
+
+    fn write(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        slices
+            .iter()
+            .for_each(|slice| bytes.extend_from_slice(slice));
+        let mut state = self.0.state();
+        let fails = state.fails();
+        if fails {
+            bytes.truncate(state.random.below(bytes.len() as u64) as usize);
+        }
+        let range = offset as usize..offset as usize + bytes.len();
+        let file = state.allocate(&self.1, range.clone())?;
+        (file.dirty).extend(range.start / PAGE_BYTES..range.end.div_ceil(PAGE_BYTES));
+        file.cache[range].copy_from_slice(&bytes);
+        // Only a record is written in several slices.
+        state.unsynced_record = (slices.len() > 1).then(|| (self.1.clone(), offset as usize));
+        if fails {
+            return Err(io::Error::other("the process is killed in a write"));
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let state = &mut *self.0.state();
+        let (fails, record) = (state.fails(), state.unsynced_record.take());
+        let file = state
+            .files
+            .get_mut(&self.1)
+            .ok_or(io::ErrorKind::NotFound)?;
+        if !fails {
+            file.write_back(|| true);
+            state.records.extend(record);
+            return Ok(());
+        }
+        if state.random.one_in(3) {
+            return Err(io::Error::other("the process is killed before a sync"));
+        }
+        file.write_back(|| state.random.one_in(2));
+        Err(io::Error::other("a sync fails"))
+    }
+
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        let range = range.start as usize..range.end as usize;
+        self.0.state().allocate(&self.1, range).map(drop)
+    }
+
+    fn punch_hole(&self, range: Range<u64>) -> io::Result<()> {
+        let mut state = self.0.state();
+        if !state.punches_holes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let file = state.inode(&self.1)?;
+        let (from, to) = (range.start as usize, range.end as usize);
+        for bytes in [&mut file.cache, &mut file.disk] {
+            let length = bytes.len();
+            bytes[from.min(length)..to.min(length)].fill(0);
+        }
+        let pages = from.div_ceil(PAGE_BYTES)..to / PAGE_BYTES;
+        file.allocated.retain(|page| !pages.contains(page));
+        Ok(())
+    }
+
+    fn truncate(&self, length: u64) -> io::Result<()> {
+        let mut state = self.0.state();
+        let (file, length) = (state.inode(&self.1)?, length as usize);
+        file.cache.truncate(length);
+        file.disk.truncate(length);
+        file.allocated.retain(|page| page * PAGE_BYTES < length);
+        Ok(())
+    }
+
+    fn size(&self) -> io::Result<FileSize> {
+        let mut state = self.0.state();
+        let file = state.inode(&self.1)?;
+        Ok(FileSize {
+            length: file.cache.len() as u64,
+            allocated: file.cache.len().min(file.allocated.len() * PAGE_BYTES) as u64,
+        })
+    }
+
+    fn os_file(&self) -> Option<&File> {
+        None
+    }
+}

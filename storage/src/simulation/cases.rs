@@ -1,0 +1,132 @@
+//! Single schedules whose outcome the model alone does not decide.
+
+use bytes::Bytes;
+use rocksdb::WriteBatch;
+
+use super::oracle::GROUPS;
+use super::world::World;
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::{self, family};
+use crate::keys::{self, EntryKey};
+use crate::log::{Entry, Write};
+use crate::reader::Reader;
+use crate::store::LogStore;
+
+const KEPT: GroupId = GROUPS[0];
+const DROPPED: GroupId = GROUPS[1];
+
+fn entry(index: u64, term: u64, bytes: usize) -> Entry {
+    let payload = Bytes::from(vec![(1 + index + term) as u8; bytes]);
+    Entry {
+        index,
+        term,
+        tag: 3,
+        stamp: 0,
+        checksum: crc32c::crc32c(&payload),
+        payload,
+    }
+}
+
+/// Two groups that share many segments, of which the kept one has a fifth.
+fn shared_segments() -> World {
+    let mut world = World::new(0, 1 << 30).unwrap();
+    for index in 0..50 {
+        for (group, bytes) in [(KEPT, 1_000), (DROPPED, 4_000)] {
+            let append = Write::Append(vec![entry(index, 2, bytes)]);
+            assert!(world.submit(group, append).unwrap());
+        }
+        world.process().drain().unwrap();
+    }
+    world
+}
+
+#[test]
+fn garbage_collection_reports_a_corrupt_payload_and_frees_its_segment_after_the_repair() {
+    let mut world = shared_segments();
+    let process = world.process();
+    let segments = &process.shared.index.segments;
+    let (key, place) = Reader::new(&process.shared.index).placed(KEPT, 2).unwrap();
+    let path = segments.get(place.segment).unwrap().path.clone();
+    (world.device.state().files.get_mut(&path).unwrap()).flip(place.offset as usize, 1);
+    world.oracle.flipped.insert((KEPT, 2, key.checksum));
+    world.submit(DROPPED, Write::Drop).unwrap();
+    world.settle().unwrap();
+    let reported = process.engine.take_corrupt_entries();
+    assert!(
+        matches!(
+            reported[..],
+            [StorageError::Corrupt {
+                group: KEPT,
+                index: 2,
+                ..
+            }]
+        ),
+        "{reported:?}"
+    );
+    assert!(
+        segments.get(place.segment).unwrap().bytes() <= 3 * 4_096,
+        "the rest is freed"
+    );
+    world.check_all().unwrap();
+    world.repair_all().unwrap();
+    world.settle().unwrap();
+    assert!(segments.get(place.segment).is_none());
+    world.check_all().unwrap();
+}
+
+#[test]
+fn a_truncated_entry_that_an_earlier_version_wrote_back_is_corrupt_and_is_repaired() {
+    let mut world = shared_segments();
+    let process = world.process();
+    let (db, stale) = (&process.shared.index.db, entry(7, 1, 100));
+    let (mut batch, log) = (WriteBatch::default(), family(db, keys::LOG));
+    batch.delete_range_cf(&log, keys::entry_bound(KEPT, 7), keys::entry_bound(KEPT, 8));
+    batch.put_cf(
+        &log,
+        EntryKey::of(KEPT, &stale, 7_100).encode(),
+        &stale.payload,
+    );
+    index::write(db, batch).unwrap();
+    let log = process.engine.log(KEPT).unwrap();
+    assert_eq!(log.read(0, 50, usize::MAX).unwrap().len(), 7);
+    let read = log.read(7, 50, usize::MAX);
+    assert!(
+        matches!(read, Err(StorageError::Corrupt { index: 7, .. })),
+        "{read:?}"
+    );
+    world
+        .oracle
+        .flipped
+        .insert((KEPT, 7, entry(7, 2, 1_000).checksum));
+    world.repair_all().unwrap();
+    world.check_all().unwrap();
+}
+
+#[test]
+fn a_startup_refuses_a_journal_without_a_segment_that_has_live_payloads() {
+    let mut world = shared_segments();
+    let process = world.process();
+    let (_, place) = Reader::new(&process.shared.index).placed(KEPT, 2).unwrap();
+    let path = process
+        .shared
+        .index
+        .segments
+        .get(place.segment)
+        .unwrap()
+        .path
+        .clone();
+    process.shut_down().unwrap();
+    drop(process);
+    world.crash(false);
+    world
+        .device
+        .state()
+        .files
+        .get_mut(&path)
+        .unwrap()
+        .flip(25, 0xff);
+    let refusal = world.open().map(drop).unwrap_err().to_string();
+    let reason = format!("segment 1 of the journal is missing, {}", path.display());
+    assert!(refusal.contains(&reason), "{refusal}");
+}

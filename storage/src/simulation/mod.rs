@@ -1,0 +1,93 @@
+//! The real engine under a seeded scheduler, compared with the in-memory model.
+//!
+//! One thread interleaves writes, the steps of every background job, crashes, failed syncs, bit
+//! flips and a full disk. The journal is on a simulated device. RocksDB is real, and flushes and
+//! compacts only as a step. Sizes are those of a 2 MiB disk, so a few hundred steps cross every
+//! boundary. The tail cache keeps nothing that is written.
+//!
+//! `DRAVE_SEEDS=FIRST..END` selects the seeds.
+
+#![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+
+mod cases;
+mod faults;
+mod oracle;
+mod process;
+mod workload;
+mod world;
+
+use std::ops::Range;
+
+use crate::planted_bugs::{self, PlantedBug};
+use world::World;
+
+/// Seeds of a run in CI.
+const SEEDS: Range<u64> = 0..60;
+/// A planted bug must be found within this many seeds.
+const PLANTED_SEEDS_MAX: u64 = 1_000;
+
+fn seeds() -> Range<u64> {
+    let Ok(seeds) = std::env::var("DRAVE_SEEDS") else {
+        return SEEDS;
+    };
+    let (first, end) = seeds.split_once("..").expect("DRAVE_SEEDS=FIRST..END");
+    first.parse().unwrap()..end.parse().unwrap()
+}
+
+#[test]
+fn the_engine_agrees_with_the_model_under_every_schedule() {
+    for seed in seeds() {
+        if let Err(violation) = World::run(seed) {
+            panic!(
+                "{violation}\nreplay: DRAVE_SEEDS={seed}..{} cargo test --workspace --lib the_engine_agrees",
+                seed + 1
+            );
+        }
+    }
+}
+
+#[test]
+fn a_seed_replays_the_same_run() {
+    for seed in 0..4 {
+        assert_eq!(World::run(seed), World::run(seed), "seed {seed}");
+    }
+}
+
+fn assert_found(bug: PlantedBug) {
+    let violation = |seed| Some((seed, bug.planted_in(|| World::run(seed)).err()?));
+    let (seed, violation) = (0..PLANTED_SEEDS_MAX)
+        .find_map(violation)
+        .expect("not found");
+    println!("{}: seed {seed}: {violation}", bug.name());
+    assert_eq!(
+        World::run(seed).err(),
+        None,
+        "the seed fails without the bug"
+    );
+}
+
+macro_rules! planted {
+    ($($test:ident: $bug:ident,)*) => {$(
+        #[test]
+        fn $test() {
+            assert_found(planted_bugs::$bug);
+        }
+    )*};
+}
+
+planted! {
+    finds_a_trim_that_includes_its_end: TRIM_INCLUDES_END,
+    finds_moves_of_truncated_entries: MOVE_TRUNCATED,
+    finds_the_reuse_of_a_segment_with_a_corrupt_header: REUSE_UNRECOGNIZED_FILES,
+    finds_corruption_that_passes_for_a_torn_tail: CORRUPTION_AS_TORN,
+    finds_trust_in_the_page_cache_after_a_failed_sync: TRUST_PAGE_CACHE,
+    finds_an_unsynced_segment_header: SKIP_HEADER_SYNC,
+    finds_false_corruption_beside_garbage_collection: READ_STALE_PLACE,
+    finds_a_ledger_that_overlooks_rocksdb: SPARE_FILES_COUNT_AS_FREE,
+    finds_a_startup_that_fails_on_a_full_disk: KEEP_BALLAST,
+    finds_a_disk_that_stays_full: IGNORE_PRESSURE,
+    finds_the_early_reuse_of_segments: REUSE_SEGMENTS_EARLY,
+    finds_a_replay_that_skips_a_record: SKIP_RECORDS,
+    finds_a_replay_that_stops_early: STOP_REPLAY_EARLY,
+    finds_an_acknowledgement_before_the_sync: ACKNOWLEDGE_BEFORE_SYNC,
+}

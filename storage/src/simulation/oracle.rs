@@ -1,0 +1,161 @@
+//! What the engine must hold: the history of writes, applied to the in-memory model.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::process::Process;
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::log::{Completion, SharedLog, Write};
+use crate::memory::{MemoryDisk, Sync};
+use crate::store::LogStore;
+
+pub(super) const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
+const ALL: usize = usize::MAX;
+
+/// A difference between the engine and its contract.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Violation(pub(super) String);
+
+impl From<StorageError> for Violation {
+    fn from(error: StorageError) -> Violation {
+        Violation(error.to_string())
+    }
+}
+
+pub(super) fn ensure(holds: bool, describe: impl FnOnce() -> String) -> Result<(), Violation> {
+    holds.then_some(()).ok_or_else(|| Violation(describe()))
+}
+
+pub(super) struct Oracle {
+    model: MemoryDisk,
+    history: Vec<(GroupId, Write)>,
+    /// This many writes of the history are acknowledged, or were served after a restart.
+    durable: Arc<AtomicUsize>,
+    /// Entries that may be corrupt, by group, index and checksum.
+    pub(super) flipped: BTreeSet<(GroupId, u64, u32)>,
+}
+
+impl Oracle {
+    pub(super) fn new() -> Oracle {
+        Oracle {
+            model: MemoryDisk::new(Sync::Always),
+            history: Vec::new(),
+            durable: Arc::default(),
+            flipped: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn log(&self, group: GroupId) -> SharedLog {
+        self.model.log(group).unwrap()
+    }
+
+    /// Applies a write to the model. Returns the completion for the engine.
+    pub(super) fn record(&mut self, group: GroupId, write: &Write) -> Completion {
+        self.log(group).submit(write.clone(), None);
+        self.history.push((group, write.clone()));
+        let (durable, count) = (self.durable.clone(), self.history.len());
+        Box::new(move |result| {
+            result.unwrap();
+            durable.fetch_max(count, Ordering::Relaxed);
+        })
+    }
+
+    /// Checks that a restarted engine holds a prefix of the history with every durable write, and
+    /// continues from that prefix.
+    pub(super) fn recovered(&mut self, process: &Process) -> Result<(), Violation> {
+        let (history, durable) = (
+            std::mem::take(&mut self.history),
+            self.durable.load(Ordering::Relaxed),
+        );
+        self.model = MemoryDisk::new(Sync::Always);
+        let mut writes = history.into_iter();
+        for (group, write) in writes.by_ref().take(durable) {
+            drop(self.record(group, &write));
+        }
+        let check = |oracle: &Oracle| {
+            GROUPS
+                .iter()
+                .try_for_each(|group| oracle.check(process, *group))
+        };
+        let first = check(self);
+        let mut agrees = first.is_ok();
+        while !agrees && let Some((group, write)) = writes.next() {
+            drop(self.record(group, &write));
+            agrees = check(self).is_ok();
+        }
+        self.durable.store(self.history.len(), Ordering::Relaxed);
+        if agrees { Ok(()) } else { first }
+    }
+
+    /// Compares a group with the model, without waiting for any queued write.
+    pub(super) fn check(&self, process: &Process, group: GroupId) -> Result<(), Violation> {
+        let known = process.shared.groups.read().unwrap().get(&group).cloned();
+        let (ticket, is_dropped) = known.map_or((0, false), |it| {
+            let inner = it.lock();
+            (inner.state_ticket, inner.dropped)
+        });
+        let is_settled = process.shared.writer.is_written(ticket);
+        if is_dropped && !is_settled {
+            return Ok(());
+        }
+        let (log, model) = (process.engine.log(group)?, self.log(group));
+        let (found, state) = (log.state(), model.state());
+        ensure(found == state, || {
+            format!("{group} has {found:?}, not {state:?}")
+        })?;
+        self.check_entries(&log, group)?;
+        if !is_settled {
+            return Ok(());
+        }
+        let differs = |what: &'static str| move || format!("{group} has other {what}");
+        for index in state.checkpoints {
+            ensure(
+                log.checkpoint(index)? == model.checkpoint(index)?,
+                differs("checkpoints"),
+            )?;
+        }
+        ensure(
+            log.scan(&[], &[255], ALL)? == model.scan(&[], &[255], ALL)?,
+            differs("keys"),
+        )?;
+        ensure(log.runs()? == model.runs()?, differs("runs"))?;
+        for run in model.runs()? {
+            ensure(
+                log.read_run(run, 0, ALL)? == model.read_run(run, 0, ALL)?,
+                differs("run records"),
+            )?;
+        }
+        Ok(())
+    }
+
+    fn check_entries(&self, log: &SharedLog, group: GroupId) -> Result<(), Violation> {
+        let model = self.log(group);
+        let expected = model.read(model.state().first_index(), u64::MAX, ALL)?;
+        let mut rest = expected.as_slice();
+        while let Some(first) = rest.first() {
+            let count = match log.read(first.index, u64::MAX, ALL) {
+                Err(StorageError::Corrupt { .. })
+                    if self.flipped.contains(&(group, first.index, first.checksum)) =>
+                {
+                    1
+                }
+                Err(error) => return Err(error.into()),
+                Ok(found) => {
+                    let is_right = !found.is_empty() && rest.starts_with(&found);
+                    ensure(is_right, || {
+                        format!("{group} has other entries from {}", first.index)
+                    })?;
+                    found.len()
+                }
+            };
+            rest = &rest[count..];
+        }
+        let (found, bytes) = (log.bytes_from(0)?, model.bytes_from(0)?);
+        ensure(found == bytes, || {
+            format!("{group} counts {found} bytes, not {bytes}")
+        })
+    }
+}

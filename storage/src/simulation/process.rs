@@ -1,0 +1,163 @@
+//! One run of the engine, from a startup to a crash or a shutdown, without threads.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use crate::collector::{Collector, Progress};
+use crate::committer::Committer;
+use crate::engine::{self, Engine, EngineOptions, Parts};
+use crate::error::StorageError;
+use crate::journal::simulated_device::SimulatedDevice;
+use crate::ledger::Pressure;
+use crate::poison::Unpoisoned;
+use crate::reader::io_error;
+use crate::reclaim::Reclaimer;
+use crate::shared::Shared;
+use crate::sizes::Sizes;
+
+/// The background jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Job {
+    Commit,
+    Watermark,
+    Estimate,
+    FlushIfDue,
+    FreeEmpty,
+    DeleteSurplus,
+    Collect,
+    Reclaim,
+}
+
+impl Job {
+    pub(super) const ALL: [Job; 8] = [
+        Job::Commit,
+        Job::Watermark,
+        Job::Estimate,
+        Job::FlushIfDue,
+        Job::FreeEmpty,
+        Job::DeleteSurplus,
+        Job::Collect,
+        Job::Reclaim,
+    ];
+}
+
+/// An open engine and its jobs. Dropping it is a crash.
+pub(super) struct Process {
+    pub(super) engine: Arc<Engine>,
+    pub(super) shared: Arc<Shared>,
+    device: SimulatedDevice,
+    committer: Arc<Mutex<Committer>>,
+    collector: Mutex<Collector>,
+    reclaimer: Mutex<Reclaimer>,
+    /// The error of a commit that a waiting caller ran.
+    failure: Arc<Mutex<Option<StorageError>>>,
+}
+
+impl Process {
+    pub(super) fn start(
+        path: &Path,
+        device: &SimulatedDevice,
+        sizes: Sizes,
+    ) -> Result<Arc<Process>, StorageError> {
+        let options = EngineOptions {
+            tail_cache_bytes: 0,
+            queue_bytes_max: 48 << 10,
+            block_cache_bytes: 1 << 20,
+            open_files_max: Some(2_000),
+            keeps_ballast: true,
+            ..EngineOptions::default()
+        };
+        let parts = Parts::open(path, Arc::new(device.clone()), sizes, &options)?;
+        let process = Process {
+            engine: Engine::without_threads(parts.shared.clone()),
+            shared: parts.shared,
+            device: device.clone(),
+            committer: Arc::new(Mutex::new(parts.committer)),
+            collector: Mutex::default(),
+            reclaimer: Mutex::new(parts.reclaimer),
+            failure: Arc::default(),
+        };
+        let shared = Arc::downgrade(&process.shared);
+        let (committer, failure) = (process.committer.clone(), process.failure.clone());
+        let device = device.clone();
+        let step = move || {
+            let (shared, mut committer) =
+                (shared.upgrade().unwrap(), committer.lock().unpoisoned());
+            // The caller cannot return the error, so the run ends after one more try with space.
+            if let Err(error) = committer.step(&shared) {
+                *failure.lock().unpoisoned() = Some(error);
+                device.state().capacity = u64::MAX;
+                assert!(committer.step(&shared).unwrap());
+            }
+        };
+        assert!(process.shared.writer.step.set(Box::new(step)).is_ok());
+        process.count_tables();
+        Ok(Arc::new(process))
+    }
+
+    /// Charges RocksDB's tables to the device.
+    pub(super) fn count_tables(&self) {
+        let bytes = self.shared.index.table_bytes();
+        self.device.state().table_bytes = bytes;
+    }
+
+    pub(super) fn take_failure(&self) -> Option<StorageError> {
+        self.failure.lock().unpoisoned().take()
+    }
+
+    pub(super) fn pressure(&self) -> Pressure {
+        self.count_tables();
+        self.shared.measure_space().unwrap()
+    }
+
+    pub(super) fn compacts(&self) -> bool {
+        self.reclaimer.lock().unpoisoned().compacts()
+    }
+
+    /// Runs one step of a job. Returns whether the job had work.
+    pub(super) fn step(&self, job: Job) -> Result<bool, StorageError> {
+        let (shared, index) = (&*self.shared, &self.shared.index);
+        Ok(match job {
+            Job::Commit => self.committer.lock().unpoisoned().step(shared)?,
+            Job::Watermark => {
+                shared.housekeeper.write_watermark(&index.db).unwrap();
+                shared.restore_ballast();
+                false
+            }
+            Job::Estimate => (index.estimate_next())
+                .map_err(|error| io_error(index.db.path(), "estimating", error))?,
+            Job::FlushIfDue => shared.flush_if_due(self.pressure())?,
+            Job::FreeEmpty => shared.free_empty_segments()?,
+            Job::DeleteSurplus => index.segments.delete_surplus(self.pressure()),
+            Job::Collect => {
+                let progress = self
+                    .collector
+                    .lock()
+                    .unpoisoned()
+                    .step(shared, self.pressure())?;
+                matches!(progress, Progress::Worked | Progress::Waiting(_))
+            }
+            Job::Reclaim => {
+                self.count_tables();
+                self.reclaimer.lock().unpoisoned().step(shared)?
+            }
+        })
+    }
+
+    /// Runs every job once. Returns whether any had work.
+    pub(super) fn round(&self) -> Result<bool, StorageError> {
+        (Job::ALL.iter()).try_fold(false, |has_worked, job| Ok(self.step(*job)? | has_worked))
+    }
+
+    /// Commits all that is queued.
+    pub(super) fn drain(&self) -> Result<(), StorageError> {
+        while self.step(Job::Commit)? {}
+        Ok(())
+    }
+
+    pub(super) fn shut_down(&self) -> Result<(), StorageError> {
+        self.drain()?;
+        engine::finish(&self.shared);
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Random writes that fit the state of a group.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+
+use crate::journal::simulated_device::Random;
+use crate::log::{Checkpoint, Entry, RunRecord, SharedLog, Write};
+
+/// Payloads are slices of this.
+static NOISE: LazyLock<Bytes> = LazyLock::new(|| {
+    let mut random = Random(1);
+    (0..256 << 10).map(|_| random.below(256) as u8).collect()
+});
+
+/// The writes of one seed.
+pub(super) struct Workload {
+    /// The largest payload of each kind of append. Payloads below 512 bytes live in RocksDB.
+    payload_limits: &'static [u64],
+    term: u64,
+}
+
+fn noise(random: &mut Random, bytes_max: u64) -> Bytes {
+    let bytes = bytes_max / 4 + random.below(bytes_max - bytes_max / 4);
+    let from = random.below(NOISE.len() as u64 - bytes) as usize;
+    NOISE.slice(from..from + bytes as usize)
+}
+
+impl Workload {
+    pub(super) fn new(random: &mut Random) -> Workload {
+        let mixes: [&[u64]; 4] = [&[500], &[2_000], &[12_000], &[100, 700, 2_000, 9_000]];
+        Workload {
+            payload_limits: random.pick(&mixes),
+            term: 1,
+        }
+    }
+
+    pub(super) fn append(&mut self, random: &mut Random, model: &SharedLog) -> Write {
+        self.term += u64::from(random.one_in(8));
+        let (limit, next) = (random.pick(self.payload_limits), model.state().next_index());
+        let count = 1 + random.below((12_000 / limit).min(24));
+        let entry = |index| {
+            let payload = noise(random, limit);
+            Entry {
+                index,
+                term: self.term,
+                tag: 3,
+                stamp: 0,
+                checksum: crc32c::crc32c(&payload),
+                payload,
+            }
+        };
+        Write::Append((next..next + count).map(entry).collect())
+    }
+
+    /// Any write. `None` if the chosen kind does not fit the group.
+    pub(super) fn write(&mut self, random: &mut Random, model: &SharedLog) -> Option<Write> {
+        let state = model.state();
+        let (first, next) = (state.first_index(), state.next_index());
+        let index = (next > first).then(|| first + random.below(next - first));
+        let run = random.below(2);
+        let run_end = model
+            .run_position(run, 1 << 40)
+            .unwrap()
+            .map_or(0, |last| last + 1);
+        Some(match random.below(40) {
+            0..20 => self.append(random, model),
+            20..24 => Write::Truncate {
+                last: index?.checked_sub(1).filter(|last| *last >= first),
+            },
+            24..28 => Write::Purge {
+                index: index?,
+                term: state.term_at(index?)?,
+            },
+            28 if random.one_in(3) => Write::Purge {
+                index: next + random.below(9),
+                term: self.term,
+            },
+            29 => Write::Vote(noise(random, 24)),
+            30 => Write::Checkpoint {
+                checkpoint: Checkpoint {
+                    index: index?,
+                    term: state.term_at(index?)?,
+                    bytes: noise(random, 200),
+                },
+                keep: Vec::new(),
+                keys: Vec::new(),
+            },
+            31 => {
+                let key = Bytes::from(vec![random.below(6) as u8]);
+                Write::Keys(vec![(key, random.one_in(2).then(|| noise(random, 80)))])
+            }
+            32..36 => {
+                let (count, limit) = (1 + random.below(4), random.pick(&[600, 6_000]));
+                let record = |position| RunRecord {
+                    position,
+                    bytes: noise(random, limit),
+                };
+                let records = (run_end..run_end + count).map(record).collect();
+                Write::Run { run, records }
+            }
+            36..39 => {
+                let before = run_end.saturating_sub(random.below(4));
+                let before = random.pick(&[before, before, before, u64::MAX]);
+                Write::TrimRun { run, before }
+            }
+            39 if random.one_in(2) => Write::Drop,
+            _ => return None,
+        })
+    }
+}

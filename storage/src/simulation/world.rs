@@ -1,0 +1,280 @@
+//! The scheduler of one seed, and what must hold at its end.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tempfile::TempDir;
+
+use super::oracle::{GROUPS, Oracle, Violation, ensure};
+use super::process::{Job, Process};
+use super::workload::Workload;
+use crate::group_id::GroupId;
+use crate::index::{families, flush_files};
+use crate::journal::simulated_device::{Random, SimulatedDevice};
+use crate::ledger::Priority;
+use crate::log::Write;
+use crate::sizes::Sizes;
+use crate::store::LogStore;
+
+/// The disk for which the engine is sized.
+const DISK_BYTES: u64 = 2 << 20;
+const STEPS: u64 = 300;
+/// The jobs must be idle after this many rounds without writes.
+const SETTLING_ROUNDS_MAX: usize = 5_000;
+
+pub(super) struct World {
+    pub(super) random: Random,
+    pub(super) device: SimulatedDevice,
+    pub(super) oracle: Oracle,
+    /// `None` between a crash and the next startup. Dropped before the directory.
+    pub(super) process: Option<Arc<Process>>,
+    workload: Workload,
+    sizes: Sizes,
+    directory: TempDir,
+}
+
+impl World {
+    /// Starts an engine on an empty disk.
+    pub(super) fn new(seed: u64, capacity: u64) -> Result<World, Violation> {
+        let mut random = Random(seed);
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let mut world = World {
+            workload: Workload::new(&mut random),
+            device: SimulatedDevice::new(random.below(u64::MAX), capacity),
+            random,
+            oracle: Oracle::new(),
+            process: None,
+            sizes: Sizes {
+                is_stepped: true,
+                ..Sizes::of(DISK_BYTES, usize::MAX)
+            },
+            directory: directory.unwrap(),
+        };
+        world.start()?;
+        Ok(world)
+    }
+
+    /// Runs a seed. Returns a fingerprint of the run.
+    pub(super) fn run(seed: u64) -> Result<(u64, usize), Violation> {
+        // The disk is filled at the end, or is under pressure early, or always has space.
+        let (fills, capacity, foreign_bytes) = match seed % 5 {
+            0 => (true, DISK_BYTES, 0),
+            1 | 2 => (false, DISK_BYTES, DISK_BYTES * 7 / 10),
+            _ => (false, 64 * DISK_BYTES, 0),
+        };
+        let mut world = World::new(seed, capacity)?;
+        world.device.state().foreign_bytes = foreign_bytes;
+        world.device.state().punches_holes = !world.random.one_in(4);
+        for step in 0..if fills { STEPS / 3 } else { STEPS } {
+            let stepped = world.step().and_then(|()| world.check_space());
+            stepped.map_err(|violation| Violation(format!("step {step}: {violation}")))?;
+        }
+        world.repair_all()?;
+        if fills {
+            world.recover_from_a_full_disk()?;
+        }
+        world.settle()?;
+        world.check_all()?;
+        world.crash(true);
+        world.start()?;
+        let records = world.device.state().records.len();
+        Ok((world.random.0, records))
+    }
+
+    pub(super) fn process(&self) -> Arc<Process> {
+        self.process.clone().expect("the engine runs")
+    }
+
+    pub(super) fn open(&self) -> Result<Arc<Process>, crate::StorageError> {
+        Process::start(self.directory.path(), &self.device, self.sizes)
+    }
+
+    pub(super) fn start(&mut self) -> Result<(), Violation> {
+        let process = self.open()?;
+        self.adopt(process)
+    }
+
+    /// Continues with a started engine, which must hold every durable write.
+    pub(super) fn adopt(&mut self, process: Arc<Process>) -> Result<(), Violation> {
+        self.process = Some(process.clone());
+        self.oracle.recovered(&process)
+    }
+
+    pub(super) fn crash(&mut self, cuts_power: bool) {
+        self.process = None;
+        if cuts_power {
+            self.device.state().cut_power();
+        }
+    }
+
+    fn step(&mut self) -> Result<(), Violation> {
+        let group = self.random.pick(&GROUPS);
+        match self.random.below(200) {
+            0..80 => {
+                let write = self
+                    .workload
+                    .write(&mut self.random, &self.oracle.log(group));
+                return write.map_or(Ok(()), |write| self.submit(group, write).map(drop));
+            }
+            80..110 => drop(self.process().step(Job::Commit)?),
+            110..135 => drop(self.process().step(Job::Collect)?),
+            135..155 => drop(self.process().step(self.random.pick(&Job::ALL))?),
+            155..175 => drop(self.process().round()?),
+            175..179 => self.process().shared.index.flush().unwrap(),
+            // A flush that RocksDB starts, which leaves the tables ahead of the journal's position.
+            179..181 => flush_files(&self.process().shared.index.db).unwrap(),
+            181..185 => self.compact()?,
+            185..189 => return self.read_beside_jobs(group),
+            189..193 => self.truncate_beside_collection(group)?,
+            193..195 => self.flip_payload(group)?,
+            195 => self.repair(group)?,
+            196 | 197 => return self.fail_in_commit(group),
+            198 => return self.restart(),
+            _ => return self.restart_with_corruption(),
+        }
+        self.oracle.check(&self.process(), group)
+    }
+
+    /// Submits a write if the ledger has space for it, as a broker does. Returns whether it did.
+    pub(super) fn submit(&mut self, group: GroupId, write: Write) -> Result<bool, Violation> {
+        let process = self.process();
+        let ledger = &process.shared.ledger;
+        if self.random.one_in(3) {
+            process.pressure();
+        }
+        let is_granted = match &write {
+            Write::Append(entries) => {
+                (entries.iter()).all(|it| ledger.take_for_producer(it.payload.len()))
+            }
+            Write::Run { records, .. } => {
+                let bytes: usize = records.iter().map(|record| record.bytes.len()).sum();
+                !ledger.refuses_producers() && ledger.take(Priority::Cleaning, 2 * bytes as u64)
+            }
+            _ => true,
+        };
+        if is_granted {
+            let log = process.engine.log(group)?;
+            let completion = self.oracle.record(group, &write);
+            log.submit(write, Some(completion));
+        }
+        Ok(is_granted)
+    }
+
+    pub(super) fn append(&mut self, group: GroupId) -> Result<bool, Violation> {
+        let write = self
+            .workload
+            .append(&mut self.random, &self.oracle.log(group));
+        self.submit(group, write)
+    }
+
+    /// A compaction that RocksDB starts. Its output must fit beside its input.
+    fn compact(&mut self) -> Result<(), Violation> {
+        let process = self.process();
+        if !process.compacts() {
+            return Ok(());
+        }
+        let db = &process.shared.index.db;
+        flush_files(db).unwrap();
+        process.count_tables();
+        let free = self.device.state().free();
+        let before: BTreeSet<_> = db
+            .live_files()
+            .unwrap()
+            .into_iter()
+            .map(|it| it.name)
+            .collect();
+        let group = self.random.pick(&GROUPS).0;
+        for family in families(db) {
+            db.compact_range_cf(
+                &family,
+                Some(group.to_be_bytes()),
+                Some((group + 1).to_be_bytes()),
+            );
+        }
+        let after = db.live_files().unwrap().into_iter();
+        let written = after
+            .filter(|it| !before.contains(&it.name))
+            .map(|it| it.size as u64);
+        let needed = self.sizes.compaction_bytes(written.sum());
+        ensure(needed <= free, || {
+            format!("ENOSPC: a compaction needs {needed} bytes, {free} are free")
+        })
+    }
+
+    fn check_space(&self) -> Result<(), Violation> {
+        let process = self.process();
+        if let Some(error) = process.take_failure() {
+            return Err(error.into());
+        }
+        process.count_tables();
+        let state = self.device.state();
+        ensure(state.used() <= state.capacity, || {
+            "ENOSPC: the tables do not fit".to_owned()
+        })
+    }
+
+    pub(super) fn check_all(&self) -> Result<(), Violation> {
+        (GROUPS.iter()).try_for_each(|group| self.oracle.check(&self.process(), *group))
+    }
+
+    /// Runs the jobs until none has work.
+    pub(super) fn settle(&self) -> Result<(), Violation> {
+        let process = self.process();
+        for _ in 0..SETTLING_ROUNDS_MAX {
+            // A job can leave work for one that comes earlier in the round.
+            if !process.round()? && !process.round()? {
+                return Ok(());
+            }
+            self.check_space()?;
+        }
+        Err(Violation(
+            "the background jobs never become idle".to_owned(),
+        ))
+    }
+
+    /// Fills the disk, drops one of the equal groups, and expects producers to be served.
+    fn recover_from_a_full_disk(&mut self) -> Result<(), Violation> {
+        let mut refusals = 0;
+        while refusals < 2 {
+            let size = |group: &&GroupId| self.oracle.log(**group).size_on_disk();
+            if self.append(*GROUPS.iter().min_by_key(size).unwrap())? {
+                self.process().round()?;
+                refusals = 0;
+            } else {
+                self.settle()?;
+                self.compact()?;
+                refusals += 1;
+            }
+            self.check_space()?;
+        }
+        let stored: u64 = GROUPS
+            .iter()
+            .map(|it| self.oracle.log(*it).size_on_disk())
+            .sum();
+        ensure(stored > DISK_BYTES / 3, || {
+            format!("producers are refused at {stored} bytes")
+        })?;
+        if self.random.one_in(2) {
+            let cuts_power = self.random.one_in(2);
+            self.crash(cuts_power);
+            let mut state = self.device.state();
+            state.foreign_bytes += state.free();
+            drop(state);
+            self.start()?;
+        }
+        let dropped = self.random.pick(&GROUPS);
+        self.submit(dropped, Write::Drop)?;
+        self.check_space()?;
+        if self.random.one_in(3) {
+            self.process().drain()?;
+            self.crash(true);
+            self.start()?;
+        }
+        self.settle()?;
+        self.process().pressure();
+        let ledger = self.process().shared.ledger.clone();
+        ensure(!ledger.refuses_producers(), || {
+            format!("the disk stays full: {:?}", ledger.space())
+        })
+    }
+}
