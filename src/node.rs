@@ -193,8 +193,6 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
             Ok(())
         })
     };
-    // Limits replication before the first group is opened.
-    disk.measure(&raft, &store).await;
     let (broker, mut tasks) = start_parts(
         config,
         raft,
