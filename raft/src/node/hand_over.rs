@@ -1,5 +1,5 @@
-//! Leadership transfer: to the preferred leader when it is back, and to any voter when this node
-//! stops.
+//! Leadership transfer: to the preferred leader when it is back, to a replica with disk space when
+//! this node has none, and to any voter when this node stops.
 //!
 //! Once openraft was asked to transfer leadership, this leader takes no more writes, whether the
 //! other replica takes over or not. So a transfer is repeated, to each live voter in turn, until
@@ -13,6 +13,7 @@ use tracing::{debug, info};
 
 use crate::limits::HAND_BACKS_PER_ROUND_MAX;
 use crate::log::activity::Selection;
+use crate::node::disk_states::DiskState;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
@@ -69,11 +70,21 @@ pub(crate) async fn leads_no_more(group: &ReplicaInner) {
     }
 }
 
-/// The live voter with the longest log.
+/// Whether a broker should not lead a group for lack of disk space. Only groups with records, which
+/// their owner purges, are affected: the others accept writes on a full disk.
+pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
+    group.purged_by_owner && node.disk_states.lacks_space(broker)
+}
+
+/// The live voter with the longest log. A voter that lacks disk space is passed over if another
+/// one has caught up.
 pub(crate) fn successor(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId> {
-    group
-        .raft
-        .successor(|replica| node.is_replica_alive(replica))
+    let is_alive = |replica| node.is_replica_alive(replica);
+    let has_space = |it: ReplicaId| is_alive(it) && !is_avoided(node, group, it.broker);
+    let with_space = group.raft.successor(has_space);
+    with_space
+        .filter(|it| group.raft.lag_entries(*it) <= BALANCE_LAG_ENTRIES)
+        .or_else(|| group.raft.successor(is_alive))
 }
 
 /// Waits until no other voter of the group is alive.
@@ -83,26 +94,46 @@ pub(crate) async fn no_successor(node: &NodeInner, group: &ReplicaInner) {
     }
 }
 
-/// Hands leaderships back to preferred leaders, for as long as the node runs.
+/// Hands leaderships back to preferred leaders, and away from this node while its disk is full, for
+/// as long as the node runs.
 pub(crate) async fn run_balance(node: Arc<NodeInner>) {
     loop {
-        tokio::time::sleep(BALANCE_EVERY).await;
+        drop(timeout(BALANCE_EVERY, node.disk_states.full_here.notified()).await);
         if node.elections.is_busy() {
             continue;
         }
+        let is_full = node.disk_states.of(node.replica.broker) == Some(DiskState::Full);
+        let next_leader = |group: &ReplicaInner| {
+            let preferred = preferred_leader(&node, group);
+            preferred.or_else(|| is_full.then(|| leader_with_space(&node, group))?)
+        };
         let led = node.led_groups(&Selection::All).into_iter();
-        let due = led.filter_map(|group| Some((preferred_leader(&node, &group)?, group)));
+        let due = led.filter_map(|group| Some((next_leader(&group)?, group)));
         let due: Vec<_> = due.take(HAND_BACKS_PER_ROUND_MAX).collect();
-        if !due.is_empty() {
-            info!(
-                groups = due.len(),
-                "handing leadership back to preferred replicas"
-            );
+        match due.len() {
+            0 => {}
+            groups if is_full => info!(groups, "transferring leadership away from a full disk"),
+            groups => info!(groups, "handing leadership back to preferred replicas"),
         }
-        for (preferred, group) in due {
-            tokio::spawn(hand_over(node.clone(), group, preferred));
+        for (successor, group) in due {
+            tokio::spawn(hand_over(node.clone(), group, successor));
         }
     }
+}
+
+fn has_caught_up(node: &NodeInner, group: &ReplicaInner, replica: ReplicaId) -> bool {
+    node.is_calm(replica, BALANCE_CALM) && group.raft.lag_entries(replica) <= BALANCE_LAG_ENTRIES
+}
+
+/// The replica that should take over a group with records from this node, whose disk is full.
+fn leader_with_space(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId> {
+    if !group.purged_by_owner || group.raft.is_changing_voters() {
+        return None;
+    }
+    let successors = node.disk_states.successors(&group.raft.view().voters);
+    let placement = group.leadership.lock().placement().to_vec();
+    let mut placed = placement.into_iter();
+    placed.find(|it| successors.contains(it) && has_caught_up(node, group, *it))
 }
 
 /// The preferred leader of a group that is led here, if it should take over now.
@@ -113,9 +144,9 @@ fn preferred_leader(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId>
         return None;
     }
     let preferred = group.leadership.lock().placement().first().copied()?;
-    let has_caught_up = node.is_calm(preferred, BALANCE_CALM)
-        && group.raft.lag_entries(preferred) <= BALANCE_LAG_ENTRIES;
-    let actions = has_caught_up.then(|| group.step(Event::CaughtUp(preferred)));
+    let is_ready =
+        has_caught_up(node, group, preferred) && !is_avoided(node, group, preferred.broker);
+    let actions = is_ready.then(|| group.step(Event::CaughtUp(preferred)));
     let hands_back = |action| match action {
         Action::HandBack(successor) => Some(successor),
         _ => None,

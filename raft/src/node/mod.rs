@@ -2,6 +2,7 @@
 
 pub(crate) mod announcements;
 pub(crate) mod clock;
+pub(crate) mod disk_states;
 pub(crate) mod election_schedule;
 pub(crate) mod hand_over;
 pub(crate) mod leaders;

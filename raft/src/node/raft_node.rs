@@ -3,6 +3,7 @@
 //! It owns every task of this crate; [`RaftNode::shutdown`] ends them.
 
 use std::any::TypeId;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
@@ -25,7 +26,10 @@ use crate::machine::side_data::{SideData, SideDataSlot};
 use crate::machine::state_machine::{Erased, StateMachine};
 use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
-use crate::node::hand_over::{hand_over, leads_no_more, no_successor, run_balance, successor};
+use crate::node::disk_states::{DiskState, DiskStates};
+use crate::node::hand_over::{
+    hand_over, is_avoided, leads_no_more, no_successor, run_balance, successor,
+};
 use crate::node::learner_pace::Throttle;
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::nudge::run_nudges;
@@ -145,6 +149,7 @@ impl RaftNode {
             commit_notes: Arc::default(),
             activity: Arc::default(),
             pasts: Arc::default(),
+            disk_states: DiskStates::default(),
             transport,
             elections: Arc::default(),
             store,
@@ -427,6 +432,20 @@ impl RaftNode {
     /// after all were down.
     pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         self.inner.transport.note_registrations(nodes).await;
+    }
+
+    /// Sets which brokers have disk space for producers, this one included. Leadership of groups
+    /// with records avoids those that have none.
+    pub fn set_disk_states(&self, states: BTreeMap<u32, DiskState>) {
+        (self.inner.disk_states).set(self.inner.replica.broker, states);
+    }
+
+    /// Whether a broker is kept from leading a group for lack of disk space.
+    pub fn avoids_leadership_on(&self, group: GroupId, broker: u32) -> bool {
+        match self.inner.group(group) {
+            Some(group) => is_avoided(&self.inner, &group, broker),
+            None => self.inner.disk_states.lacks_space(broker),
+        }
     }
 
     /// Sets how fast replicas that catch up get entries from the groups that are led here.

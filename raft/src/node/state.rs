@@ -18,6 +18,7 @@ use crate::log::commit_notes::CommitNotes;
 use crate::log::repairs::Repairs;
 use crate::machine::apply::PurgeDue;
 use crate::machine::side_data::SideDataSlot;
+use crate::node::disk_states::DiskStates;
 use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
 use crate::node::learner_pace::LearnerPace;
@@ -43,6 +44,7 @@ pub(crate) struct NodeInner {
     pub(crate) commit_notes: Arc<CommitNotes>,
     pub(crate) activity: Arc<Activity>,
     pub(crate) pasts: Arc<Pasts>,
+    pub(crate) disk_states: DiskStates,
     pub(crate) learner_pace: Arc<LearnerPace>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
     /// Counts the open groups; see [`crate::machine::apply::CheckpointPolicy`].

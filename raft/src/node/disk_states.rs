@@ -1,0 +1,86 @@
+//! Which brokers refuse producers for lack of disk space, and who should lead in their place.
+//!
+//! A follower writes as much as a leader, so moving leadership frees no space. It helps only
+//! because the leader alone decides whether producers are accepted, and only if a majority can
+//! still store their records.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use drave_storage::Unpoisoned;
+use tokio::sync::Notify;
+
+use crate::types::ReplicaId;
+
+/// Whether a broker has disk space for producers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskState {
+    /// It accepts producers.
+    Available,
+    /// It accepts producers, but refused them recently. It keeps its leaderships and gets no more.
+    Recovering,
+    /// It refuses producers.
+    Full,
+}
+
+/// The state of each broker that has reported one.
+#[derive(Default)]
+pub(crate) struct DiskStates {
+    states: Mutex<BTreeMap<u32, DiskState>>,
+    /// Notified whenever this node is reported full.
+    pub(crate) full_here: Notify,
+}
+
+impl DiskStates {
+    pub(crate) fn set(&self, here: u32, states: BTreeMap<u32, DiskState>) {
+        let is_full = states.get(&here) == Some(&DiskState::Full);
+        *self.states.lock().unpoisoned() = states;
+        if is_full {
+            self.full_here.notify_waiters();
+        }
+    }
+
+    pub(crate) fn of(&self, broker: u32) -> Option<DiskState> {
+        self.states.lock().unpoisoned().get(&broker).copied()
+    }
+
+    /// Whether a broker is known to refuse producers, or to have done so recently.
+    pub(crate) fn lacks_space(&self, broker: u32) -> bool {
+        self.of(broker).is_some_and(|it| it != DiskState::Available)
+    }
+
+    /// The voters that may take over from a full leader: none unless a majority has space. A broker
+    /// that reports no state is an earlier version, which would hand the leadership back.
+    pub(crate) fn successors(&self, voters: &[ReplicaId]) -> Vec<ReplicaId> {
+        let mut with_space = voters.to_vec();
+        with_space.retain(|voter| self.of(voter.broker) == Some(DiskState::Available));
+        if with_space.len() <= voters.len() / 2 {
+            with_space.clear();
+        }
+        with_space
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DiskState::*;
+    use super::*;
+
+    fn successors(states: &[DiskState]) -> Vec<u32> {
+        let disks = DiskStates::default();
+        disks.set(1, (1..).zip(states.iter().copied()).collect());
+        let directory = 1;
+        let voters = [1, 2, 3].map(|broker| ReplicaId { broker, directory });
+        let successors = disks.successors(&voters).into_iter();
+        successors.map(|it| it.broker).collect()
+    }
+
+    #[test]
+    fn a_full_leader_has_successors_only_if_a_majority_has_space() {
+        assert_eq!(successors(&[Full, Available, Available]), [2, 3]);
+        assert!(successors(&[Full, Full, Full]).is_empty());
+        assert!(successors(&[Full, Full, Available]).is_empty());
+        assert!(successors(&[Full, Recovering, Available]).is_empty());
+        assert!(successors(&[Full, Available]).is_empty(), "one is unknown");
+    }
+}
