@@ -274,7 +274,8 @@ settings! {
     "balancer.new.broker.ms" balancer_new_broker_ms: u64 = 300_000 => alterable;
     /// How long a broker is down until others get its replicas.
     "balancer.dead.broker.ms" balancer_dead_broker_ms: u64 = 900_000 => alterable;
-    /// How full a disk is, of 1, when some of it goes to brokers with more room.
+    /// Disk usage (0 to 1) above which replicas are moved off the broker. No automatic
+    /// reassignment, drain or rebalance fills a disk beyond it.
     "balancer.disk.max.load" balancer_disk_max_load: f64 = 0.8, min 0, max 1 => alterable;
     /// Memory in which the keys of a compacted log are noted while it is cleaned, 32 bytes each; a log with more new records
     /// is cleaned in several rounds.

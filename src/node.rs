@@ -28,6 +28,7 @@ use crate::data_directory;
 use crate::dead_letters;
 use crate::descriptors::{Shares, raise_limit};
 use crate::disk::Disk;
+use crate::disk_reports;
 use crate::envelope;
 use crate::groups::{Groups, GroupsConfig};
 use crate::handlers::dispatch::Handlers;
@@ -230,6 +231,8 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let (for_health, for_metrics) = (broker.clone(), broker.clone());
     let is_loopback = http.local_addr()?.ip().is_loopback();
     envelope::serve(&broker);
+    disk_reports::serve(&broker);
+    tasks.push(tokio::spawn(disk_reports::run(broker.clone())));
     tasks.push(tokio::spawn(balancer::run(broker.clone())));
     lag::serve(&broker);
     let console = console::start(&broker, &http_access, is_loopback)?;

@@ -36,6 +36,7 @@ pub(crate) enum Service {
     History = 14,
     Unread = 15,
     LagHistory = 16,
+    DescribeDisk = 21,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

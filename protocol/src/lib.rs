@@ -27,6 +27,7 @@ pub mod metadata_state;
 pub mod new_batch;
 pub mod newer_versions;
 pub mod pack;
+pub mod placement_state;
 pub mod produce;
 pub mod readers;
 pub mod recompress;

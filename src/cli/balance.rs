@@ -1,5 +1,6 @@
 //! `drave cluster balance`: moves replicas until brokers have about as much to do as each other.
 
+use anyhow::bail;
 use clap::Args;
 use drave_client::Cluster;
 use serde_json::json;
@@ -7,7 +8,7 @@ use serde_json::json;
 use super::output::{Output, OutputArgs, commas, count, print_done, print_json, print_line, table};
 use super::{Connect, waiting};
 use crate::inspect::configs::Owner;
-use crate::operate::balance::{Aim, Change, carry_out, make_plan};
+use crate::operate::balance::{Change, Goal, Initiator, Outcome, carry_out, make_plan};
 use crate::operate::configs;
 
 /// Whether the brokers do so by themselves.
@@ -44,20 +45,32 @@ pub(super) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
         };
         return print_done(args.output, said, json!({ "by_itself": args.resume }));
     }
-    let plan = async |cluster: &Cluster| make_plan(cluster, &Aim::Even).await;
-    let planned = args.connect.run(plan).await?;
+    let plan =
+        async |cluster: &Cluster| make_plan(cluster, &Goal::Rebalance, Initiator::Operator).await;
+    let plan = args.connect.run(plan).await?;
+    let planned = plan.changes;
     let is_json = args.output.output == Output::Json;
     if args.dry_run && (is_json || !planned.is_empty()) {
         return show(&args, &planned);
     }
     if !planned.is_empty() {
         let cluster = args.connect.cluster();
-        waiting::with_messages(&cluster, carry_out(&cluster, &planned, |_| true)).await?;
+        match waiting::with_messages(&cluster, carry_out(&cluster, &planned, |_| true)).await? {
+            Outcome::Done => {}
+            Outcome::Interrupted => {
+                bail!("a reassignment of the rebalance was cancelled: run the command again")
+            }
+            Outcome::NoCapacity => bail!(
+                "not enough capacity: a disk reached balancer.disk.max.load during the rebalance: \
+                 run the command again to plan for the space that is left"
+            ),
+        }
     }
     let bytes: u64 = planned.iter().map(|it| it.bytes).sum();
     let (partitions, size) = (count(planned.len(), "partition"), mib(bytes));
-    let sentence = match planned.len() {
-        0 => "brokers have about as much as each other: nothing is moved".to_owned(),
+    let sentence = match (planned.len(), plan.shortage) {
+        (0, Some(shortage)) => format!("nothing is moved: {shortage}"),
+        (0, None) => "brokers have about as much as each other: nothing is moved".to_owned(),
         _ => format!("changed the replicas of {partitions}, {size} moved"),
     };
     let done = json!({ "partitions": planned.len(), "bytes": bytes });

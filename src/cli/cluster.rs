@@ -146,6 +146,14 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     (overview.stalled_replicas.iter()).try_for_each(|it| print_line(it))?;
     let weak_points = overview.weak_points.iter().flatten();
     weak_points.into_iter().try_for_each(|it| print_line(it))?;
+    let mut shortages = overview.not_enough_capacity.iter();
+    shortages.try_for_each(|it| print_line(it))?;
+    for broker in overview.brokers.iter().filter(|it| it.emptied) {
+        print_line(&format!(
+            "broker {} was emptied by a reassignment and stays empty (see `drave cluster balance`)",
+            broker.id
+        ))?;
+    }
     for broker in &overview.cordoned {
         print_line(&format!(
             "broker {broker} gets no replicas (see `drave cluster drain {broker} --cancel`)"

@@ -207,7 +207,7 @@ async fn follow(
         moving.retain(|it| begun.contains_key(&it.partition));
         if moving.is_empty() {
             bar.finish_and_clear();
-            return Ok(());
+            return check_not_cancelled(cluster, topic, begun).await;
         }
         moving::add_progress(cluster, topic, &mut moving).await?;
         let total: u64 = moving.iter().map(|it| it.total_bytes).sum();
@@ -223,6 +223,24 @@ async fn follow(
         bar.set_message(message);
         sleep(POLL).await;
     }
+}
+
+/// A reassignment also ends when an operator or the balancer cancels it.
+async fn check_not_cancelled(
+    cluster: &Cluster,
+    topic: &str,
+    begun: &BTreeMap<i32, Vec<i32>>,
+) -> anyhow::Result<()> {
+    let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+    let assigned = replicas(&metadata, topic)?;
+    for (partition, target) in begun {
+        ensure!(
+            reassignments::has(&assigned, *partition, target),
+            "the reassignment of {topic}-{partition} was cancelled, by an operator or because a \
+             target broker is down or lacks disk space: see `drave cluster status`"
+        );
+    }
+    Ok(())
 }
 
 fn progress_bar() -> ProgressBar {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use drave_protocol::stalled_replicas;
 use drave_protocol::{
-    cleaning_status, internal_groups, machine, metadata_state, readers, refusals, replica_progress,
-    report,
+    cleaning_status, internal_groups, machine, metadata_state, placement_state, readers, refusals,
+    replica_progress, report,
 };
 use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
@@ -28,11 +28,10 @@ use super::metadata::{check_listener, controller, wait_caught_up};
 use super::topics::CLUSTER_OPERATIONS;
 use crate::broker::Broker;
 use crate::descriptors;
+use crate::disk_reports;
 use crate::metadata::broker::progress;
 use crate::metadata::state::acls::Operation;
-use crate::metadata::state::image::PARTITION_GROUP_MIN;
 use crate::metadata::state::names::kafka_uuid;
-use crate::partition::log::retained::records_size;
 use crate::security::authorizer::Resource;
 use crate::server::CloseConnection;
 
@@ -104,6 +103,8 @@ pub(crate) async fn describe_cluster(
             open_files_max: descriptors::limit(),
         };
         fields.insert(machine::TAG, machine.encode());
+        let placement = disk_reports::placement_state(&broker);
+        fields.insert(placement_state::TAG, placement.encode());
     }
     if request.unknown_tagged_fields.contains_key(&report::TAG)
         && (context.rights).may(Operation::DescribeConfigs, Resource::Cluster)
@@ -149,19 +150,10 @@ pub(crate) async fn describe_log_dirs(
             }
         }
     }
-    let (store, partitions) = (broker.store.clone(), broker.partitions.clone());
+    let measured = broker.clone();
     let sizes = broker.partitions.run_blocking(move || {
         let size = |(topic, index, group): (String, i32, GroupId)| {
-            let size = match partitions.partition(&topic, index) {
-                Some(open) if open.group() == group => open.log.size_on_disk(),
-                _ => (store.log(group)).map_or(0, |log| {
-                    if group.0 < PARTITION_GROUP_MIN {
-                        log.size_on_disk()
-                    } else {
-                        records_size(&log, log.state().first_index())
-                    }
-                }),
-            };
+            let size = disk_reports::replica_size(&measured, &topic, index, group);
             (topic, index, i64::try_from(size).unwrap_or(i64::MAX))
         };
         Ok(groups.into_iter().map(size).collect())

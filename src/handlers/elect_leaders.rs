@@ -116,6 +116,12 @@ async fn elect(
             "The broker of the preferred leader is not alive.",
         ));
     };
+    if broker.raft.avoids_leadership_on(group, preferred.broker) {
+        return Err(Refusal::new(
+            ResponseError::PreferredLeaderNotAvailable,
+            "The broker of the preferred leader lacks disk space.",
+        ));
+    }
     let elected = broker.raft.wait_for_leadership_of(group, preferred);
     timeout_at(deadline, elected).await.map_err(|_| {
         Refusal::new(

@@ -1,5 +1,6 @@
 //! AlterPartitionReassignments and ListPartitionReassignments: moves of partitions to other brokers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drave_protocol::drain;
@@ -16,6 +17,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use tracing::warn;
 
 use super::context::Context;
 use super::duplicates::distinct_by;
@@ -24,9 +26,11 @@ use super::outcome::nullable_text;
 use super::topics::timeout;
 use crate::broker::Broker;
 use crate::metadata::controller::planning::RequestedMove;
-use crate::metadata::state::command::{Refusal, Reply};
-use crate::metadata::state::image::{Place, Placement, Topic};
+use crate::metadata::state::command::{Command, Refusal, Reply};
+use crate::metadata::state::image::{Image, Place, Placement, Topic};
 
+/// Client id of the balancer, whose reassignments express no intent of an operator.
+pub(crate) const BALANCER_CLIENT_ID: &str = "drave-balancer";
 /// First version with `allow_replication_factor_change`; before, the factor may always change.
 const FACTOR_IS_GUARDED: i16 = 1;
 
@@ -68,6 +72,7 @@ pub(crate) async fn alter(
     let mut response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(request.allow_replication_factor_change)
         .with_error_message(None);
+    let sources = sources(&image, &moves);
     let outcomes = if moves.is_empty() {
         Ok(Vec::new())
     } else {
@@ -81,6 +86,9 @@ pub(crate) async fn alter(
             return response;
         }
     };
+    if context.client_id.as_str() != BALANCER_CLIENT_ID {
+        record_emptied(&broker, sources).await;
+    }
     let mut outcome = |(index, refusal): (i32, Option<Refusal>)| {
         let refusal = refusal.or_else(|| outcomes.next().and_then(Result::err));
         ReassignablePartitionResponse::default()
@@ -95,6 +103,32 @@ pub(crate) async fn alter(
     });
     response.responses = topics.collect();
     response
+}
+
+/// Brokers that the partitions are assigned to before the reassignments. A cancellation empties no
+/// broker.
+fn sources(image: &Image, moves: &[RequestedMove]) -> BTreeSet<u32> {
+    let reassigned = moves
+        .iter()
+        .filter(|it| it.brokers.is_some() && matches!(it.place, Place::Partition { .. }));
+    let placements = reassigned.filter_map(|it| image.placement(it.place));
+    let replicas = placements.flat_map(|placed| &placed.replicas);
+    replicas.map(|replica| replica.broker).collect()
+}
+
+/// Records which of these brokers the operator has left without partitions, so that the balancer
+/// does not refill them.
+async fn record_emptied(broker: &Broker, sources: BTreeSet<u32>) {
+    let image = broker.metadata.image();
+    for id in sources {
+        if image.is_cordoned(id) || image.is_assigned_partitions(id) {
+            continue;
+        }
+        let command = Command::set_fill(id, Some(false));
+        if let Err(error) = broker.metadata.submit(command).await {
+            warn!(broker = id, %error, "cannot record that a broker was emptied: drain it instead");
+        }
+    }
 }
 
 /// Begins to move all replicas of a broker to others, for `drave cluster drain`.

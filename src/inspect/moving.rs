@@ -1,6 +1,6 @@
 //! Partitions that are being moved, how far they are, and what they wait for.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use drave_client::{Cluster, check, topic_name};
 use futures_util::future::join_all;
@@ -64,12 +64,14 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
     Ok(answer.topics)
 }
 
-/// Every partition that is being moved, by topic and index.
-pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<BTreeSet<(String, i32)>> {
+/// Every reassignment in flight without its progress, by topic and partition.
+pub(crate) async fn by_partition(
+    cluster: &Cluster,
+) -> anyhow::Result<BTreeMap<(String, i32), Moving>> {
     let topics = list(cluster).await?;
     let partitions = topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|it| (topic.name.to_string(), it.partition_index))
+        let partitions = of(topic).into_iter();
+        partitions.map(|it| ((topic.name.to_string(), it.partition), it))
     });
     Ok(partitions.collect())
 }

@@ -69,7 +69,8 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
             .any(|id| i64::from(*id) == i64::from(it.id))
     };
     let could_share = overview.brokers.iter().any(|it| it.replicas > 1);
-    let empty = brokers(&|it| it.state == State::Up && it.replicas == 0 && is_open(it));
+    let empty =
+        brokers(&|it| it.state == State::Up && it.replicas == 0 && is_open(it) && !it.emptied);
     if let Some(empty) = empty.filter(|_| could_share) {
         steps.push(format!(
             "There are no partitions on {empty} yet: `drave cluster balance` moves some there now."

@@ -12,6 +12,7 @@ use drave_client::{ClientError, Cluster, Connection, host_port, metadata_request
 use drave_protocol::internal_groups::{self, InternalGroups};
 use drave_protocol::machine::{self, Machine};
 use drave_protocol::metadata_state::MetadataState;
+use drave_protocol::placement_state::{self, PlacementState};
 use drave_protocol::refusals;
 use drave_protocol::replica_progress::{self, ReplicaProgress};
 use drave_protocol::stalled_replicas;
@@ -68,6 +69,8 @@ pub(crate) struct Overview {
     /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
     /// leader and follower brokers.
     pub(crate) stalled_replicas: Vec<String>,
+    /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
+    pub(crate) not_enough_capacity: Vec<String>,
     pub(crate) brokers: Vec<BrokerLine>,
 }
 
@@ -115,6 +118,13 @@ pub(crate) struct BrokerLine {
     pub(crate) disk_free_bytes: Option<u64>,
     /// Size of the disk; `None` if unknown.
     pub(crate) disk_bytes: Option<u64>,
+    /// Part of that size that only a privileged user may write.
+    #[serde(skip)]
+    pub(crate) disk_privileged_bytes: u64,
+    /// Its `balancer.disk.max.load`; `None` if unknown.
+    pub(crate) disk_max_load: Option<f64>,
+    /// Whether an operator has reassigned all its partitions, so that the balancer leaves it empty.
+    pub(crate) emptied: bool,
     /// How far its clock is ahead of the one here; `None` if unknown.
     pub(crate) clock_ahead_ms: Option<i64>,
     /// Files and connections that it may have open; `None` if unknown.
@@ -264,6 +274,11 @@ impl Answer {
         InternalGroups::decode(fields.get(&internal_groups::TAG)?)
     }
 
+    fn placement(&self) -> Option<PlacementState> {
+        let fields = &self.described.as_ref()?.unknown_tagged_fields;
+        PlacementState::decode(fields.get(&placement_state::TAG)?)
+    }
+
     fn refusals(&self) -> Vec<String> {
         let described = self.described.as_ref();
         let field = described.and_then(|answer| answer.unknown_tagged_fields.get(&refusals::TAG));
@@ -342,6 +357,7 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         .unwrap_or(&first),
     };
     brokers.append(&mut best.brokers());
+    let mut not_enough_capacity = Vec::new();
     for (id, broker) in &mut brokers {
         let answer = answers.get(id).map(Arc::as_ref);
         broker.state = match (broker.alive, answer) {
@@ -356,6 +372,14 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         if let Some((answer, machine)) = answer.and_then(|it| Some((it, it.machine()?))) {
             broker.clock_ahead_ms = Some(machine.now_ms - answer.described_at_ms);
             broker.open_files_max = Some(machine.open_files_max);
+        }
+        if let Some(placement) = answer.and_then(Answer::placement) {
+            broker.disk_privileged_bytes = placement.privileged_bytes;
+            broker.disk_max_load = Some(placement.disk_load_max);
+            broker.emptied = placement.is_emptied;
+            if best.controller() == Some(*id) {
+                not_enough_capacity = placement.shortages;
+            }
         }
         let progress = answer.and_then(Answer::progress);
         let progress = progress.filter(|_| best.controller().is_some());
@@ -376,6 +400,7 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         stalled_replicas: (brokers.keys().filter_map(|id| answers.get(id)))
             .flat_map(|answer| answer.stalled_replicas())
             .collect(),
+        not_enough_capacity,
         ..Overview::default()
     };
     // Without a controller, nobody knows more about them than about the partitions.

@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use broker::view::ClusterView;
+use controller::capacity::Capacity;
 use controller::load::Load;
 use controller::planning::{NewPartitions, NewTopic, RequestedMove};
 use controller::request::{MemberChange, Request};
@@ -89,6 +90,7 @@ pub(crate) struct Metadata {
     raft: Arc<RaftNode>,
     image: watch::Receiver<Arc<Image>>,
     settings: Settings,
+    pub(crate) capacity: Capacity,
     /// Locked by the controller from placing replicas until its image has them, so that the next
     /// placement counts them.
     placing: tokio::sync::Mutex<Load>,
@@ -115,6 +117,7 @@ impl Metadata {
             raft,
             image,
             settings,
+            capacity: Capacity::default(),
             placing: tokio::sync::Mutex::default(),
             changing_members: tokio::sync::Mutex::new(()),
             producer_ids: broker::producer_ids::Block::default(),

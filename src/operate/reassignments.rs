@@ -14,6 +14,7 @@ use kafka_protocol::messages::{
 
 use super::timeout_ms;
 
+const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
 /// Brokers that are to have a partition, the preferred leader first; `None` puts it back to where it was before a move.
@@ -72,11 +73,37 @@ pub(crate) fn replicas(
     Ok(partitions.collect())
 }
 
+/// Whether a partition has a replica on each of the `target` brokers.
+pub(crate) fn has(assigned: &BTreeMap<i32, Vec<i32>>, partition: i32, target: &[i32]) -> bool {
+    let replicas = assigned.get(&partition);
+    replicas.is_some_and(|replicas| target.iter().all(|id| replicas.contains(id)))
+}
+
 /// Has each partition of a topic led by its preferred leader. Returns how many there are.
 pub(crate) async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
     let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
     let partitions: Vec<i32> = replicas(&metadata, topic)?.into_keys().collect();
     let counted = partitions.len();
+    elect(cluster, topic, partitions, &[ELECTION_NOT_NEEDED]).await?;
+    Ok(counted)
+}
+
+/// Waits for the preferred leaders of these partitions, except those that are down or full.
+pub(crate) async fn elect_available(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: Vec<i32>,
+) -> anyhow::Result<()> {
+    let tolerated = [ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE];
+    elect(cluster, topic, partitions, &tolerated).await
+}
+
+async fn elect(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: Vec<i32>,
+    tolerated: &[i16],
+) -> anyhow::Result<()> {
     let asked = TopicPartitions::default()
         .with_topic(topic_name(topic))
         .with_partitions(partitions);
@@ -87,7 +114,7 @@ pub(crate) async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::R
     check(answer.error_code, || format!("topic {topic}"), None)?;
     let results = answer.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);
-    let failed = results.filter(|it| ![0, ELECTION_NOT_NEEDED].contains(&it.error_code));
+    let failed = results.filter(|it| it.error_code != 0 && !tolerated.contains(&it.error_code));
     let failed: Vec<String> = failed
         .map(|it| {
             let reason = it.error_message.as_ref().map(|text| text.as_str());
@@ -98,5 +125,5 @@ pub(crate) async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::R
     if !failed.is_empty() {
         bail!("{}", failed.join("; "));
     }
-    Ok(counted)
+    Ok(())
 }

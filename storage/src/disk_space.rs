@@ -21,4 +21,12 @@ impl DiskSpace {
             free: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
     }
+
+    /// Free bytes of the file system that only a privileged user may write. `df` counts them
+    /// neither as used nor as available.
+    pub fn privileged_bytes(path: &Path) -> io::Result<u64> {
+        let stat = rustix::fs::statvfs(path)?;
+        let blocks = stat.f_bfree.saturating_sub(stat.f_bavail);
+        Ok(blocks.saturating_mul(stat.f_frsize))
+    }
 }

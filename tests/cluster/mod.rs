@@ -35,6 +35,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use drave_storage::DiskSpace;
+
 use drave_bench::network::Network;
 use kafka::Kafka;
 use ports::free_ports;
@@ -280,6 +282,15 @@ impl Drop for Cluster {
     }
 }
 
+/// Whether the disk that the brokers share is so full that the default limit would keep replicas
+/// from moving.
+fn is_host_disk_crowded() -> bool {
+    let path = std::env::temp_dir();
+    let space = DiskSpace::at(&path).expect("the size of the disk");
+    let privileged = DiskSpace::privileged_bytes(&path).expect("the size of the disk");
+    space.free < (space.total - privileged) / 10 * 3
+}
+
 impl Node {
     fn new(id: i32, place: Place, peers: &str, dir: &Path, flags: &[&str]) -> Node {
         let dir = dir.join(format!("node{id}"));
@@ -295,6 +306,10 @@ impl Node {
             "--log=info,openraft=warn".to_owned(),
         ];
         all.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        let limit = "--balancer-disk-max-load=";
+        if is_host_disk_crowded() && !flags.iter().any(|flag| flag.starts_with(limit)) {
+            all.push(format!("{limit}1"));
+        }
         Node {
             id,
             place,

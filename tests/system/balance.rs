@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 
 use crate::cluster::kafka::{Kafka, eventually};
-use crate::cluster::moves::partitions;
+use crate::cluster::moves::{ongoing, partitions};
 use crate::cluster::{self, Cluster};
 use crate::security::{run, succeeds};
 
@@ -184,4 +184,32 @@ fn a_broker_that_is_drained_while_it_gets_its_share_stays_empty() {
         (1..=3).any(has_ended).then_some(())
     });
     eventually("an empty broker", || (held() == 0).then_some(()));
+}
+
+#[test]
+fn a_broker_that_an_operator_emptied_is_not_refilled() {
+    let mut cluster = Cluster::start_with(4, &["--balancer-new-broker-ms=1000"]);
+    let (kafka, bootstrap) = (cluster.kafka(), cluster.address(1));
+    let drave = |arguments: &str| {
+        let arguments = arguments.split(' ').chain(["--bootstrap", &bootstrap]);
+        succeeds(&run(cluster::drave(), &arguments.collect::<Vec<_>>(), ""))
+    };
+    let held = |broker: i32| {
+        let all = partitions(&kafka, "orders").into_values();
+        all.filter(|it| it.replica_nodes.contains(&broker.into()))
+            .count()
+    };
+    drave("topic create orders --partitions 4");
+    drave("topic reassign orders --brokers 1,2,3");
+    assert!(drave("cluster status").contains("broker 4 was emptied"));
+    cluster.add(1);
+    eventually("the share of the new broker", || {
+        (held(5) == 3).then_some(())
+    });
+    assert_eq!(held(4), 0);
+    eventually("the end of its reassignments", || {
+        ongoing(&kafka, "orders").is_empty().then_some(())
+    });
+    drave("cluster balance");
+    assert!(held(4) > 0, "the operator asked for it");
 }

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use crate::metadata::Metadata;
+use crate::metadata::controller::capacity::Disks;
 use crate::metadata::controller::load::Load;
 use crate::metadata::controller::placement;
 use crate::metadata::controller::upgrade;
@@ -161,8 +162,9 @@ fn coordinators(
     if !image.coordinators.is_empty() || !enough {
         return None;
     }
-    let mut candidates = Load::of(image).candidates();
-    let replicas = placement::place(&mut candidates, groups, factor).ok()?;
+    // The cluster is new: its disks hold nothing yet.
+    let mut planner = Load::of(image).planner(&Disks::new());
+    let replicas = placement::place(image, &mut planner, groups, factor).ok()?;
     Some(Command::CreateCoordinators { replicas })
 }
 

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 
 use self::plan::{Host, Presence, STEADY_AFTER};
 use crate::metadata::broker::replacement::has_caught_up;
+use crate::metadata::controller::capacity::Disks;
 use crate::metadata::controller::placement::replication_factor_default;
 use crate::metadata::controller::request::Response;
 use crate::metadata::controller::service::{begin_placing, move_replicas};
@@ -24,7 +25,7 @@ use crate::metadata::state::command::Reply;
 use crate::metadata::state::feature_level::ARRIVALS;
 use crate::metadata::state::image::{BrokerRegistration, Image, METADATA_GROUP};
 use crate::metadata::state::machine::MetadataMachine;
-use crate::metadata::state::topic_configs::{CORDONED, VOTERS_FOLLOW};
+use crate::metadata::state::topic_configs::VOTERS_FOLLOW;
 use crate::metadata::{Metadata, Settings};
 
 const TICK: Duration = Duration::from_secs(1);
@@ -47,13 +48,6 @@ impl Settings {
 }
 
 impl Image {
-    /// Whether a broker gets no new replicas.
-    pub(crate) fn is_cordoned(&self, broker: u32) -> bool {
-        let of = |name: &str| self.broker_configs.get(name)?.get(CORDONED);
-        let value = of(&broker.to_string()).or_else(|| of(""));
-        value.is_some_and(|value| !value.is_empty())
-    }
-
     /// Whether the controller chooses the voters of the metadata.
     pub(crate) fn voters_follow(&self) -> bool {
         let all = self.broker_configs.get("");
@@ -73,7 +67,8 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
             seen = Seen::default();
             continue;
         };
-        let hosts = seen.look(&metadata.image(), &metadata.raft.peers(), Instant::now());
+        let (disks, peers) = (metadata.capacity.disks.load_full(), metadata.raft.peers());
+        let hosts = seen.look(&metadata.image(), &disks, &peers, Instant::now());
         if !plan::is_unsettled(&hosts) {
             follow_with_coordinators(&metadata, &group, &hosts).await;
             follow_with_voters(&metadata, &group, &hosts).await;
@@ -183,13 +178,20 @@ struct Sight {
 
 impl Seen {
     /// Notes which of the registered brokers are up now.
-    fn look(&mut self, image: &Image, peers: &[PeerStatus], now: Instant) -> Vec<Host> {
+    fn look(
+        &mut self,
+        image: &Image,
+        disks: &Disks,
+        peers: &[PeerStatus],
+        now: Instant,
+    ) -> Vec<Host> {
         self.0
             .retain(|broker, _| image.brokers.contains_key(broker));
         let host = |(&broker, known): (&u32, &Arc<BrokerRegistration>)| Host {
             broker,
             rack: known.rack.clone(),
             is_cordoned: image.is_cordoned(broker),
+            disk: disks.get(&broker).copied(),
             presence: self.presence(known, peers, now),
         };
         image.brokers.iter().map(host).collect()

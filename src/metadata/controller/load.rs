@@ -4,23 +4,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::metadata::controller::placement::Candidate;
+use crate::metadata::controller::capacity::Disks;
+use crate::metadata::controller::placement::planner;
 use crate::metadata::state::image::{Image, Topic};
+use crate::placement::{self, Planner};
 
 /// Counts over all partitions of one image, which it keeps.
 #[derive(Default)]
 pub(crate) struct Load {
     image: Image,
     partitions: usize,
-    brokers: BTreeMap<u32, Counts>,
-}
-
-/// Of one broker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Counts {
-    /// Partitions whose preferred leader it is.
-    leaders: usize,
-    replicas: usize,
+    brokers: BTreeMap<u32, placement::Load>,
 }
 
 impl Load {
@@ -65,22 +59,10 @@ impl Load {
         self.partitions
     }
 
-    /// All registered brokers that may get replicas, with their counts.
-    pub(crate) fn candidates(&self) -> Vec<Candidate> {
-        let brokers = self.image.brokers.values();
-        let open = brokers.filter(|it| !self.image.is_cordoned(it.replica.broker));
-        let candidate = open.map(|broker| {
-            let counts = self.brokers.get(&broker.replica.broker);
-            let Counts { leaders, replicas } = counts.copied().unwrap_or_default();
-            Candidate {
-                replica: broker.replica,
-                rack: broker.rack.clone(),
-                fenced: broker.fenced,
-                leaders,
-                replicas,
-            }
-        });
-        candidate.collect()
+    /// A planner for the registered brokers, with their counts.
+    pub(crate) fn planner(&self, disks: &Disks) -> Planner {
+        let counts = |id| self.brokers.get(&id).copied().unwrap_or_default();
+        planner(&self.image, disks, counts)
     }
 }
 
@@ -130,8 +112,9 @@ mod tests {
     }
 
     fn counts(load: &Load) -> Vec<(u32, usize, usize)> {
-        let candidates = load.candidates().into_iter();
-        let counts = candidates.map(|it| (it.replica.broker, it.leaders, it.replicas));
+        let planner = load.planner(&Disks::new());
+        let brokers = planner.open_brokers();
+        let counts = brokers.map(|(id, it)| (id, it.load.leaders, it.load.replicas));
         counts.collect()
     }
 

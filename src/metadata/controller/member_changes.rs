@@ -15,10 +15,9 @@ use crate::metadata::broker::replacement::has_caught_up;
 use crate::metadata::controller::propose::{catch_up, propose};
 use crate::metadata::controller::request::{MemberChange, Response};
 use crate::metadata::controller::voters_choice;
-use crate::metadata::state::command::{Command, ConfigResource, Refusal, Reply};
+use crate::metadata::state::command::{Command, Refusal, Reply};
 use crate::metadata::state::image::METADATA_GROUP;
 use crate::metadata::state::machine::MetadataMachine;
-use crate::metadata::state::topic_configs::CORDONED;
 
 /// Interval of checks whether a future voter has caught up.
 const POLL: Duration = Duration::from_millis(50);
@@ -241,13 +240,10 @@ impl Members<'_> {
         if !matches!(timeout_at(self.deadline, fenced).await, Ok(Ok(_))) {
             return Err(Fault::NotLeader);
         }
-        if self.metadata.image().is_cordoned(broker) {
+        let image = self.metadata.image();
+        if image.is_cordoned(broker) || image.fill(broker).is_some() {
             // Should it come back, it is as any new broker.
-            let forget = Command::AlterConfigs {
-                resource: ConfigResource::Broker(broker.to_string()),
-                changes: vec![(CORDONED.to_owned(), None)],
-                replace_all: false,
-            };
+            let forget = Command::set_cordon(broker, false);
             propose(self.group, forget, self.time_left()).await;
         }
         let command = Command::ForgetBroker {

@@ -1,5 +1,7 @@
 //! What only the controller does, the leader of the metadata group: it takes requests of brokers, and keeps up the cluster.
 
+pub(crate) mod capacity;
+mod drain;
 pub(crate) mod duties;
 pub(crate) mod internal_groups;
 pub(in crate::metadata) mod load;

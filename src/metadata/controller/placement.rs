@@ -1,17 +1,15 @@
-//! Chooses the brokers of new replicas. Pure: the same load and the same request give the same placement.
-//!
-//! The leader of a partition goes to the broker that leads the fewest. Each follower goes to a rack that has
-//! no replica of the partition yet, if there is one, and there to the broker with the fewest replicas. Fenced
-//! brokers get replicas only if there are too few others, and never lead: a topic that is created while a broker is
-//! down has all its replicas once that broker is back.
+//! Connects the metadata image with the placement planner ([`crate::placement`]), and validates
+//! manual assignments. Pure.
 
 use std::collections::BTreeSet;
 
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
 
+use crate::metadata::controller::capacity::Disks;
 use crate::metadata::state::command::Refusal;
 use crate::metadata::state::image::Image;
+use crate::placement::{Broker, Load, Planner, majority};
 
 /// Default replication factor if the cluster has enough brokers.
 pub(crate) const REPLICATION_FACTOR_DEFAULT_MAX: usize = 3;
@@ -29,107 +27,39 @@ pub(crate) fn is_ready(image: &Image) -> bool {
     !image.coordinators.is_empty() && unfenced >= majority(factor)
 }
 
-fn majority(replicas: usize) -> usize {
-    replicas / 2 + 1
+/// A planner for the registered brokers.
+pub(crate) fn planner(image: &Image, disks: &Disks, load: impl Fn(u32) -> Load) -> Planner {
+    Planner::new(image.brokers.iter().map(|(&id, registered)| {
+        let broker = Broker {
+            rack: registered.rack.clone(),
+            is_up: !registered.fenced,
+            accepts_replicas: !image.is_cordoned(id),
+            disk: disks.get(&id).copied(),
+            load: load(id),
+        };
+        (id, broker)
+    }))
 }
 
-/// A broker that can get new replicas, and its load.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub replica: ReplicaId,
-    /// A broker without a rack counts as a rack of its own.
-    pub rack: Option<String>,
-    pub fenced: bool,
-    /// Partitions whose preferred leader it is.
-    pub leaders: usize,
-    pub replicas: usize,
+/// The brokers of these replicas, in the same order.
+pub(crate) fn brokers_of(replicas: &[ReplicaId]) -> Vec<u32> {
+    replicas.iter().map(|replica| replica.broker).collect()
 }
 
-/// Places `partitions` new partitions and adds them to the candidates' load.
+/// Places new partitions, and adds them to the planner's load.
 pub(crate) fn place(
-    candidates: &mut [Candidate],
+    image: &Image,
+    planner: &mut Planner,
     partitions: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<ReplicaId>>, Refusal> {
-    let refuse = |message| {
-        Err(Refusal::new(
+    match planner.create(partitions, replication_factor) {
+        Ok(brokers) => assign(image, &brokers),
+        Err(error) => Err(Refusal::new(
             ResponseError::InvalidReplicationFactor,
-            message,
-        ))
-    };
-    let (brokers, unfenced) = (candidates.len(), unfenced(candidates));
-    if replication_factor == 0 || replication_factor > brokers {
-        return refuse(format!(
-            "Replication factor: {replication_factor} larger than available brokers: {brokers}."
-        ));
+            error.to_string(),
+        )),
     }
-    if majority(replication_factor) > unfenced {
-        return refuse(format!(
-            "Replication factor: {replication_factor} needs {} brokers that are up: {unfenced}.",
-            majority(replication_factor)
-        ));
-    }
-    Ok((0..partitions)
-        .map(|_| place_one(candidates, replication_factor))
-        .collect())
-}
-
-/// Number of unfenced candidates.
-fn unfenced(candidates: &[Candidate]) -> usize {
-    candidates.iter().filter(|it| !it.fenced).count()
-}
-
-fn place_one(candidates: &mut [Candidate], replication_factor: usize) -> Vec<ReplicaId> {
-    let mut chosen: Vec<usize> = Vec::with_capacity(replication_factor);
-    while chosen.len() < replication_factor {
-        let leading = chosen.is_empty();
-        let racks: BTreeSet<Option<&str>> = chosen
-            .iter()
-            .map(|&at| candidates[at].rack.as_deref())
-            .collect();
-        let best = (0..candidates.len())
-            .filter(|at| !chosen.contains(at))
-            .min_by_key(|&at| {
-                let candidate = &candidates[at];
-                let rack_used =
-                    candidate.rack.is_some() && racks.contains(&candidate.rack.as_deref());
-                let leaders = if leading { candidate.leaders } else { 0 };
-                let load = (leaders, rack_used, candidate.replicas);
-                (candidate.fenced, load, candidate.replica)
-            });
-        // `place` has checked that there are enough candidates.
-        let Some(best) = best else { break };
-        candidates[best].leaders += usize::from(leading);
-        candidates[best].replicas += 1;
-        chosen.push(best);
-    }
-    chosen
-        .into_iter()
-        .map(|at| candidates[at].replica)
-        .collect()
-}
-
-/// Chooses another broker for the replica at `position` of a partition, and adds it to that broker's load. `None` if
-/// every other one is down or has a replica.
-pub(crate) fn replace(
-    candidates: &mut [Candidate],
-    replicas: &[ReplicaId],
-    position: usize,
-) -> Option<ReplicaId> {
-    let leads = position == 0;
-    let holds = |it: &Candidate| replicas.iter().any(|held| held.broker == it.replica.broker);
-    let stay = |it: &&Candidate| holds(it) && it.replica.broker != replicas[position].broker;
-    let racks = candidates.iter().filter(stay);
-    let racks: BTreeSet<Option<String>> = racks.map(|it| it.rack.clone()).collect();
-    let free = candidates.iter_mut().filter(|it| !it.fenced && !holds(it));
-    let best = free.min_by_key(|it| {
-        let rack_used = it.rack.is_some() && racks.contains(&it.rack);
-        let leaders = if leads { it.leaders } else { 0 };
-        (rack_used, leaders, it.replicas, it.replica)
-    })?;
-    best.leaders += usize::from(leads);
-    best.replicas += 1;
-    Some(best.replica)
 }
 
 /// Validates a client's assignment of brokers to partitions, and returns the replicas.
@@ -172,113 +102,19 @@ pub(crate) fn assign(
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::sync::Arc;
-
-    use proptest::prelude::*;
 
     use super::*;
     use crate::metadata::state::image::BrokerRegistration;
 
-    fn candidate(broker: u32, rack: Option<u32>) -> Candidate {
-        Candidate {
-            replica: ReplicaId {
-                broker,
-                directory: u128::from(broker),
-            },
-            rack: rack.map(|rack| format!("rack-{rack}")),
-            fenced: false,
-            leaders: 0,
-            replicas: 0,
-        }
-    }
-
-    fn spread(counts: impl Iterator<Item = usize> + Clone) -> usize {
-        counts.clone().max().unwrap_or(0) - counts.min().unwrap_or(0)
-    }
-
-    proptest! {
-        #[test]
-        fn replicas_are_distinct_spread_over_racks_and_balanced(
-            racks in proptest::collection::vec(proptest::option::of(0u32..4), 1..9),
-            partitions in 1usize..60,
-            wanted in 1usize..5,
-        ) {
-            let mut brokers: Vec<Candidate> =
-                racks.iter().zip(1..).map(|(&rack, id)| candidate(id, rack)).collect();
-            let rack_of: BTreeMap<ReplicaId, String> = (brokers.iter())
-                .map(|b| (b.replica, b.rack.clone().unwrap_or(format!("own-{}", b.replica))))
-                .collect();
-            let distinct_racks = rack_of.values().collect::<BTreeSet<_>>().len();
-            let factor = wanted.min(brokers.len());
-            let placements = place(&mut brokers, partitions, factor).unwrap();
-            prop_assert_eq!(placements.len(), partitions);
-            for replicas in &placements {
-                prop_assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), factor);
-                let racks: BTreeSet<_> = replicas.iter().map(|r| &rack_of[r]).collect();
-                prop_assert_eq!(racks.len(), factor.min(distinct_racks));
-            }
-            prop_assert!(spread(brokers.iter().map(|b| b.leaders)) <= 1);
-            prop_assert_eq!(brokers.iter().map(|b| b.replicas).sum::<usize>(), partitions * factor);
-            if racks.iter().all(Option::is_none) {
-                prop_assert!(spread(brokers.iter().map(|b| b.replicas)) <= 2);
-            }
-        }
-
-        #[test]
-        fn existing_load_is_evened_out(
-            loads in proptest::collection::vec(0usize..20, 2..6),
-        ) {
-            let mut brokers: Vec<Candidate> = loads.iter().zip(1..).map(|(&load, id)| {
-                Candidate { leaders: load, replicas: load, ..candidate(id, None) }
-            }).collect();
-            place(&mut brokers, 20 * loads.len(), 1).unwrap();
-            prop_assert!(spread(brokers.iter().map(|b| b.leaders)) <= 1);
-        }
-    }
-
     #[test]
     fn more_replicas_than_brokers_are_refused() {
-        let mut brokers = vec![candidate(1, None), candidate(2, None)];
-        let refusal = place(&mut brokers, 1, 3).unwrap_err();
+        let image = image(2);
+        let mut planner = planner(&image, &Disks::new(), |_| Load::default());
+        let refusal = place(&image, &mut planner, 1, 3).unwrap_err();
         assert_eq!(refusal.code, ResponseError::InvalidReplicationFactor.code());
-        assert!(place(&mut brokers, 1, 0).is_err());
-        assert_eq!(brokers[0].replicas, 0);
-    }
-
-    #[test]
-    fn brokers_that_are_down_follow_where_others_are_too_few() {
-        let mut brokers: Vec<_> = (1..=4).map(|id| candidate(id, None)).collect();
-        brokers[0].fenced = true;
-        brokers[2].fenced = true;
-        let ids = |placements: Vec<Vec<ReplicaId>>| -> Vec<Vec<u32>> {
-            let ids = |replicas: Vec<ReplicaId>| replicas.iter().map(|it| it.broker).collect();
-            placements.into_iter().map(ids).collect()
-        };
-        let three = ids(place(&mut brokers, 2, 3).unwrap());
-        assert_eq!(three, [[2, 4, 1], [4, 2, 3]]);
-        let two = ids(place(&mut brokers, 2, 2).unwrap());
-        assert_eq!(two, [[2, 4], [4, 2]]);
-        assert!(place(&mut brokers, 1, 4).is_err(), "no majority is up");
         assert_eq!(replication_factor_default(4), 3);
         assert_eq!(replication_factor_default(2), 2);
-    }
-
-    #[test]
-    fn a_replica_is_replaced_in_another_rack_by_the_broker_with_the_fewest() {
-        let racks = [Some(1), Some(2), Some(2), Some(3), Some(3)];
-        let mut brokers: Vec<_> = (1..)
-            .zip(racks)
-            .map(|(id, rack)| candidate(id, rack))
-            .collect();
-        brokers[3].replicas = 5;
-        let held: Vec<ReplicaId> = [0, 1].map(|at: usize| brokers[at].replica).to_vec();
-        assert_eq!(replace(&mut brokers, &held, 0), Some(brokers[4].replica));
-        assert_eq!((brokers[4].leaders, brokers[4].replicas), (1, 1));
-        brokers[3].fenced = true;
-        brokers[4].fenced = true;
-        assert_eq!(replace(&mut brokers, &held, 1), Some(brokers[2].replica));
-        assert_eq!(replace(&mut brokers[..2], &held, 1), None);
     }
 
     fn image(brokers: u32) -> Image {

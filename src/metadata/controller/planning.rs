@@ -1,18 +1,19 @@
 //! Validates and places new topics and partitions, before the controller proposes them. Pure functions of an
 //! image.
 
-use drave_raft::{GroupId, PeerStatus, ReplicaId};
+use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::limits::PARTITIONS_PER_COMMAND_MAX;
-use crate::metadata::controller::placement::{self, Candidate, replication_factor_default};
+use crate::metadata::controller::placement::{self, replication_factor_default};
 use crate::metadata::state::command::{Command, Refusal, TopicCreated, TopicToCreate};
 use crate::metadata::state::feature_level::ARRIVALS;
 use crate::metadata::state::image::{Image, Place, PlacementChange};
 use crate::metadata::state::internal_topic::{OFFSETS_TOPIC, not_writable};
 use crate::metadata::state::names;
+use crate::placement::Planner;
 
 /// A requested topic. Its name and counts are not validated yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,11 +69,11 @@ pub(crate) struct RequestedMove {
     pub changes_factor: bool,
 }
 
-/// Validates and places a topic. Adds its replicas to the candidates' load. The cluster has at least as many brokers as
+/// Validates and places a topic. Adds its replicas to the planner's load. The cluster has at least as many brokers as
 /// `voters` of its metadata, though some may not have registered yet.
 pub(crate) fn plan_topic(
     image: &Image,
-    candidates: &mut [Candidate],
+    planner: &mut Planner,
     voters: usize,
     topic: NewTopic,
 ) -> Result<TopicToCreate, Refusal> {
@@ -125,15 +126,15 @@ pub(crate) fn plan_topic(
         } => {
             check_count(partitions as usize)?;
             let factor = match usize::from(replication_factor) {
-                0 => replication_factor_default(candidates.len().max(voters)),
+                0 => replication_factor_default(planner.open_brokers().count().max(voters)),
                 factor => factor,
             };
-            placement::place(candidates, partitions as usize, factor)?
+            placement::place(image, planner, partitions as usize, factor)?
         }
         Assignment::Manual(brokers) => {
             check_count(brokers.len())?;
             let placements = placement::assign(image, &brokers)?;
-            add_load(candidates, &placements);
+            brokers.iter().for_each(|it| planner.count(it, 0));
             placements
         }
     };
@@ -173,7 +174,7 @@ pub(crate) fn validate_topic(
 /// Validates and places new partitions of a topic.
 pub(crate) fn plan_partitions(
     image: &Image,
-    candidates: &mut [Candidate],
+    planner: &mut Planner,
     new: &NewPartitions,
 ) -> Result<Command, Refusal> {
     let Some(topic) = image.topic_by_id(&new.topic) else {
@@ -205,7 +206,7 @@ pub(crate) fn plan_partitions(
     check_count(added)?;
     let factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
     let placements = match &new.assigned {
-        None => placement::place(candidates, added, factor)?,
+        None => placement::place(image, planner, added, factor)?,
         Some(brokers) => {
             let refuse = |message: String| {
                 Err(Refusal::new(
@@ -230,68 +231,6 @@ pub(crate) fn plan_partitions(
         first: existing as u32,
         placements,
     })
-}
-
-/// Moves every replica of a broker to another one. Coordinator groups follow the cluster also when it shrinks: they have
-/// a replica less if no other broker is free.
-pub(crate) fn plan_drain(
-    image: &Image,
-    candidates: &mut [Candidate],
-    broker: u32,
-    peers: &[PeerStatus],
-) -> Result<Vec<RequestedMove>, Refusal> {
-    // A broker that has just died is not fenced yet.
-    let is_up = |it: &&ReplicaId| {
-        peers
-            .iter()
-            .any(|peer| peer.broker == it.broker && peer.alive)
-    };
-    if !image.brokers.contains_key(&broker) {
-        let message = format!("broker {broker} is not registered");
-        return Err(Refusal::new(ResponseError::BrokerIdNotRegistered, message));
-    }
-    let mut moves = Vec::new();
-    for (place, placed) in image.places() {
-        let mut replicas = placed.replicas.clone();
-        let Some(position) = replicas.iter().position(|it| it.broker == broker) else {
-            continue;
-        };
-        let voters = placed.origin().unwrap_or(&placed.replicas);
-        let up = voters.iter().filter(is_up).count();
-        if up <= voters.len() / 2 {
-            let group = image.describe(GroupId(placed.group));
-            let message = format!(
-                "{group} can't be moved while only {up} of its {} replicas are up: start the others, delete the topic, or see drave recover",
-                voters.len()
-            );
-            return Err(Refusal::new(ResponseError::PolicyViolation, message));
-        }
-        let shrinks = matches!(place, Place::Coordinator(_)) && replicas.len() > 1;
-        match placement::replace(candidates, &replicas, position) {
-            Some(other) => replicas[position] = other,
-            None if shrinks => drop(replicas.remove(position)),
-            None => {
-                let group = image.describe(GroupId(placed.group));
-                let message = format!(
-                    "every other broker that is up has a replica of {group}: start one more broker, or give the topic fewer replicas"
-                );
-                return Err(Refusal::new(ResponseError::PolicyViolation, message));
-            }
-        }
-        if replicas.iter().filter(is_up).count() <= replicas.len() / 2 {
-            let group = image.describe(GroupId(placed.group));
-            let message = format!(
-                "without broker {broker} no majority of the replicas of {group} would be up: start those that are down, or one more broker"
-            );
-            return Err(Refusal::new(ResponseError::PolicyViolation, message));
-        }
-        moves.push(RequestedMove {
-            place,
-            brokers: Some(replicas.iter().map(|it| it.broker as i32).collect()),
-            changes_factor: shrinks,
-        });
-    }
-    Ok(moves)
 }
 
 /// Validates a move as Kafka does, with its messages.
@@ -408,15 +347,4 @@ fn check_count(partitions: usize) -> Result<(), Refusal> {
         ));
     }
     Ok(())
-}
-
-fn add_load(candidates: &mut [Candidate], placements: &[Vec<ReplicaId>]) {
-    for replicas in placements {
-        for (position, replica) in replicas.iter().enumerate() {
-            if let Some(candidate) = candidates.iter_mut().find(|c| c.replica == *replica) {
-                candidate.leaders += usize::from(position == 0);
-                candidate.replicas += 1;
-            }
-        }
-    }
 }

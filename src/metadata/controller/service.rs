@@ -9,6 +9,8 @@ use tokio::sync::MutexGuard;
 
 use crate::limits::PARTITIONS_PER_COMMAND_MAX;
 use crate::metadata::Metadata;
+use crate::metadata::controller::capacity::describe_disks;
+use crate::metadata::controller::drain::plan_drain;
 use crate::metadata::controller::load::Load;
 use crate::metadata::controller::member_changes;
 use crate::metadata::controller::placement;
@@ -16,10 +18,9 @@ use crate::metadata::controller::planning::{self, NewTopic, RequestedMove};
 use crate::metadata::controller::propose::{catch_up, propose, propose_and_wait};
 use crate::metadata::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::metadata::controller::upgrade;
-use crate::metadata::state::command::{Command, ConfigResource, Refusal, Reply};
+use crate::metadata::state::command::{Command, Refusal, Reply};
 use crate::metadata::state::feature_level::MOVES;
 use crate::metadata::state::machine::MetadataMachine;
-use crate::metadata::state::topic_configs::CORDONED;
 use crate::peer_calls;
 
 /// Within [`ATTEMPT_TIMEOUT`].
@@ -64,7 +65,8 @@ pub(in crate::metadata) async fn handle(
             let image = metadata.image();
             load.update(&image);
             let partitions_max = metadata.settings.partitions_max;
-            let planned = planning::plan_partitions(&image, &mut load.candidates(), &partitions);
+            let mut planner = load.planner(&metadata.capacity.disks.load());
+            let planned = planning::plan_partitions(&image, &mut planner, &partitions);
             let planned = planned.and_then(|command| {
                 if let Command::CreatePartitions {
                     topic, placements, ..
@@ -95,24 +97,7 @@ pub(in crate::metadata) async fn handle(
             };
             move_replicas(metadata, &group, moves, timeout).await
         }
-        Request::Drain { broker } => {
-            let Some(mut load) = begin_placing(metadata, &group, timeout).await else {
-                return Response::NotLeader;
-            };
-            let image = metadata.image();
-            load.update(&image);
-            let peers = metadata.raft.peers();
-            match planning::plan_drain(&image, &mut load.candidates(), broker, &peers) {
-                Ok(moves) => match cordon(metadata, &group, broker, timeout).await {
-                    Response::Reply { .. } => move_replicas(metadata, &group, moves, timeout).await,
-                    failed => failed,
-                },
-                Err(refusal) => Response::Reply {
-                    index: 0,
-                    reply: Reply::Refused(refusal),
-                },
-            }
-        }
+        Request::Drain { broker } => Box::pin(drain(metadata, &group, broker, timeout)).await,
         Request::ChangeMembers(change) => {
             // Boxed, because the compiler lays out nested futures only up to a depth.
             Box::pin(member_changes::change(metadata, &group, change, timeout)).await
@@ -148,19 +133,35 @@ pub(in crate::metadata) async fn begin_placing<'a>(
     Some(placing)
 }
 
-/// Has a broker get no new replicas, so that it stays empty once it is drained.
-async fn cordon(
+/// Cordons a broker and starts to move all its replicas, if the other brokers can take them.
+async fn drain(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
     broker: u32,
     timeout: Duration,
 ) -> Response {
-    let cordon = Command::AlterConfigs {
-        resource: ConfigResource::Broker(broker.to_string()),
-        changes: vec![(CORDONED.to_owned(), Some("*".to_owned()))],
-        replace_all: false,
+    let Some(_placing) = begin_placing(metadata, group, timeout).await else {
+        return Response::NotLeader;
     };
-    propose_and_wait(metadata, group, cordon, timeout).await
+    // Before the disks: a reassignment that ends in between is then counted there.
+    let image = metadata.image();
+    let reports = describe_disks(&metadata.raft, true).await.into_iter();
+    let Some(reports) = reports.map(|(id, report)| Some((id, report?))).collect() else {
+        // A live broker did not report its disk. The caller retries.
+        return Response::NotLeader;
+    };
+    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers()) {
+        Ok(moves) => moves,
+        Err(refusal) => {
+            let reply = Reply::Refused(refusal);
+            return Response::Reply { index: 0, reply };
+        }
+    };
+    let cordon = Command::set_cordon(broker, true);
+    match propose_and_wait(metadata, group, cordon, timeout).await {
+        Response::Reply { .. } => move_replicas(metadata, group, moves, timeout).await,
+        failed => failed,
+    }
 }
 
 async fn create_topics(
@@ -173,7 +174,7 @@ async fn create_topics(
 ) -> Response {
     let image = metadata.image();
     load.update(&image);
-    let mut candidates = load.candidates();
+    let mut planner = load.planner(&metadata.capacity.disks.load());
     let voters = metadata.quorum().voters.into_iter();
     let voters = voters.filter(|it| !image.is_cordoned(it.broker)).count();
     let mut accepted = Vec::new();
@@ -182,7 +183,7 @@ async fn create_topics(
     let mut of_topics = Vec::new();
     let mut outcomes = Vec::with_capacity(topics.len());
     for topic in topics {
-        let planned = planning::plan_topic(&image, &mut candidates, voters, topic);
+        let planned = planning::plan_topic(&image, &mut planner, voters, topic);
         let planned = planned.and_then(|topic| {
             partitions += topic.placements.len();
             if partitions > PARTITIONS_PER_COMMAND_MAX {

@@ -10,6 +10,7 @@ pub(crate) mod feature_level;
 mod fuzz_tests;
 pub(crate) mod group_configs;
 pub(crate) mod image;
+pub(crate) mod intent;
 pub(crate) mod internal_topic;
 pub(crate) mod machine;
 pub(crate) mod moves;

@@ -1,27 +1,29 @@
-//! Moves replicas until brokers have about as much to do as each other. [`plan`] decides, and is pure.
+//! Plans and runs reassignments for `drave cluster balance` and the balancer.
+//! [`crate::placement`] makes every decision.
 
-mod plan;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use drave_client::Cluster;
-use kafka_protocol::messages::MetadataResponse;
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use self::plan::{Disk, Partition, plan, relieve, repair};
-use super::reassignments::{self, Placements, elect_preferred};
-use crate::disk::is_about_disk;
+pub(crate) use self::survey::Initiator;
+use self::survey::{PartitionName, Survey};
+use super::reassignments::{self, Placements, elect_available};
 use crate::inspect::moving;
-use crate::inspect::overview::{
-    BrokerLine, Overview, State, is_coordinators, load_free_disk_space, overview,
-};
-use crate::inspect::sizes;
+use crate::inspect::words::count;
+use crate::metadata::name_brokers;
+use crate::placement::{Ceiling, NoTarget, Partition, Reassignment, Stranded};
 
-/// Partitions that are moved at a time. The others wait, so that clients have the brokers for themselves but for these.
+/// Partitions that are reassigned at a time, which limits the impact on clients.
 const AT_ONCE: usize = 2;
 const POLL: Duration = Duration::from_millis(200);
+/// How often a running plan is checked against the disks, which producers fill too.
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const REMEDY: &str = "add a broker, delete data, or raise balancer.disk.max.load";
 
 /// A partition that gets other replicas, or another order of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -31,160 +33,241 @@ pub(crate) struct Change {
     /// The preferred leader first.
     pub(crate) replicas: Vec<i32>,
     pub(crate) replicas_before: Vec<i32>,
-    /// What new replicas have to get.
+    /// Bytes that the new replicas have to copy, in total.
     pub(crate) bytes: u64,
 }
 
-/// What moves are for.
+impl Change {
+    fn new((topic, index): PartitionName, planned: &Partition) -> Change {
+        let ids = |ids: &[u32]| ids.iter().map(|id| *id as i32).collect();
+        Change {
+            topic,
+            partition: index,
+            replicas: ids(&planned.replicas),
+            replicas_before: ids(planned.before()),
+            bytes: planned.added().count() as u64 * planned.bytes,
+        }
+    }
+
+    fn name(&self) -> PartitionName {
+        (self.topic.clone(), self.partition)
+    }
+
+    /// Brokers that get a replica.
+    pub(crate) fn added(&self) -> impl Iterator<Item = u32> {
+        let replicas = self.replicas.iter();
+        let added = replicas.filter(|id| !self.replicas_before.contains(id));
+        added.map(|id| *id as u32)
+    }
+}
+
+/// What reassignments are for.
 #[derive(Clone, Debug)]
-pub(crate) enum Aim {
-    /// Brokers have as much as each other.
-    Even,
-    /// Others have what these brokers had.
-    Repair(BTreeSet<i32>),
-    /// The disk of a broker is less full than this, of 1.
-    Relieve(i32, f64),
+pub(crate) enum Goal {
+    /// Brokers have about the same load.
+    Rebalance,
+    /// Other brokers host the replicas of these brokers, which are down.
+    Repair(BTreeSet<u32>),
+    /// The broker's disk is below `balancer.disk.max.load`.
+    Relieve(u32),
 }
 
-/// Decides what is to be moved. What somebody is moving stays out of it.
-pub(crate) async fn make_plan(cluster: &Cluster, aim: &Aim) -> anyhow::Result<Vec<Change>> {
-    let mut overview = overview(cluster).await?;
-    load_free_disk_space(cluster, &mut overview.brokers).await;
-    let metadata = cluster.metadata_with_retry(None).await?;
-    let topics = metadata
-        .topics
-        .iter()
-        .filter(|topic| !is_coordinators(topic));
-    let names: Vec<&str> = topics
-        .filter_map(|it| Some(it.name.as_ref()?.as_str()))
-        .collect();
-    let sizes = sizes::of_topics(cluster, &metadata, &names).await;
-    let mut partitions = partitions(&metadata, &names, &sizes);
-    let moving = moving::all(cluster).await?;
-    partitions.retain(|it| !moving.contains(&(it.topic.clone(), it.index)));
-    let able = able(&overview);
-    let planned = match aim {
-        Aim::Even => plan(&able, &partitions),
-        Aim::Repair(gone) => repair(&able, gone, &partitions),
-        Aim::Relieve(full, most) => relieve(&able, &disks(&overview), (*full, *most), &partitions),
-    };
-    let mut known: BTreeMap<&str, BTreeMap<i32, &Partition>> = BTreeMap::new();
-    for it in &partitions {
-        known.entry(&it.topic).or_default().insert(it.index, it);
-    }
-    let changes = planned.into_iter().filter_map(|it| {
-        let before = known.get(it.topic.as_str())?.get(&it.index)?;
-        let new = it
-            .replicas
-            .iter()
-            .filter(|id| !before.replicas.contains(id));
-        Some(Change {
-            bytes: new.count() as u64 * it.bytes,
-            topic: it.topic,
-            partition: it.index,
-            replicas: it.replicas,
-            replicas_before: before.replicas.clone(),
-        })
-    });
-    Ok(changes.collect())
+/// Reassignments towards a goal.
+pub(crate) struct Plan {
+    pub(crate) changes: Vec<Change>,
+    /// Why the changes fall short of the goal, for the operator.
+    pub(crate) shortage: Option<String>,
 }
 
-/// Brokers that can take replicas, with their racks.
-fn able(overview: &Overview) -> BTreeMap<i32, Option<String>> {
-    let is_cordoned = |id: i32| {
-        overview
-            .cordoned
-            .iter()
-            .any(|it| i64::from(*it) == i64::from(id))
-    };
-    let has_room = |broker: &BrokerLine| !broker.refuses_because.iter().any(|it| is_about_disk(it));
-    let brokers = overview.brokers.iter();
-    let able = brokers.filter(|it| it.state == State::Up && has_room(it));
-    let able = able.filter(|it| !is_cordoned(it.id));
-    able.map(|it| (it.id, it.rack.clone())).collect()
+/// How a plan ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    /// The caller stopped it, or one of its reassignments was cancelled.
+    Interrupted,
+    /// The disks have filled since it was made.
+    NoCapacity,
 }
 
-fn disks(overview: &Overview) -> BTreeMap<i32, Disk> {
-    let disks = overview.brokers.iter().filter_map(|broker| {
-        let total = broker.disk_bytes?;
-        let used = total.saturating_sub(broker.disk_free_bytes?);
-        Some((broker.id, Disk { used, total }))
-    });
-    disks.collect()
-}
-
-fn partitions(
-    metadata: &MetadataResponse,
-    names: &[&str],
-    sizes: &BTreeMap<String, BTreeMap<i32, u64>>,
-) -> Vec<Partition> {
-    let names: BTreeSet<&str> = names.iter().copied().collect();
-    let mut partitions = Vec::new();
-    for topic in &metadata.topics {
-        let name = topic.name.as_ref().map_or("", |name| name.as_str());
-        let all = topic.partitions.iter().filter(|_| names.contains(&name));
-        // Without a majority its move would never end, and hold up all others.
-        let all = all.filter(|it| it.offline_replicas.len() * 2 < it.replica_nodes.len());
-        // One whose leader does not say how large it is may be large: it stays.
-        partitions.extend(all.filter_map(|it| {
-            Some(Partition {
-                topic: name.to_owned(),
-                index: it.partition_index,
-                replicas: it.replica_nodes.iter().map(|id| **id).collect(),
-                bytes: *sizes.get(name)?.get(&it.partition_index)?,
+/// Plans reassignments. Partitions that are already being reassigned are left alone.
+pub(crate) async fn make_plan(
+    cluster: &Cluster,
+    goal: &Goal,
+    initiator: Initiator,
+) -> anyhow::Result<Plan> {
+    let survey = Survey::take(cluster, initiator).await?;
+    let (mut planner, mut partitions) = (survey.planner, survey.partitions);
+    let shortage = match goal {
+        Goal::Rebalance => {
+            planner.rebalance(&mut partitions);
+            let is_blocked = !partitions.iter().any(Partition::is_changed)
+                && planner.would_rebalance_without_limits(&partitions);
+            is_blocked.then(|| format!("the brokers cannot be balanced: {REMEDY}"))
+        }
+        Goal::Repair(lost) => {
+            let stranded = planner.evacuate(lost, &mut partitions);
+            describe_stranded(&stranded, &partitions)
+        }
+        Goal::Relieve(broker) => {
+            let leaving_bytes = survey.leaving_bytes.get(broker).copied().unwrap_or(0);
+            let excess = planner.relieve(*broker, leaving_bytes, &mut partitions);
+            (excess > 0).then(|| {
+                format!(
+                    "the disk of broker {broker} is {} MiB above its limit, and no other broker \
+                     can take its replicas: {REMEDY}",
+                    excess.div_ceil(1 << 20)
+                )
             })
-        }));
-    }
-    partitions
+        }
+    };
+    let named = survey.names.into_iter().zip(&partitions);
+    let changed = named.filter(|(_, planned)| planned.is_changed());
+    Ok(Plan {
+        changes: changed.map(|(name, it)| Change::new(name, it)).collect(),
+        shortage: shortage.map(|reason| format!("not enough capacity: {reason}")),
+    })
 }
 
-/// Moves some partitions after the others, the largest last, and then has preferred leaders lead. When `goes_on` says no more, what is
-/// under way goes back to where it was. Returns whether all is done.
+fn describe_stranded(stranded: &[Stranded], partitions: &[Partition]) -> Option<String> {
+    if stranded.is_empty() {
+        return None;
+    }
+    let brokers: BTreeSet<u32> = stranded.iter().map(|it| it.broker).collect();
+    let brokers = name_brokers(&brokers.into_iter().collect::<Vec<_>>());
+    let bytes: u64 = (stranded.iter().map(|it| partitions[it.partition].bytes)).sum();
+    let remedy = if stranded.iter().any(|it| it.reason == NoTarget::NoCapacity) {
+        REMEDY
+    } else {
+        "add a broker"
+    };
+    Some(format!(
+        "no other broker can take {} ({} MiB) of {brokers} (down): {remedy}",
+        count(stranded.len(), "replica"),
+        bytes.div_ceil(1 << 20)
+    ))
+}
+
+/// Runs the changes a few at a time, the largest last, and then waits for the preferred leaders.
+/// If `may_continue` returns false or a disk fills up, the running reassignments are cancelled.
 pub(crate) async fn carry_out(
     cluster: &Cluster,
     planned: &[Change],
-    goes_on: impl Fn(&[&Change]) -> bool,
-) -> anyhow::Result<bool> {
-    let mut rest: Vec<&Change> = planned.iter().collect();
-    rest.sort_by_key(|it| it.bytes);
-    for some in rest.chunks(AT_ONCE) {
-        if !goes_on(some) {
-            return Ok(false);
+    mut may_continue: impl FnMut(&[&Change]) -> bool,
+) -> anyhow::Result<Outcome> {
+    let mut ordered: Vec<&Change> = planned.iter().collect();
+    ordered.sort_by_key(|it| it.bytes);
+    let (mut rest, mut checked_at) = (&ordered[..], Instant::now());
+    while !rest.is_empty() {
+        let mut running;
+        (running, rest) = {
+            let (batch, later) = rest.split_at(AT_ONCE.min(rest.len()));
+            (batch.to_vec(), later)
+        };
+        if !may_continue(&running) {
+            return Ok(Outcome::Interrupted);
         }
-        let mut topics: BTreeMap<&str, Placements> = BTreeMap::new();
-        for it in some {
-            let placements = topics.entry(&it.topic).or_default();
-            placements.insert(it.partition, Some(it.replicas.clone()));
-        }
-        reassignments::begin(cluster, &topics).await?;
+        let targets = running.iter().map(|it| (it, Some(it.replicas.clone())));
+        let targets = targets.map(|(it, replicas)| (it.name(), replicas));
+        let targets: Vec<_> = targets.collect();
+        reassign(cluster, &targets).await?;
+        let mut rest_fits = true;
         loop {
-            let moving = moving::all(cluster).await?;
-            let is_left = |it: &&&Change| moving.contains(&(it.topic.clone(), it.partition));
-            let left: Vec<&Change> = some.iter().filter(is_left).copied().collect();
-            if left.is_empty() {
-                break;
+            let moving = moving::by_partition(cluster).await?;
+            running.retain(|it| moving.contains_key(&it.name()));
+            let names: Vec<PartitionName> = running.iter().map(|it| it.name()).collect();
+            if !names.is_empty() && !may_continue(&running) {
+                cancel(cluster, &names).await?;
+                return Ok(Outcome::Interrupted);
             }
-            if !goes_on(&left) {
-                cancel(cluster, &left).await?;
-                return Ok(false);
+            if checked_at.elapsed() >= CAPACITY_CHECK_INTERVAL {
+                // A survey that fails is repeated at the next interval.
+                if let Ok(survey) = Survey::take(cluster, Initiator::Operator).await {
+                    let doomed = cannot_finish(&survey, Ceiling::LoadLimit);
+                    if names.iter().any(|name| doomed.contains(name)) {
+                        cancel(cluster, &names).await?;
+                        return Ok(Outcome::NoCapacity);
+                    }
+                    rest_fits = fits(&survey, rest);
+                }
+                checked_at = Instant::now();
+            }
+            if names.is_empty() {
+                break;
             }
             sleep(POLL).await;
         }
+        if !rest_fits {
+            return Ok(Outcome::NoCapacity);
+        }
     }
-    let topics: BTreeSet<&str> = planned.iter().map(|it| &*it.topic).collect();
-    for topic in topics {
-        elect_preferred(cluster, topic).await?;
-    }
-    Ok(true)
+    finish(cluster, planned).await
 }
 
-async fn cancel(cluster: &Cluster, moving: &[&Change]) -> anyhow::Result<()> {
+/// Checks that no change was cancelled, and waits for the preferred leaders.
+async fn finish(cluster: &Cluster, planned: &[Change]) -> anyhow::Result<Outcome> {
+    let mut topics: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
+    for change in planned {
+        topics.entry(&change.topic).or_default().push(change);
+    }
+    for (topic, changes) in topics {
+        let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+        let assigned = reassignments::replicas(&metadata, topic)?;
+        if (changes.iter()).any(|it| !reassignments::has(&assigned, it.partition, &it.replicas)) {
+            return Ok(Outcome::Interrupted);
+        }
+        let partitions = changes.iter().map(|it| it.partition).collect();
+        elect_available(cluster, topic, partitions).await?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Whether changes that have not started yet still keep every disk within its limit.
+fn fits(survey: &Survey, changes: &[&Change]) -> bool {
+    let mut incoming: BTreeMap<u32, u64> = BTreeMap::new();
+    for change in changes {
+        for broker in change.added() {
+            *incoming.entry(broker).or_default() += change.bytes / change.added().count() as u64;
+        }
+    }
+    (incoming.into_iter()).all(|(broker, bytes)| survey.planner.fits(broker, bytes))
+}
+
+fn cannot_finish(survey: &Survey, ceiling: Ceiling) -> BTreeSet<PartitionName> {
+    let names: Vec<&PartitionName> = survey.in_flight.keys().collect();
+    let in_flight: Vec<Reassignment> = survey.in_flight.values().cloned().collect();
+    let positions = survey.planner.cannot_finish(&in_flight, ceiling);
+    positions.into_iter().map(|at| names[at].clone()).collect()
+}
+
+/// Cancels every reassignment, whoever started it, that adds a replica to a `lost` broker or to a
+/// disk that cannot hold it. Returns the partitions.
+pub(crate) async fn cancel_stuck(
+    cluster: &Cluster,
+    lost: &BTreeSet<u32>,
+) -> anyhow::Result<Vec<PartitionName>> {
+    let survey = Survey::take(cluster, Initiator::Balancer).await?;
+    let mut stuck = cannot_finish(&survey, Ceiling::DiskSize);
+    stuck.extend(survey.adding_to(lost));
+    let stuck: Vec<PartitionName> = stuck.into_iter().collect();
+    if !stuck.is_empty() {
+        cancel(cluster, &stuck).await?;
+    }
+    Ok(stuck)
+}
+
+async fn cancel(cluster: &Cluster, partitions: &[PartitionName]) -> anyhow::Result<()> {
+    let targets: Vec<_> = partitions.iter().map(|it| (it.clone(), None)).collect();
+    reassign(cluster, &targets).await
+}
+
+async fn reassign(
+    cluster: &Cluster,
+    targets: &[(PartitionName, Option<Vec<i32>>)],
+) -> anyhow::Result<()> {
     let mut topics: BTreeMap<&str, Placements> = BTreeMap::new();
-    for it in moving {
-        topics
-            .entry(&it.topic)
-            .or_default()
-            .insert(it.partition, None);
+    for ((topic, index), replicas) in targets {
+        let placements = topics.entry(topic).or_default();
+        placements.insert(*index, replicas.clone());
     }
     reassignments::begin(cluster, &topics).await
 }

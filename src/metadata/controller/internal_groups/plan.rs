@@ -1,14 +1,15 @@
 //! Decides where replicas of coordinator groups and voters of the metadata are missing. Pure.
 //!
 //! Replicas are only added. They go when an operator drains their broker, which is planned with the rest of what the
-//! broker holds ([`crate::metadata::controller::planning::plan_drain`]).
+//! broker holds ([`crate::metadata::controller::drain`]).
 
-use crate::metadata::controller::voters_choice::voters_wanted;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::metadata::controller::placement::brokers_of;
 use crate::metadata::controller::planning::RequestedMove;
+use crate::metadata::controller::voters_choice::voters_wanted;
 use crate::metadata::state::image::{Place, Placement};
+use crate::placement::{Broker, Disk, Load, Planner};
 
 /// A broker that has been up for this long gets replicas.
 pub(super) const STEADY_AFTER: Duration = Duration::from_secs(10);
@@ -18,13 +19,14 @@ const MISSED_AFTER: Duration = Duration::from_secs(300);
 const PAIR_AFTER: Duration = Duration::from_secs(600);
 
 /// A registered broker, as the controller has seen it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Host {
     pub broker: u32,
     /// A broker without a rack counts as a rack of its own.
     pub rack: Option<String>,
     /// Gets nothing new: it was drained, or an operator has said so.
     pub is_cordoned: bool,
+    pub disk: Option<Disk>,
     pub presence: Presence,
 }
 
@@ -60,7 +62,10 @@ pub(super) fn plan_coordinators(
     hosts: &[Host],
     factor: usize,
 ) -> Vec<RequestedMove> {
-    let mut load = Load::of(coordinators);
+    let mut planner = planner(hosts);
+    for placement in coordinators {
+        planner.count(&brokers_of(&placement.replicas), 0);
+    }
     let mut moves = Vec::new();
     for (position, placement) in (0..).zip(coordinators) {
         let is_missed = |broker: u32| {
@@ -78,12 +83,7 @@ pub(super) fn plan_coordinators(
             .filter(|broker| !(is_new(*broker) && is_missed(*broker)))
             .collect();
         let kept = brokers.len();
-        while brokers.len() < factor
-            && let Some(next) = next(&brokers, hosts, &load.replicas)
-        {
-            brokers.push(next);
-            *load.replicas.entry(next).or_default() += 1;
-        }
+        planner.extend(&mut brokers, factor);
         let before = placement.origin().unwrap_or(&placement.replicas).len();
         let is_pair = before == 1 && brokers.len() == 2;
         let is_lasting =
@@ -91,7 +91,8 @@ pub(super) fn plan_coordinators(
         if (brokers.len() == kept && !waits_in_vain) || (is_pair && !hosts.iter().all(is_lasting)) {
             continue;
         }
-        load.choose_leader(placement, &mut brokers);
+        let leader = placement.replicas.first().map(|replica| replica.broker);
+        planner.choose_leader(leader, &mut brokers);
         moves.push(RequestedMove {
             place: Place::Coordinator(position),
             brokers: Some(brokers.into_iter().map(|broker| broker as i32).collect()),
@@ -101,56 +102,18 @@ pub(super) fn plan_coordinators(
     moves
 }
 
-/// Number of coordinator groups by broker.
-struct Load {
-    /// Those whose preferred leader it is.
-    leaders: BTreeMap<u32, usize>,
-    replicas: BTreeMap<u32, usize>,
-}
-
-impl Load {
-    fn of(coordinators: &[Placement]) -> Load {
-        let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
-        for placement in coordinators {
-            if let Some(leader) = placement.replicas.first() {
-                *leaders.entry(leader.broker).or_default() += 1;
-            }
-            for replica in &placement.replicas {
-                *replicas.entry(replica.broker).or_default() += 1;
-            }
-        }
-        Load { leaders, replicas }
-    }
-
-    /// Puts the broker first that is the preferred leader of the fewest groups.
-    fn choose_leader(&mut self, before: &Placement, brokers: &mut [u32]) {
-        let before = before.replicas.first();
-        if let Some(leads) = before.and_then(|it| self.leaders.get_mut(&it.broker)) {
-            *leads -= 1;
-        }
-        let leads = |at: &usize| self.leaders.get(&brokers[*at]).copied().unwrap_or(0);
-        if let Some(best) = (0..brokers.len()).min_by_key(leads) {
-            brokers[..=best].rotate_right(1);
-            *self.leaders.entry(brokers[0]).or_default() += 1;
-        }
-    }
-}
-
-/// The broker for one more replica: in a rack without any, if there is one, and there the one with the fewest.
-fn next(brokers: &[u32], hosts: &[Host], load: &BTreeMap<u32, usize>) -> Option<u32> {
-    let holds = |host: &&Host| brokers.contains(&host.broker);
-    let racks = hosts.iter().filter(holds);
-    let racks: BTreeSet<&str> = racks.filter_map(|host| host.rack.as_deref()).collect();
-    let is_free = |host: &&Host| host.is_steady(STEADY_AFTER) && !host.is_cordoned && !holds(host);
-    let best = hosts.iter().filter(is_free).min_by_key(|host| {
-        let is_rack_used = host
-            .rack
-            .as_deref()
-            .is_some_and(|rack| racks.contains(rack));
-        let count = load.get(&host.broker).copied().unwrap_or(0);
-        (is_rack_used, count, host.broker)
-    });
-    best.map(|host| host.broker)
+/// A planner that places replicas only on steady brokers.
+fn planner(hosts: &[Host]) -> Planner {
+    Planner::new(hosts.iter().map(|host| {
+        let broker = Broker {
+            rack: host.rack.clone(),
+            is_up: host.is_steady(STEADY_AFTER),
+            accepts_replicas: !host.is_cordoned,
+            disk: host.disk,
+            load: Load::default(),
+        };
+        (host.broker, broker)
+    }))
 }
 
 /// The voters that the metadata should have, if others than now. They change all at once: two bear less than one.
@@ -162,11 +125,7 @@ pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
         hosts.any(|host| host.is_cordoned && host.broker == *voter)
     };
     let (leaving, mut chosen): (Vec<u32>, Vec<u32>) = voters.iter().partition(|it| is_cordoned(it));
-    while chosen.len() < wanted
-        && let Some(next) = next(&chosen, hosts, &BTreeMap::new())
-    {
-        chosen.push(next);
-    }
+    planner(hosts).extend(&mut chosen, wanted);
     // A vote that no other broker can take over stays until its broker is forgotten.
     chosen.extend(leaving.iter().take(wanted - chosen.len()));
     let is_changed = chosen.iter().any(|broker| !voters.contains(broker));
@@ -175,6 +134,8 @@ pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use drave_raft::ReplicaId;
 
     use super::*;
@@ -189,6 +150,7 @@ mod tests {
             broker,
             rack: Some(rack.to_owned()).filter(|rack| !rack.is_empty()),
             is_cordoned: false,
+            disk: None,
             presence: Presence::Steady(HOUR),
         };
         (1..).zip(racks).map(host).collect()

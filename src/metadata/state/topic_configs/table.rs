@@ -146,7 +146,7 @@ const fn row(
 pub const VOTERS_FOLLOW: &str = "controller.quorum.auto.join.enable";
 /// Whether a broker gets no new replicas.
 pub const CORDONED: &str = "cordoned.log.dirs";
-/// Whether a broker waits for its share of partitions.
+/// Whether the balancer fills a broker or leaves it empty.
 pub const FILL: &str = "balancer.fill";
 /// Lets a topic be the dead-letter queue of share groups.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -286,7 +286,7 @@ const ONLY_ALTERED: &[TopicConfig] = {
         row("", CORDONED, Words(&["", "*"]), "", Acts,
             "*: the broker gets no new replicas, and keeps those that it has. It has one data directory, so there is nothing in between."),
         row("", FILL, Boolean, "false", Acts,
-            "Whether the broker waits for its share of partitions: set for one that joins, until it has it."),
+            "true: the broker is new or lost its replicas, and waits for its share. false, if set explicitly: an operator has emptied it, and the balancer leaves it empty."),
         row("", "follower.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
             "Bytes per second that this broker gets for throttled replicas that catch up."),
         row("", "leader.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
