@@ -279,6 +279,14 @@ pub(crate) const INDEX_DEAD_MAX: usize = 4_096;
 pub(crate) const CLEANED_BATCH_KEYS_MAX: usize = 16 * KIB;
 /// Smallest read of a partition's log from the store.
 pub(crate) const LOG_READ_BYTES_MIN: usize = 64 * KIB;
+/// Bytes of expired records that one retention check reads of a partition. The next one continues.
+pub(crate) const EXPIRY_SCAN_BYTES_MAX: usize = 32 * MIB;
+/// Deleted records that are not purged yet may take one in so many bytes of a broker's disk.
+pub(crate) const SLACK_DISK_SHARE: u64 = 50;
+/// A replica with fewer such bytes is not worth a checkpoint.
+pub(crate) const SLACK_BYTES_MIN: u64 = 4 * KIB as u64;
+/// Bytes of deleted records that are replayed to rebuild checkpoints before those logs are purged.
+pub(crate) const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Bytes behind a compacted log with which it is cleaned again without a wait for more, whatever `segment.bytes` says.
 pub(crate) const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;
 /// Bytes that a round of cleaning reads at once.

@@ -24,6 +24,7 @@ mod manager;
 mod min_insync;
 mod producer_bounds;
 pub(crate) mod producers;
+mod purge;
 pub(crate) mod readers;
 mod recent_batches;
 pub(crate) mod refused;

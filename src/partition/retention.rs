@@ -1,22 +1,22 @@
 //! Deletes old records: by time, by size, or on request (DeleteRecords).
 //!
 //! The leader decides on the new log start offset and writes it into the log, so that all replicas
-//! agree. Every replica then purges its own log up to the newest checkpoint before that offset,
-//! which frees the space. There is a checkpoint every 16 MiB of the newest 256 MiB, and every 128
-//! MiB before that: up to that much more than can be read stays on disk.
+//! agree. Every replica then frees the space: see [`super::purge`].
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_raft::{ProposeError, Selection};
+use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use super::command::Command;
-use super::log::{PartitionLog, ReadError};
+use super::log::ReadError;
 use super::machine::Reply;
+use super::purge::Purger;
 use super::{Partition, Partitions};
 use crate::metadata::state::topic_configs::TopicSettings;
 
@@ -30,7 +30,8 @@ const FULL_CHECK_ROUNDS: u64 = 40;
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a leader waits for a quorum to commit the log start offset.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
-/// Retention by size tolerates an excess of this fraction of `retention.bytes` …
+/// Unless the disk is under pressure, retention by size tolerates an excess of this fraction of
+/// `retention.bytes` …
 const EXCESS_FRACTION: u64 = 32;
 /// … and at most this much.
 const EXCESS_MAX: u64 = 16 << 20;
@@ -40,15 +41,36 @@ const EXCESS_MAX: u64 = 16 << 20;
 pub(super) struct Progress {
     /// A deletion is waiting for a quorum; there is one at a time.
     trimming: AtomicBool,
-    /// High watermark at the last check by size.
-    size_checked_at: AtomicI64,
-    /// Offset up to which the Raft log was not needed at the last purge.
-    purged_for: AtomicI64,
+    /// The last check by size that found nothing to delete.
+    size_checked: Mutex<Option<SizeCheck>>,
+    /// A check by time is due, or the last one stopped at its limit of bytes.
+    is_expiring: AtomicBool,
+}
+
+/// The inputs of a check by size. The same inputs give the same result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct SizeCheck {
+    high_watermark: i64,
+    /// `retention.bytes`.
+    bytes: u64,
+    excess_max: u64,
+}
+
+impl SizeCheck {
+    fn new(high_watermark: i64, bytes: u64, is_under_pressure: bool) -> SizeCheck {
+        let tolerated = (bytes / EXCESS_FRACTION).min(EXCESS_MAX);
+        SizeCheck {
+            high_watermark,
+            bytes,
+            excess_max: if is_under_pressure { 0 } else { tolerated },
+        }
+    }
 }
 
 /// Checks of a round, besides purging.
 #[derive(Clone, Copy, Debug)]
 struct Round {
+    may_delete: bool,
     by_size: bool,
     by_time: bool,
     /// Also partitions in which nothing has changed.
@@ -85,6 +107,7 @@ impl TimeChecks {
 pub(super) async fn run(partitions: Arc<Partitions>) {
     // At most one per replica. Aborted with this task.
     let mut trims = JoinSet::new();
+    let mut purger = Purger::default();
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
     for round in 1u64.. {
@@ -92,33 +115,39 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
         while trims.try_join_next().is_some() {}
         let may_delete = partitions.registry().has_caught_up();
         let round = Round {
+            may_delete,
             by_size: may_delete && round.is_multiple_of(SIZE_CHECK_ROUNDS),
             by_time: may_delete && time_checks.take(Instant::now()),
             is_full: round.is_multiple_of(FULL_CHECK_ROUNDS),
         };
-        let groups = if round.is_full || round.by_time {
+        let mut groups = if round.is_full || round.by_time {
             Selection::All
         } else {
             partitions.raft.active_groups()
         };
+        groups.add(purger.take_rebuilt());
         for topic in partitions.registry().topics() {
             for replica in topic.replicas_among(&groups) {
+                let (name, partition) = (&replica.topic, replica.index);
+                if let Err(error) = purger.purge(&partitions, &replica, round.is_full).await {
+                    warn!(topic = name, partition, %error, "deleted records can't be purged now");
+                }
                 match check(&partitions, &replica, &topic.settings, round).await {
                     Ok(Some(offset)) => {
                         trims.spawn(trim(replica, offset));
                     }
                     Ok(None) => {}
                     Err(error) => {
-                        let (topic, partition) = (&replica.topic, replica.index);
-                        warn!(topic, partition, %error, "old records can't be deleted now");
+                        warn!(topic = name, partition, %error, "old records can't be deleted now");
                     }
                 }
             }
         }
+        purger.limit_slack(&partitions.disk);
     }
 }
 
-/// Purges what is before the log start offset. Returns the offset to [`trim`] to, if retention is due.
+/// Returns the offset to [`trim`] to, if retention is due.
 async fn check(
     partitions: &Partitions,
     replica: &Arc<Partition>,
@@ -130,29 +159,29 @@ async fn check(
         replica.view.log_start_offset(),
         replica.view.high_watermark(),
     );
-    if !replica.needs_log_before_prefix() {
-        // A compacted prefix replaces the entries that it was made from.
-        let kept_from = start.max(replica.log.prefix().end.base_offset.0);
-        let moved = progress.purged_for.swap(kept_from, Ordering::Relaxed) != kept_from;
-        if kept_from > 0 && (moved || round.is_full) {
-            purge(partitions, replica, start).await?;
-        }
+    if round.by_time {
+        // The check is not lost if a trim is under way now.
+        progress.is_expiring.store(true, Ordering::Relaxed);
     }
-    let trimming = progress.trimming.load(Ordering::Relaxed);
-    let is_due = round.by_size || round.by_time;
-    if start == end || trimming || !is_due || replica.serving_epoch().is_none() {
+    if !round.may_delete || progress.trimming.load(Ordering::Relaxed) {
         return Ok(None);
     }
-    let grown = progress.size_checked_at.swap(end, Ordering::Relaxed) != end;
-    let bytes = settings.retention_bytes.filter(|_| grown || round.is_full);
-    let ms = settings.retention_ms.filter(|_| round.by_time);
-    if bytes.is_none() && ms.is_none() {
+    let by_time = progress.is_expiring.swap(false, Ordering::Relaxed);
+    if start == end || !(round.by_size || by_time) || replica.serving_epoch().is_none() {
         return Ok(None);
     }
-    let log = Arc::clone(&replica.log);
+    let is_under_pressure = partitions.disk.is_under_pressure();
+    let size = (settings.retention_bytes)
+        .map(|bytes| SizeCheck::new(end, bytes as u64, is_under_pressure))
+        .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
+    let ms = settings.retention_ms.filter(|_| by_time);
+    if size.is_none() && ms.is_none() {
+        return Ok(None);
+    }
     let cutoff = ms.map(|ms| replica.clock.now_ms().saturating_sub(ms));
+    let checked = Arc::clone(replica);
     let offset = partitions
-        .run_blocking(move || new_start_offset(&log, start, bytes, cutoff))
+        .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
         .await?;
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
     Ok(offset)
@@ -169,44 +198,30 @@ async fn trim(replica: Arc<Partition>, offset: i64) {
     replica.retention.trimming.store(false, Ordering::Relaxed);
 }
 
-/// Returns the new log start offset, if records from `start` on exceed `bytes` or are older than
+/// Returns the new log start offset, if records from `start` on exceed `size` or are older than
 /// `cutoff`. Blocks.
 fn new_start_offset(
-    log: &PartitionLog,
+    replica: &Partition,
     start: i64,
-    bytes: Option<i64>,
+    size: Option<SizeCheck>,
     cutoff: Option<i64>,
 ) -> Result<Option<i64>, ReadError> {
+    let (log, progress) = (&replica.log, &replica.retention);
     let mut offset = start;
     if let Some(cutoff) = cutoff {
-        offset = offset.max(log.end_of_expired(cutoff)?);
+        let expired = log.end_of_expired(cutoff)?;
+        (progress.is_expiring).store(!expired.is_complete, Ordering::Relaxed);
+        offset = offset.max(expired.end);
     }
-    if let Some(bytes) = bytes {
-        let bytes = bytes as u64;
-        let excess_max = (bytes / EXCESS_FRACTION).min(EXCESS_MAX);
-        if log.bytes_from(start)? > bytes + excess_max {
-            offset = offset.max(log.start_of_newest(bytes)?);
+    if let Some(size) = size {
+        if log.bytes_from(start)? > size.bytes + size.excess_max {
+            offset = offset.max(log.start_of_newest(size.bytes, size.excess_max)?);
+        }
+        if offset == start {
+            *progress.size_checked.lock().unpoisoned() = Some(size);
         }
     }
     Ok(Some(offset).filter(|offset| *offset > start))
-}
-
-/// Purges this replica's log and index up to the log start offset.
-async fn purge(partitions: &Partitions, replica: &Partition, start: i64) -> Result<(), ReadError> {
-    let log = Arc::clone(&replica.log);
-    let first = partitions.run_blocking(move || {
-        log.trim_prefix(start)?;
-        log.first_entry(start)
-    });
-    let Some(first) = first.await? else {
-        return Ok(());
-    };
-    if replica.log.purge_before(first).await {
-        let log = Arc::clone(&replica.log);
-        let deletion = partitions.run_blocking(move || log.delete_index_before(first));
-        deletion.await?;
-    }
-    Ok(())
 }
 
 impl Partition {

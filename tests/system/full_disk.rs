@@ -28,7 +28,7 @@ const BATCHES: i64 = 400;
 const REFUSALS_MIN: u32 = 25;
 
 /// A small disk, mounted for as long as this lives.
-struct SmallDisk(PathBuf);
+pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
     /// Puts the data directory of a stopped broker on a small disk; `None` where that is not allowed.
@@ -65,7 +65,7 @@ impl Drop for SmallDisk {
 }
 
 /// A cluster with a broker on a small disk. The disk goes after the brokers.
-fn cluster_with_small_disk(count: u16, id: i32) -> Option<(Cluster, SmallDisk)> {
+pub(crate) fn cluster_with_small_disk(count: u16, id: i32) -> Option<(Cluster, SmallDisk)> {
     let mut cluster = Cluster::start_with(count, &[]);
     assert!(cluster.node_mut(id).terminate().success());
     let disk = SmallDisk::under(&cluster.node(id).data())?;

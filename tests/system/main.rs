@@ -46,6 +46,7 @@ mod revocation;
 mod rights;
 mod security;
 mod share_groups;
+mod slack;
 mod slow_link;
 mod stalls;
 mod startup;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::moves::held_bytes;
 use crate::cluster::{self, Cluster};
 
 /// ListOffsets: where the log starts.
@@ -80,6 +81,36 @@ fn a_client_moves_the_start_of_a_log() {
     let produced = kafka.produce(&topic, 0, Batch::of(&[("k", "d")]).encode());
     assert_eq!((produced.base_offset, produced.log_start_offset), (30, 30));
     assert_eq!(kafka.fetch(&topic, 0, 30).error_code, code::NONE);
+}
+
+#[test]
+fn records_written_after_the_log_was_emptied_survive_a_restart() {
+    let mut cluster = Cluster::start_with(1, &[]);
+    let kafka = cluster.kafka();
+    let topic = "emptied";
+    kafka.create(topic, 1, &[]);
+    let produce = |value: &str| {
+        let produced = kafka.produce(topic, 0, Batch::of(&[("k", value)]).encode());
+        assert_eq!(produced.error_code, code::NONE);
+    };
+    // The last of these passes the first checkpoint, and the small batches share an index point.
+    let large = noise(1);
+    (0..19).for_each(|_| produce(&large));
+    (0..10).for_each(|_| produce("old"));
+    assert_eq!(kafka.delete_before(topic, -1), (code::NONE, 29));
+    (29..50).for_each(|offset| produce(&offset.to_string()));
+    eventually("the log to be purged", || {
+        (held_bytes(&cluster.address(1), topic)[&0] < VALUE_BYTES as i64 * 2).then_some(())
+    });
+    assert!(cluster.node_mut(1).terminate().success());
+    cluster.node_mut(1).start();
+    cluster.wait_ready();
+    kafka.wait_leaders(topic, 1);
+    let records = kafka.read_all(topic, 0);
+    assert_eq!(records.len(), 21);
+    for record in records {
+        assert_eq!(record.value, record.offset.to_string().as_bytes());
+    }
 }
 
 #[test]

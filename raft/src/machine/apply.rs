@@ -254,7 +254,9 @@ impl Driver {
         };
         self.bytes_since_checkpoint = 0;
         let purge_behind = self.policy.purge_behind;
-        let checkpoints = &self.progress.checkpoints;
+        let shared = self.progress.clone();
+        let checkpoints = &shared.checkpoints;
+        let _writing = checkpoints.writing.lock().await;
         let keep = if retained {
             self.bytes_since_retained = 0;
             checkpoints.add(index, purge_behind)
@@ -448,6 +450,7 @@ impl RaftStateMachine<Types> for Driver {
             keys: parts.unwrap_or_default(),
         };
         let done = Box::new(move |result| drop(done.send(result)));
+        let _writing = self.progress.checkpoints.writing.lock().await;
         blocking::submit(&self.log, write, Some(done)).await?;
         synced.await.map_err(io::Error::other)??;
         self.progress.checkpoints.reset(index);

@@ -2,7 +2,8 @@
 //! snapshot, and up to which the log may be purged.
 //!
 //! Shared by the state machine, which adds checkpoints, and by retention, which moves the boundary
-//! from another task. The newest one may be a restart checkpoint, which the next one replaces.
+//! and inserts rebuilt checkpoints from another task. The newest one may be a restart checkpoint,
+//! which the next one replaces.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -43,6 +44,11 @@ impl Held {
 }
 
 impl Inner {
+    fn newest_before(&self, index: u64) -> Option<u64> {
+        let is_usable = |held: &&Held| held.stored && held.retained && held.index < index;
+        self.held.iter().rfind(is_usable).map(|held| held.index)
+    }
+
     /// Drops the restart checkpoint, if there is one, for a new one at `index`. Returns `false` if
     /// there is one at `index` already.
     fn drop_restart_checkpoint(&mut self, index: u64) -> bool {
@@ -69,11 +75,16 @@ impl Inner {
 
 /// The checkpoints of one group.
 #[derive(Debug, Default)]
-pub(crate) struct Checkpoints(Mutex<Inner>);
+pub(crate) struct Checkpoints {
+    inner: Mutex<Inner>,
+    /// Held from adding a checkpoint until its write is submitted. A write deletes the checkpoints
+    /// that it does not list, so the store must see the writes in the order of the additions.
+    pub(crate) writing: tokio::sync::Mutex<()>,
+}
 
 impl Checkpoints {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unpoisoned()
+        self.inner.lock().unpoisoned()
     }
 
     /// Takes over the checkpoints in the store. The log up to `purged` is gone or about to go, and
@@ -117,6 +128,31 @@ impl Checkpoints {
         Some(inner.push(index, true))
     }
 
+    /// Adds a retained checkpoint of an earlier state that is about to be stored. Returns `false`
+    /// if it is of no use: the boundary has reached it, or there is one at `index` already.
+    pub(crate) fn insert(&self, index: u64) -> bool {
+        let mut inner = self.lock();
+        let is_held = |held: &Held| held.retained && held.index == index;
+        if inner.boundary >= Some(index) || inner.held.iter().any(is_held) {
+            return false;
+        }
+        // Only the newest one may be a restart checkpoint.
+        (inner.held).pop_if(|last| !last.retained && last.index <= index);
+        let place = inner.held.partition_point(|held| held.index < index);
+        let held = Held {
+            index,
+            stored: false,
+            retained: true,
+        };
+        inner.held.insert(place, held);
+        true
+    }
+
+    /// Index of the newest stored and retained checkpoint before the entry at `index`.
+    pub(crate) fn newest_before(&self, index: u64) -> Option<u64> {
+        self.lock().newest_before(index)
+    }
+
     /// Notes that the store has written the checkpoint.
     pub(crate) fn mark_stored(&self, index: u64) {
         let mut inner = self.lock();
@@ -140,11 +176,7 @@ impl Checkpoints {
     /// whether it has moved.
     pub(crate) fn advance_boundary(&self, index: u64) -> bool {
         let mut inner = self.lock();
-        let chosen = inner.held.iter().rev();
-        let chosen = chosen
-            .filter(|held| held.stored && held.retained && held.index < index)
-            .map(|held| held.index)
-            .next();
+        let chosen = inner.newest_before(index);
         let Some(chosen) = chosen.filter(|chosen| Some(*chosen) > inner.boundary) else {
             return false;
         };
@@ -227,6 +259,22 @@ mod tests {
         assert_eq!(checkpoints.boundary(), Some(10));
         assert_eq!(checkpoints.add(16, Some(1)), Some(vec![10]));
         assert_eq!(held(&checkpoints), [10, 16]);
+    }
+
+    #[test]
+    fn a_rebuilt_checkpoint_becomes_the_boundary_once_it_is_stored() {
+        let checkpoints = Checkpoints::default();
+        checkpoints.open(&[10, 30], Some(10));
+        assert_eq!(checkpoints.add_for_restart(35), Some(vec![10, 30]));
+        assert!(!checkpoints.insert(9) && !checkpoints.insert(10) && !checkpoints.insert(30));
+        assert!(checkpoints.insert(20));
+        assert!(!checkpoints.advance_boundary(21));
+        assert_eq!(checkpoints.add_for_restart(36), Some(vec![10, 20, 30]));
+        checkpoints.mark_stored(20);
+        assert!(checkpoints.advance_boundary(21));
+        assert_eq!(held(&checkpoints), [20, 30, 36]);
+        assert!(checkpoints.insert(36), "replaces the restart checkpoint");
+        assert_eq!(checkpoints.add_for_restart(40), Some(vec![20, 30, 36]));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! [`Replica`]: status and log of one replica, whatever its state machine.
 
+use std::any::TypeId;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -9,6 +11,10 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::blocking;
+use crate::limits::APPLY_READ_BYTES_MAX;
+use crate::machine::rebuild;
+use crate::machine::state_machine::{Erased, StateMachine};
 use crate::replica::inner::ReplicaInner;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
@@ -180,7 +186,46 @@ impl Replica {
     pub async fn purge_before(&self, index: u64) -> bool {
         let inner = &self.inner;
         let moved = inner.progress.checkpoints.advance_boundary(index);
-        moved && inner.raft.purge().await
+        // openraft ignores the request while it builds the snapshot for an earlier boundary.
+        let is_pending = |boundary| boundary < index && inner.log.state().first_index() <= boundary;
+        (moved || self.purge_boundary().is_some_and(is_pending)) && inner.raft.purge().await
+    }
+
+    /// Index of the last entry that is purged or about to be purged.
+    pub fn purge_boundary(&self) -> Option<u64> {
+        self.inner.progress.checkpoints.boundary()
+    }
+
+    /// Stores a checkpoint of the state after the applied entry at `index`, so that
+    /// [`Replica::purge_before`] can purge up to that entry. `machine` is an empty state machine of
+    /// the group's type. All entries since the checkpoint before are read and applied to it.
+    /// Fails with [`io::ErrorKind::NotFound`] if they are purged meanwhile.
+    pub async fn rebuild_checkpoint<M: StateMachine>(
+        &self,
+        index: u64,
+        machine: M,
+    ) -> io::Result<()> {
+        let (inner, group) = (&self.inner, self.id());
+        assert!(
+            inner.purged_by_owner && inner.machine == TypeId::of::<M>(),
+            "{group}: a checkpoint is rebuilt for another kind of group"
+        );
+        let checkpoints = &inner.progress.checkpoints;
+        let base = checkpoints.newest_before(index + 1);
+        let is_applied = Some(index) <= inner.progress.applied();
+        if !is_applied || base.max(checkpoints.boundary()) >= Some(index) {
+            return Ok(());
+        }
+        let replica = self.clone();
+        let rebuilt = blocking::run(inner.log.never_blocks(), move || {
+            let read = |from| replica.read_blocking(from, index + 1, APPLY_READ_BYTES_MAX);
+            rebuild::replay(replica.log(), base, index, &mut Erased(machine), read)
+        });
+        let checkpoint = rebuilt.await??;
+        if inner.is_closed() {
+            return Ok(());
+        }
+        rebuild::store(&inner.log, checkpoints, checkpoint).await
     }
 
     /// Sets the placement of the group, the preferred leader first: the order in which replicas

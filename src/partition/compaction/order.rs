@@ -38,7 +38,7 @@ pub(super) fn next_order<R: RaftLog>(
     let mut limit = stable_offset;
     if configs.lag_ms_min > 0 {
         let before = now_ms.saturating_sub(configs.lag_ms_min);
-        limit = limit.min(log.end_of_expired(before)?);
+        limit = limit.min(log.end_of_cleanable(before)?);
     }
     let mut dirt = Dirt {
         compacted_bytes: log.prefix_bytes(),

@@ -297,3 +297,37 @@ fn a_tombstone_is_read_with_its_own_time() {
     );
     assert_eq!(records(&bytes), [(0, (Some(1), None))]);
 }
+
+#[test]
+fn the_greatest_timestamp_is_that_of_a_retained_record() {
+    let mut replica = Replica::new();
+    for (key, timestamp) in [(1, 900), (2, 300), (3, 800), (4, 200)] {
+        let first = First { timestamp, ..PLAIN };
+        append(&mut replica, first, &[(Some(key), Some(1))]);
+    }
+    let latest = |replica: &Replica| {
+        let latest = replica.log.latest().expect("readable");
+        latest.map(|latest| (latest.offset, latest.timestamp))
+    };
+    replica.trim(1);
+    assert_eq!(latest(&replica), Some((2, 800)));
+    clean(&mut replica);
+    replica.trim(3);
+    assert_eq!(latest(&replica), Some((3, 200)));
+    replica.trim(4);
+    assert_eq!(latest(&replica), None);
+}
+
+#[test]
+fn records_of_a_prefix_expire_one_by_one() {
+    let mut replica = Replica::new();
+    for (key, timestamp) in [(1, 100), (2, -1), (3, 300), (4, 400), (5, -1)] {
+        let first = First { timestamp, ..PLAIN };
+        append(&mut replica, first, &[(Some(key), Some(1))]);
+    }
+    let prefix = clean(&mut replica);
+    replica.purge(prefix.end);
+    let cutoffs = [100, 101, 301, 401, prefix.ordered_at, prefix.ordered_at + 1];
+    let ends = cutoffs.map(|cutoff| replica.log.end_of_expired(cutoff).expect("readable").end);
+    assert_eq!(ends, [0, 1, 3, 4, 4, 5]);
+}

@@ -24,11 +24,21 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns a position at or before `offset`, or the end of the compacted prefix if the prefix
     /// covers `offset`. May block.
     pub(crate) fn position(&self, offset: Offset) -> Result<Position, ReadError> {
-        let known = self.view.read().log.start(offset).position;
-        self.locate(&self.prefix(), offset, known, Reach::Disk)
+        self.position_after(&self.prefix(), offset)
     }
 
-    /// As [`PartitionLog::position`]. `known` is the result of the in-memory index.
+    /// As [`PartitionLog::position`], for a caller that holds `prefix`. The end of a newer prefix
+    /// would make it skip records.
+    pub(super) fn position_after(
+        &self,
+        prefix: &Prefix,
+        offset: Offset,
+    ) -> Result<Position, ReadError> {
+        let known = self.view.read().log.start(offset).position;
+        self.locate(prefix, offset, known, Reach::Disk)
+    }
+
+    /// As [`PartitionLog::position_after`]. `known` is the result of the in-memory index.
     pub(super) fn locate(
         &self,
         prefix: &Prefix,

@@ -10,6 +10,7 @@ mod aborted;
 pub(super) mod batch;
 mod dead;
 mod epochs;
+pub(super) mod expiry;
 mod index;
 pub(super) mod keys;
 mod locate;
@@ -53,6 +54,7 @@ pub(crate) struct PartitionLog<R = Replica> {
     first: ArcSwapOption<Position>,
     /// Readers keep the prefix that they have begun with, and it is deleted after that.
     prefix: ArcSwap<Prefix>,
+    searches: expiry::Searches,
 }
 
 impl<R: RaftLog> PartitionLog<R> {
@@ -72,6 +74,7 @@ impl<R> PartitionLog<R> {
             dead_start: AtomicU64::new(0),
             first: ArcSwapOption::empty(),
             prefix: ArcSwap::default(),
+            searches: expiry::Searches::default(),
         }
     }
 

@@ -1,22 +1,29 @@
 //! Size of the retained log, and deletion of what is before its start.
 
+use std::io;
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use drave_raft::StateMachine;
 use drave_storage::{SharedLog, Write};
 
 use super::keys::{self, Keys, Point};
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
+use super::scan::Reach;
 use super::uncompacted::first_append;
 use super::{PartitionLog, ReadError};
 use crate::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
+
+/// Bytes that an entry takes in the store besides its payload, approximately.
+const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 impl<R: RaftLog> PartitionLog<R> {
     /// Bytes from the entry with `offset` on. Blocks.
     pub(crate) fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
         let (prefix, offset) = (self.prefix(), Offset(offset));
-        let position = self.position(offset)?.max(prefix.end);
+        let position = self.position_after(&prefix, offset)?;
         let compacted = if prefix.covers(offset) {
             prefix.bytes_from(offset)
         } else {
@@ -25,9 +32,10 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(compacted + self.raft.bytes_from(position.index)?)
     }
 
-    /// Returns the offset from which on the log has at least `bytes`, and not much more; the log
-    /// start offset if it has fewer. Blocks.
-    pub(crate) fn start_of_newest(&self, bytes: u64) -> Result<i64, ReadError> {
+    /// Returns the offset from which on the log has at least `bytes`; the log start offset if it has
+    /// fewer. The log then exceeds `bytes` by at most `excess_max` or by less than one entry, unless
+    /// the offset is in the compacted prefix. Blocks.
+    pub(crate) fn start_of_newest(&self, bytes: u64, excess_max: u64) -> Result<i64, ReadError> {
         let (prefix, start_offset) = (self.prefix(), Offset(self.view.log_start_offset()));
         if prefix.covers(start_offset) {
             let uncompacted = self.raft.bytes_from(prefix.end.index)?;
@@ -36,19 +44,39 @@ impl<R: RaftLog> PartitionLog<R> {
                 return Ok(offset.max(start_offset).0);
             }
         }
-        let start = self.position(start_offset)?;
+        let start = self.position_after(&prefix, start_offset)?;
         let (mut large_enough, mut too_small) =
             (start.base_offset, Offset(self.view.high_watermark()));
         while too_small - large_enough > 1 {
             let middle = large_enough + (too_small - large_enough) / 2;
-            let position = self.position(middle)?;
+            let position = self.position_after(&prefix, middle)?;
             if self.raft.bytes_from(position.index)? >= bytes {
                 large_enough = middle
             } else {
                 too_small = position.base_offset
             }
         }
-        Ok(self.position(large_enough)?.base_offset.0)
+        let mut found = self.position_after(&prefix, large_enough)?;
+        let excess = self.raft.bytes_from(found.index)?.saturating_sub(bytes);
+        if excess > excess_max {
+            // The points of the index are too far apart: continue entry by entry.
+            let (end, mut skipped) = (self.view.read().log.applied_end(), 0);
+            self.scan_entries(found, end, Reach::Disk, 0, |entry, batch| {
+                if entry.index != found.index.0 {
+                    found = Position {
+                        index: RaftIndex(entry.index),
+                        base_offset: batch.base_offset,
+                    };
+                }
+                skipped += batch.batch.bytes.len() as u64;
+                if skipped > excess {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })?;
+        }
+        Ok(found.base_offset.0)
     }
 }
 
@@ -80,6 +108,32 @@ impl PartitionLog {
     /// Lets this replica purge the entries before `first`, in the background. Returns whether there are any.
     pub(crate) async fn purge_before(&self, first: FirstEntry) -> bool {
         self.raft.purge_before(first.0.index.0).await
+    }
+
+    /// Bytes of the entries before `first` that cannot be purged, because no checkpoint follows
+    /// them. Blocks.
+    pub(crate) fn slack_bytes(&self, first: FirstEntry) -> Result<u64, ReadError> {
+        let from = self.raft.purge_boundary().map_or(0, |index| index + 1);
+        let entries = first.0.index.0.saturating_sub(from);
+        if entries == 0 {
+            return Ok(0);
+        }
+        let retained = self.raft.bytes_from(first.0.index)?;
+        let all = self.raft.bytes_from(RaftIndex(from))?;
+        Ok(all.saturating_sub(retained) + entries * ENTRY_OVERHEAD_BYTES)
+    }
+
+    /// Stores a checkpoint right before `first`, so that all earlier entries can be purged.
+    /// `machine` is an empty state machine of a partition.
+    pub(crate) async fn checkpoint_before(
+        &self,
+        first: FirstEntry,
+        machine: impl StateMachine,
+    ) -> io::Result<()> {
+        match first.0.index.previous() {
+            Some(last) => self.raft.rebuild_checkpoint(last.0, machine).await,
+            None => Ok(()),
+        }
     }
 }
 

@@ -84,6 +84,8 @@ pub(crate) struct LogState {
     /// Log start offset.
     start_offset: Offset,
     applied_end: RaftIndex,
+    /// All batches from this offset on have timestamps. Not persisted.
+    timestamps_from: Offset,
 }
 
 impl LogState {
@@ -149,6 +151,9 @@ impl LogState {
                 };
             }
             self.next_offset += batch.offset_count();
+            if batch.timestamp_max() < 0 {
+                self.timestamps_from = self.next_offset;
+            }
         }
         let payload_bytes = payload.len() as u64;
         if appended.live_bytes > 0 {
@@ -211,6 +216,7 @@ impl LogState {
             next_offset: checkpoint.next_offset,
             start_offset: checkpoint.start_offset,
             applied_end,
+            timestamps_from: checkpoint.next_offset,
         }
     }
 
@@ -220,6 +226,11 @@ impl LogState {
 
     pub(super) fn latest(&self) -> Latest {
         self.latest
+    }
+
+    /// Offset from which on all batches are known to have timestamps.
+    pub(super) fn timestamps_from(&self) -> Offset {
+        self.timestamps_from
     }
 
     /// Index after the last applied entry.

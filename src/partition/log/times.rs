@@ -7,6 +7,7 @@ use drave_protocol::record_times;
 use super::batch::LogBatch;
 use super::keys;
 use super::position::{Offset, Position};
+use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 use super::scan::Reach;
 use super::{PartitionLog, ReadError};
@@ -55,7 +56,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 return Ok(found);
             }
         }
-        let from = self.position_by_time(timestamp)?.max(prefix.end);
+        let from = self.position_by_time(&prefix, timestamp)?;
         self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
         Ok(found)
     }
@@ -66,10 +67,11 @@ impl<R: RaftLog> PartitionLog<R> {
             let log = &self.view.read().log;
             (log.latest(), log.applied_end())
         };
-        if latest.timestamp < 0 || latest.base_offset.0 < self.view.log_start_offset() {
+        if latest.timestamp < 0 {
             return Ok(None);
         }
-        if self.prefix.load().covers(latest.base_offset) {
+        let is_deleted = latest.base_offset.0 < self.view.log_start_offset();
+        if is_deleted || self.prefix.load().covers(latest.base_offset) {
             return self.latest_left();
         }
         let mut found = None;
@@ -83,16 +85,26 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(found)
     }
 
-    /// As [`PartitionLog::latest`], if the record with the greatest timestamp may have been cleaned away. Reads the
-    /// whole log behind the prefix, which is short unless timestamps go back. Blocks.
+    /// As [`PartitionLog::latest`], if the record with the greatest timestamp was deleted or may
+    /// have been cleaned away. Reads the whole log after the prefix, which is short unless
+    /// timestamps go back. Blocks.
     fn latest_left(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
-        let end = self.view.read().log.applied_end();
-        let mut timestamp_max = prefix.timestamp_max;
-        self.scan(prefix.end, end, Reach::Disk, READ_BYTES, |batch| {
-            timestamp_max = timestamp_max.max(batch.batch.timestamp_max());
+        let start_offset = Offset(self.view.log_start_offset());
+        let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
+        let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
+        let mut visitor = |batch: LogBatch<'_>| {
+            if batch.end_offset() > start_offset {
+                timestamp_max = timestamp_max.max(batch.batch.timestamp_max());
+            }
             ControlFlow::Continue(())
-        })?;
+        };
+        if prefix.covers(start_offset) && !is_whole {
+            (self.scan_prefix(&prefix, start_offset, READ_BYTES, &mut visitor)).map(drop)?;
+        }
+        let end = self.view.read().log.applied_end();
+        let from = self.position_after(&prefix, start_offset)?;
+        self.scan(from, end, Reach::Disk, READ_BYTES, visitor)?;
         match timestamp_max {
             ..0 => Ok(None),
             _ => self.find_by_timestamp(timestamp_max),
@@ -118,32 +130,13 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(time)
     }
 
-    /// Returns an offset before which all records are older than `timestamp`. Blocks.
-    pub(crate) fn end_of_expired(&self, timestamp: i64) -> Result<i64, ReadError> {
-        let (latest, end) = {
-            let log = &self.view.read().log;
-            (log.latest().timestamp, log.next_offset())
-        };
-        match latest {
-            // Records without a timestamp never expire.
-            ..0 => Ok(0),
-            _ if latest < timestamp => Ok(end),
-            _ => {
-                let prefix = self.prefix();
-                let offset = if prefix.timestamp_max >= timestamp {
-                    prefix.offset_by_time(timestamp)
-                } else {
-                    self.position_by_time(timestamp)?
-                        .max(prefix.end)
-                        .base_offset
-                };
-                Ok(offset.0)
-            }
-        }
-    }
-
-    /// Returns a position in the log before which all timestamps are less than `timestamp`. Blocks.
-    fn position_by_time(&self, timestamp: i64) -> Result<Position, ReadError> {
+    /// Returns a position after `prefix`: all timestamps between the two are less than `timestamp`.
+    /// Blocks.
+    pub(super) fn position_by_time(
+        &self,
+        prefix: &Prefix,
+        timestamp: i64,
+    ) -> Result<Position, ReadError> {
         let known = self.view.read().log.position_by_time(timestamp);
         let position = match known {
             Some(position) => position,
@@ -151,9 +144,9 @@ impl<R: RaftLog> PartitionLog<R> {
         };
         let start_offset = Offset(self.view.log_start_offset());
         if position.base_offset <= start_offset {
-            return self.position(start_offset);
+            return self.position_after(prefix, start_offset);
         }
-        Ok(position)
+        Ok(position.max(prefix.end))
     }
 
     /// As [`PartitionLog::position_by_time`], from the store. Blocks.

@@ -1,5 +1,6 @@
 //! Tests of the log: appended batches are read back by offset, and nothing else is.
 
+mod expiry;
 mod model;
 pub(crate) mod purges;
 pub(crate) mod replica;
@@ -259,7 +260,10 @@ fn the_newest_bytes_begin_at_an_entry_and_are_enough() {
     }
     assert_eq!(replica.log.bytes_from(0).expect("readable"), 400_000);
     for bytes_min in [0, 1, 1_000, 1_001, 70_000, 300_000, 400_000] {
-        let start = replica.log.start_of_newest(bytes_min).expect("readable");
+        let exact = replica.log.start_of_newest(bytes_min, 0).expect("readable");
+        assert_eq!(exact, 7 * (400 - bytes_min.div_ceil(1_000).max(1)) as i64);
+        let start = replica.log.start_of_newest(bytes_min, u64::MAX);
+        let start = start.expect("readable");
         let bytes = replica.log.bytes_from(start).expect("readable");
         // Far from the end there is a position every 64 KiB only.
         assert!(

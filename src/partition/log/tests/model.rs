@@ -34,13 +34,19 @@ enum Step {
 
 #[derive(Clone, Copy, Debug)]
 enum NewBatch {
-    Records { count: i32 },
+    /// `age` is how much older than the clock its timestamp is; `None` if it has no timestamp.
+    Records {
+        count: i32,
+        age: Option<i64>,
+    },
     Duplicate,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let age = prop_oneof![12 => 0..3i64, 2 => 0..500i64, 1 => Just(-100_000)];
+    let records = (1..3i32, prop::option::weighted(0.9, age));
     let batch = prop_oneof![
-        3 => (1..3i32).prop_map(|count| NewBatch::Records { count }),
+        3 => records.prop_map(|(count, age)| NewBatch::Records { count, age }),
         1 => Just(NewBatch::Duplicate),
     ];
     // A long run pushes the older positions out of memory.
@@ -66,6 +72,8 @@ struct Logged {
     base_offset: i64,
     leader_epoch: i32,
     spec: Spec,
+    /// The time by which it expires.
+    time: i64,
 }
 
 impl Logged {
@@ -104,15 +112,18 @@ impl Model {
     }
 
     fn append(&mut self, batches: &[NewBatch]) {
+        self.replica.clock += 1;
         let (mut specs, mut offsets) = (Vec::new(), Vec::new());
         for batch in batches {
             match *batch {
                 NewBatch::Duplicate => specs.extend(self.batches.last().map(|last| last.spec)),
-                NewBatch::Records { count } => {
+                NewBatch::Records { count, age } => {
+                    let time = self.replica.clock - age.unwrap_or(0);
                     let base_offset = self.end_offset();
                     // The sequence number tells which offset a batch must be served at.
                     let spec = Spec {
                         body: self.body,
+                        timestamp: age.map_or(-1, |_| time),
                         ..idempotent(7, 0, base_offset as i32, count)
                     };
                     offsets.push((specs.len(), base_offset));
@@ -121,6 +132,7 @@ impl Model {
                         base_offset,
                         leader_epoch: self.replica.term as i32,
                         spec,
+                        time,
                     });
                 }
             }
@@ -190,6 +202,16 @@ impl Model {
         }
         assert_eq!(self.replica.batches(self.end_offset(), 1), []);
     }
+
+    /// Checks the search for records that are older than `age`.
+    fn check_expiry(&self, age: i64) {
+        let cutoff = self.replica.clock - age;
+        let kept = self.retained().find(|batch| batch.time >= cutoff);
+        let expected = kept.map_or(self.end_offset(), |kept| kept.base_offset);
+        let expired = self.replica.log.end_of_expired(cutoff).expect("readable");
+        assert!(expired.is_complete);
+        assert_eq!(expired.end, expected.max(self.start_offset), "age {age}");
+    }
 }
 
 proptest! {
@@ -198,13 +220,15 @@ proptest! {
     /// With the largest batches the index has a point every one or two entries; with the smallest
     /// ones it has hardly any.
     #[test]
-    fn every_offset_from_the_log_start_is_readable(
+    fn every_offset_from_the_log_start_is_readable_until_it_expires(
         steps in steps(),
         body in prop::sample::select(vec![9, 4_000, 40_000]),
+        age in -1..20i64,
     ) {
         let mut model = Model::new(body);
         for step in &steps {
             model.take(step);
+            model.check_expiry(age);
             if matches!(step, Step::Purge | Step::PurgeAll | Step::Upgrade) {
                 model.check_reads();
             }
