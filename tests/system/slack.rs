@@ -3,6 +3,8 @@
 
 use std::process::Command;
 
+use drave_storage::DiskSpace;
+
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
@@ -63,7 +65,7 @@ fn many_small_partitions_do_not_fill_a_disk_with_deleted_records() {
     wait_held_at_most(&cluster, 1, topic, one_batch_each + 6 * MIB);
 }
 
-/// A reserve larger than the disk puts every broker under pressure.
+/// With an eighth of its reserve free, a broker refuses records from producers and from leaders.
 #[test]
 fn delete_records_and_retention_free_space_while_producers_are_refused() {
     const RECORDS: i64 = 20;
@@ -78,10 +80,11 @@ fn delete_records_and_retention_free_space_while_producers_are_refused() {
         wait_moved(&kafka, topic);
         (0..RECORDS).for_each(|offset| produce(&kafka, topic, 0, &batch(offset)));
     }
+    let reserve = 8 * DiskSpace::at(cluster.dir()).expect("a disk").free;
     for broker in [1, 2] {
         let node = cluster.node_mut(broker);
         assert!(node.terminate().success());
-        node.set_flag("disk-reserve-bytes", &(1u64 << 60).to_string());
+        node.set_flag("disk-reserve-bytes", &reserve.to_string());
         node.start();
         cluster.wait_ready();
     }

@@ -22,7 +22,7 @@ use crate::limits::{
     APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX, BULK_APPEND_BYTES_MIN, RECORDS_APPEND_BYTES_MIN,
     SMALL_ENTRIES_EXTRA_BYTES,
 };
-use crate::log::entry::decode_membership;
+use crate::log::entry::{LogEntry, decode_membership};
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
@@ -56,6 +56,7 @@ impl Receiver {
 
     fn on_append(
         &self,
+        node: &NodeInner,
         group: &Arc<ReplicaInner>,
         from: ReplicaId,
         message: &Message,
@@ -66,6 +67,9 @@ impl Receiver {
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, reason, "append refused"),
         };
+        if group.purged_by_owner && !take_space_for_append(node, group, &append) {
+            return debug!(%from, group = %group.id, "append refused, the disk is full");
+        }
         group.leadership.append_arrived();
         // Also one without entries: ahead of the entries that it follows, it would be a conflict,
         // and openraft's leader would start its stream again.
@@ -355,10 +359,7 @@ impl Inbound for Receiver {
             return;
         };
         match message.kind {
-            kind::APPEND if group.purged_by_owner && !take_space(&node, &message) => {
-                debug!(%from, group = %group.id, "append refused, the disk is full");
-            }
-            kind::APPEND => self.on_append(&group, from, &message, reply),
+            kind::APPEND => self.on_append(&node, &group, from, &message, reply),
             kind::VOTE | kind::PRE_VOTE => {
                 tokio::spawn(on_vote(group, message, reply));
             }
@@ -394,10 +395,25 @@ impl Inbound for Receiver {
     }
 }
 
-/// Takes the disk space for an append to a partition. Returns whether it may be written. Smaller
-/// appends may use more of the reserve, since the command that frees space may be among them.
-fn take_space(node: &NodeInner, message: &Message) -> bool {
-    let bytes = message.payload.iter().map(Bytes::len).sum::<usize>() as u64;
+/// Takes the disk space for an append to a partition. Returns whether it may be written.
+///
+/// Entries that the replica already has need no space. A new leader sends such entries to find out
+/// where the logs match, and could not commit anything if a full replica refused them.
+fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
+    let entries = || append.entries.iter().map(LogEntry::stored);
+    let all_bytes = entries().map(|entry| entry.payload.len() as u64).sum();
+    take_space(node, all_bytes) || {
+        let log = group.log.state();
+        let new = entries().filter(|entry| {
+            entry.index >= log.first_index() && log.term_at(entry.index) != Some(entry.term)
+        });
+        take_space(node, new.map(|entry| entry.payload.len() as u64).sum())
+    }
+}
+
+/// Takes the disk space for new entries with so many payload bytes. Smaller appends may use more
+/// of the reserve, since the command that frees space may be among them.
+fn take_space(node: &NodeInner, bytes: u64) -> bool {
     let priority = match bytes {
         ..RECORDS_APPEND_BYTES_MIN => return true,
         RECORDS_APPEND_BYTES_MIN..BULK_APPEND_BYTES_MIN => Priority::Control,
