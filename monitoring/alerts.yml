@@ -199,3 +199,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} files and sockets open: new clients are refused, or soon will be"
           runbook_url: docs/RUNBOOKS.md#dravefilesfull
+
+      # A repair from another replica takes seconds.
+      - alert: DraveCorruptionUnrepaired
+        expr: drave_scrub_unrepaired > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} corrupt log entries or tables that it cannot repair"
+          runbook_url: docs/RUNBOOKS.md#dravecorruptionunrepaired
+
+      - alert: DraveCorruptionFound
+        expr: increase(drave_scrub_corruptions_total[6h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The scrubber found corrupt data on the disk of {{ $labels.instance }}"
+          runbook_url: docs/RUNBOOKS.md#dravecorruptionfound
+
+      - alert: DraveScrubOverdue
+        expr: drave_scrub_age_seconds > 2 * drave_scrub_interval_seconds and drave_scrub_interval_seconds > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not completed a scrub pass for {{ $value | humanizeDuration }}"
+          runbook_url: docs/RUNBOOKS.md#dravescruboverdue

@@ -218,6 +218,10 @@ settings! {
     /// What becomes of a data directory that is damaged beyond healing, or older than what the other brokers know of it:
     /// replace: if they have everything, it is set aside and they fill a new one, else the broker stops; stop: it stops.
     "on.damage" on_damage: OnDamage = OnDamage::Replace;
+    /// Time in which the scrubber reads all stored data from the disk once, to find and repair corruption. 0 disables it.
+    "scrub.interval.ms" scrub_interval_ms: u64 = 604_800_000;
+    /// Upper limit of the scrubber's read rate. A pass takes longer than `scrub.interval.ms` if this is too low.
+    "scrub.io.max.bytes.per.second" scrub_io_max_bytes_per_second: u64 = 64 << 20, min 65_536;
     /// Rack of this broker; replicas of a partition are spread over racks.
     "rack" rack: Option<String> = None;
     /// Whether a topic is created when a client first uses it.

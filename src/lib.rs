@@ -48,6 +48,7 @@ mod placement;
 mod planted_bugs;
 mod quotas;
 mod report;
+mod scrub;
 mod security;
 mod server;
 mod service_manager;
@@ -57,6 +58,7 @@ mod spelling;
 mod text;
 mod transactions;
 mod utc;
+mod verify;
 pub mod version;
 mod web;
 

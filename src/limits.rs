@@ -117,6 +117,20 @@ pub(crate) const AUDIT_QUEUED_BYTES_MAX: usize = 4 * MIB;
 pub(crate) const AUDIT_BATCH_BYTES_MAX: usize = MIB;
 /// Logins of the console and of `/metrics` that are not checked again for a while.
 pub(crate) const HTTP_LOGINS_REMEMBERED_MAX: usize = 1_000;
+/// Bytes of one read for `drave cluster verify`.
+pub(crate) const VERIFY_READ_BYTES: usize = MIB;
+/// One request of `drave cluster verify` scans this many bytes of a replica …
+pub(crate) const VERIFY_SCAN_BYTES_MAX: usize = 16 * MIB;
+/// … or this many batches.
+pub(crate) const VERIFY_SPANS_MAX: usize = 16_384;
+/// Ranges of offsets that it lists for a partition; further ones are merged into the last.
+pub(crate) const VERIFY_DIFFERENCES_MAX: usize = 100;
+/// The scrubber reads at least this fast, unless its rate limit is lower.
+pub(crate) const SCRUB_BYTES_PER_SECOND_MIN: u64 = MIB as u64;
+/// A smaller step of the scrubber counts as this many bytes.
+pub(crate) const SCRUB_STEP_BYTES_MIN: u64 = 64 * KIB as u64;
+/// Corrupt entries whose repair the scrubber follows. The next pass finds the others again.
+pub(crate) const SCRUB_UNREPAIRED_MAX: usize = 1_000;
 /// Each file of a broker in `drave doctor --bundle`, and what it keeps of its log.
 pub(crate) const REPORT_FILE_BYTES_MAX: usize = MIB;
 /// Raft groups that are listed there.

@@ -6,12 +6,12 @@
 
 use std::future::Future;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
-use drave_storage::{DataDirectory, SharedStore, StorageError};
+use drave_storage::{DataDirectory, SharedStore, StorageError, Unpoisoned};
 use futures_util::FutureExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -46,6 +46,7 @@ use crate::metrics::Snapshot;
 use crate::metrics::summed::Detail;
 use crate::metrics::text_format::TextFormat;
 use crate::partition::Partitions;
+use crate::scrub::{self, ScrubMetrics};
 use crate::security::accounts::Accounts;
 use crate::security::authorizer::Authorizer;
 use crate::security::expiry;
@@ -234,6 +235,13 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     disk_reports::serve(&broker);
     tasks.push(tokio::spawn(disk_reports::run(broker.clone())));
     tasks.push(tokio::spawn(balancer::run(broker.clone())));
+    let scrubbed = Arc::new(Mutex::new(ScrubMetrics::default()));
+    let scrub_progress = directory.store_path().join(scrub::PROGRESS_FILE);
+    tasks.push(tokio::spawn(scrub::run(
+        broker.clone(),
+        scrub_progress,
+        scrubbed.clone(),
+    )));
     lag::serve(&broker);
     let console = console::start(&broker, &http_access, is_loopback)?;
     tasks.extend(console.tasks);
@@ -243,6 +251,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         snapshot.connections = connections.load(Ordering::Relaxed);
         snapshot.open_listeners = open;
         snapshot.certificates = expiry::days_left(&expiries);
+        snapshot.scrub = *scrubbed.lock().unpoisoned();
         snapshot.forged = console.forged.counts();
         snapshot
     });

@@ -14,6 +14,7 @@ use super::members::{self, MemberArgs};
 use super::output::{Output, OutputArgs, causes, commas, print_json, print_line, table};
 use super::remove;
 use super::upgrade::{self, UpgradeCommand};
+use super::verify::{self, VerifyArgs};
 use crate::inspect::health::{Health, health_of};
 use crate::inspect::overview::{BrokerLine, load_free_disk_space, named, overview};
 
@@ -35,6 +36,9 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Compare the committed records of all replicas; the exit code is 0 if they are identical, 3
+    /// if they differ, 4 if a replica could not be compared
+    Verify(VerifyArgs),
     /// Show Kafka's features, and their levels in the cluster
     Features {
         #[command(flatten)]
@@ -72,6 +76,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             shown.await.map(|()| ExitCode::SUCCESS)
         }
         ClusterCommand::Health { connect, output } => health(&connect, output).await,
+        ClusterCommand::Verify(args) => verify::run(args).await,
         ClusterCommand::Features { connect, output } => {
             let shown = connect.run(async |cluster| features::run(cluster, output).await);
             shown.await.map(|()| ExitCode::SUCCESS)

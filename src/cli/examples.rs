@@ -65,6 +65,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave cluster config --config log.retention.ms=86400000",
         "drave cluster config --broker 2 --delete-config log.cleaner.threads",
     ]),
+    ("cluster verify", &["drave cluster verify", "drave cluster verify orders --repair"]),
     ("cluster add-voter", &["drave cluster add-voter 4"]),
     ("cluster remove-voter", &["drave cluster remove-voter 2"]),
     ("cluster drain", &["drave cluster drain 2", "drave cluster drain 2 --cancel"]),

@@ -41,6 +41,7 @@ mod unsafe_change;
 mod up;
 mod upgrade;
 mod user;
+mod verify;
 mod waiting;
 
 use std::io::Write;

@@ -34,6 +34,7 @@ use crate::metadata::state::acls::Operation;
 use crate::metadata::state::names::kafka_uuid;
 use crate::security::authorizer::Resource;
 use crate::server::CloseConnection;
+use crate::verify;
 
 /// Kafka's endpoint type BROKERS. The other type, CONTROLLERS, does not exist here.
 const ENDPOINT_BROKERS: i8 = 1;
@@ -121,9 +122,12 @@ pub(crate) async fn describe_cluster(
 /// Reports the one data directory: bytes of each partition, and free and total bytes of its disk.
 pub(crate) async fn describe_log_dirs(
     broker: Arc<Broker>,
-    _context: Context,
+    context: Context,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if let Some(field) = request.unknown_tagged_fields.get(&verify::message::TAG) {
+        return super::verify::digests(&broker, &context, field).await;
+    }
     let image = broker.metadata.image();
     let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
         topics

@@ -58,6 +58,7 @@ mod topic_ids;
 pub(crate) mod topics;
 pub(crate) mod transaction_admin;
 pub(crate) mod transactions;
+mod verify;
 
 #[cfg(test)]
 mod records_tests;

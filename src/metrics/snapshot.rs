@@ -16,6 +16,7 @@ use crate::metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use crate::partition::compaction::pace::Cleaned;
 use crate::partition::traffic::{self, Totals};
 use crate::quotas::ThrottledUser;
+use crate::scrub::ScrubMetrics;
 use crate::server::Budget;
 use crate::server::request_metrics::ApiRequestMetrics;
 
@@ -59,6 +60,7 @@ pub(crate) struct Snapshot {
     /// Raft groups that this broker leads: metadata, coordinator and partition.
     pub groups_led: BTreeMap<&'static str, usize>,
     pub store: StoreActivity,
+    pub scrub: ScrubMetrics,
     /// Work of the rounds that clean compacted logs.
     pub cleaned: Cleaned,
     pub cleaner_postponements: u64,

@@ -212,3 +212,25 @@ tests:
               runbook_url: docs/RUNBOOKS.md#dravegroupbehind
       # A counter that was not 0 before is no new loss a quarter of an hour later.
       - { alertname: DraveRecordsDropped, eval_time: 40m, exp_alerts: [] }
+
+  - name: corruption that is repaired on a and not on b, an overdue pass on b, no scrubber on c
+    interval: 1m
+    input_series:
+      - { series: 'drave_scrub_corruptions_total{job="drave", instance="a"}', values: 0x10 1x500 }
+      - { series: 'drave_scrub_unrepaired{job="drave", instance="a"}', values: 0x10 1 0x500 }
+      - { series: 'drave_scrub_age_seconds{job="drave", instance="a"}', values: 1000000x500 }
+      - { series: 'drave_scrub_interval_seconds{job="drave", instance="a"}', values: 604800x500 }
+      - { series: 'drave_scrub_unrepaired{job="drave", instance="b"}', values: 2x500 }
+      - { series: 'drave_scrub_age_seconds{job="drave", instance="b"}', values: 1300000x500 }
+      - { series: 'drave_scrub_interval_seconds{job="drave", instance="b"}', values: 604800x500 }
+      - { series: 'drave_scrub_age_seconds{job="drave", instance="c"}', values: 5x500 }
+      - { series: 'drave_scrub_interval_seconds{job="drave", instance="c"}', values: 0x500 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - { labels: '{alertname="DraveCorruptionFound", instance="a"}', value: 1 }
+          - { labels: '{alertname="DraveCorruptionUnrepaired", instance="b"}', value: 1 }
+          - { labels: '{alertname="DraveScrubOverdue", instance="b"}', value: 1 }
+    alert_rule_test:
+      - { alertname: DraveCorruptionFound, eval_time: 7h, exp_alerts: [] }

@@ -8,6 +8,7 @@ mod given;
 mod logins;
 mod producers;
 mod rows;
+mod verify;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};

@@ -1,0 +1,122 @@
+//! The background scrubber finds and repairs corruption in data that no client reads.
+
+use std::fs;
+
+use crate::cluster::batch::Batch;
+use crate::cluster::damage::{self, noise, read_patiently};
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::whole::{directory_id, wait_whole};
+use crate::cluster::{Cluster, Node};
+
+const TOPIC: &str = "archive";
+const CONTINUOUSLY: &str = "--scrub-interval-ms=1000";
+
+/// Writes one record per batch; the value follows from the offset.
+fn fill(cluster: &Cluster, records: u64, bytes: usize) {
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &[]);
+    for offset in 0..records {
+        let batch = Batch::of(&[("k", &noise(offset, bytes))]).encode();
+        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+    }
+}
+
+fn metric(node: &Node, name: &str) -> u64 {
+    let (metrics, prefix) = (node.metrics(), format!("drave_scrub_{name} "));
+    let value = metrics.lines().find_map(|line| line.strip_prefix(&prefix));
+    value.expect(name).parse().unwrap()
+}
+
+fn wait_metric(node: &Node, name: &str, at_least: u64) {
+    eventually(name, || (metric(node, name) >= at_least).then_some(()));
+}
+
+fn has_logged(node: &Node, text: &str) -> bool {
+    fs::read_to_string(node.log()).unwrap().contains(text)
+}
+
+/// Stops a broker cleanly, so that its next start reads none of its records, and corrupts a file.
+fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
+    assert!(cluster.node_mut(id).terminate().success());
+    let mut files = damage::files(&cluster.node(id).data());
+    files.retain(|path| path.extension().is_some_and(|it| it == extension));
+    damage::flip_after(&files, &value[..40]);
+    cluster.node_mut(id).start();
+}
+
+#[test]
+fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read() {
+    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY]);
+    fill(&cluster, 20, 20_000);
+    wait_whole(&cluster, 3);
+    corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
+    cluster.wait_ready();
+    let node = cluster.node(3);
+    wait_metric(node, "repairs_total", 1);
+    assert!(has_logged(node, "the scrubber found a corrupt log entry"));
+    // A whole pass after the repair finds the entry intact on the device.
+    let found = metric(node, "corruptions_total");
+    wait_metric(node, "passes_total", metric(node, "passes_total") + 2);
+    assert_eq!(metric(node, "corruptions_total"), found);
+    assert_eq!(metric(node, "unrepaired"), 0);
+    assert_eq!(metric(cluster.node(1), "corruptions_total"), 0);
+}
+
+#[test]
+fn corruption_without_another_replica_stays_reported_and_the_broker_stays_up() {
+    for (extension, bytes) in [("journal", 20_000), ("sst", 300)] {
+        let mut cluster = Cluster::start_with(1, &[CONTINUOUSLY]);
+        fill(&cluster, 150, bytes);
+        corrupt(&mut cluster, 1, extension, &noise(75, bytes));
+        cluster.wait_ready();
+        wait_metric(cluster.node(1), "corruptions_total", 2);
+        assert_eq!(metric(cluster.node(1), "unrepaired"), 1, "{extension}");
+        assert_eq!(metric(cluster.node(1), "repairs_total"), 0, "{extension}");
+        let batch = Batch::of(&[("k", "v")]).encode();
+        assert_eq!(cluster.kafka().produce(TOPIC, 0, batch).base_offset, 150);
+    }
+}
+
+#[test]
+fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
+    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY]);
+    // Payloads this small are stored in tables.
+    fill(&cluster, 150, 300);
+    wait_whole(&cluster, 3);
+    let data = cluster.node(3).data();
+    let before = directory_id(&data);
+    corrupt(&mut cluster, 3, "sst", &noise(75, 300));
+    eventually("the data directory to be replaced", || {
+        has_logged(cluster.node(3), "data.damaged-").then_some(())
+    });
+    cluster.wait_ready();
+    wait_whole(&cluster, 3);
+    assert_ne!(directory_id(&data), before);
+    let (records, _) = read_patiently(&cluster.kafka(), TOPIC, 0, 150);
+    assert_eq!(records[75].value, noise(75, 300).as_bytes());
+}
+
+#[test]
+fn a_broker_that_restarts_during_every_pass_still_completes_one() {
+    let flags = [
+        "--scrub-interval-ms=0",
+        "--scrub-io-max-bytes-per-second=3000000",
+    ];
+    let mut cluster = Cluster::start_with(1, &flags);
+    fill(&cluster, 20, 500_000);
+    assert_eq!(metric(cluster.node(1), "bytes_total"), 0, "it is disabled");
+    cluster.node_mut(1).set_flag("scrub-interval-ms", "1000");
+    let is_complete = |node: &Node| has_logged(node, "the scrubber completed a pass");
+    let mut starts = 0;
+    while !is_complete(cluster.node(1)) {
+        starts += 1;
+        assert!(starts <= 4, "every start begins the pass again");
+        cluster.node_mut(1).kill();
+        cluster.node_mut(1).start();
+        cluster.wait_ready();
+        let node = cluster.node(1);
+        eventually("a third of a pass", || {
+            (metric(node, "bytes_total") > 3_300_000 || is_complete(node)).then_some(())
+        });
+    }
+}
