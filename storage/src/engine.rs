@@ -34,7 +34,7 @@ use crate::reader::{Reader, io_error};
 use crate::reclaim::Reclaimer;
 use crate::recovery::{self, Refusal};
 use crate::run_table;
-use crate::scrub::{ScrubCursor, ScrubStep};
+use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 use crate::shared::Shared;
 use crate::sizes::Sizes;
 use crate::store::{LogStore, StoreActivity};

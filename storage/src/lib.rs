@@ -76,6 +76,6 @@ pub use log::{
 };
 pub use memory::MemoryDisk;
 pub use poison::Unpoisoned;
-pub use scrub::{ScrubCursor, ScrubStep};
+pub use scrub::cursor::{ScrubCursor, ScrubStep};
 pub use store::{LogStore, SharedStore, StoreActivity};
 pub use unusable_directory::UnusableDirectory;

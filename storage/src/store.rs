@@ -8,7 +8,7 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::ledger::Ledger;
 use crate::log::SharedLog;
-use crate::scrub::{ScrubCursor, ScrubStep};
+use crate::scrub::cursor::{ScrubCursor, ScrubStep};
 
 /// Load of a store, for metrics.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -8,12 +8,12 @@
 //! cache, so a table is evicted from the page cache when the pass reaches its first key. RocksDB
 //! has no read that bypasses its block cache: a block that is cached there is not read again.
 
+pub(crate) mod cursor;
 mod device;
 
 use std::ops::Range;
 
 use rocksdb::{ColumnFamilyRef, LiveFile};
-use serde::{Deserialize, Serialize};
 
 use crate::error::StorageError;
 use crate::group_id::GroupId;
@@ -24,63 +24,8 @@ use crate::limits::{SCRUB_READ_AHEAD_BYTES, SCRUB_STEP_BYTES_MAX, SCRUB_STEP_REA
 use crate::log::Write;
 use crate::reader::{Reader, check, entry_key, place_of};
 use crate::shared::Shared;
+use cursor::{Family, ScrubCursor, ScrubStep};
 use device::DeviceReader;
-
-/// The position of a pass. The default is its start.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScrubCursor {
-    family: Family,
-    /// The next key to read; empty before the first group.
-    key: Vec<u8>,
-    /// The end of the current group's keys when the pass reached the group. Later writes wait for
-    /// the next pass, or a busy group would never be left.
-    group_end: Vec<u8>,
-}
-
-/// The result of one step of a pass.
-#[derive(Debug, Default)]
-pub struct ScrubStep {
-    /// Where the pass continues; `None` if it is complete.
-    pub next: Option<ScrubCursor>,
-    /// Bytes verified in this step.
-    pub bytes: u64,
-    /// Bytes of all files of the store, an upper bound for the bytes of a pass.
-    pub stored_bytes: u64,
-    /// A [`StorageError::Corrupt`] for each corrupt entry. From now on an ordinary read of the
-    /// entry fails too, unless an intact copy in memory has already replaced it.
-    pub corrupt: Vec<StorageError>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum Family {
-    #[default]
-    Log,
-    State,
-    Runs,
-}
-
-impl Family {
-    fn name(self) -> &'static str {
-        match self {
-            Family::Log => keys::LOG,
-            Family::State => keys::STATE,
-            Family::Runs => keys::RUNS,
-        }
-    }
-
-    /// The start of the following column family.
-    fn following(self) -> Option<ScrubCursor> {
-        let family = match self {
-            Family::Log => Family::State,
-            Family::State => Family::Runs,
-            Family::Runs => return None,
-        };
-        Some(ScrubCursor {
-            family,
-            ..ScrubCursor::default()
-        })
-    }
-}
 
 /// A half-open range of keys of one group.
 type Keys = Range<Vec<u8>>;
