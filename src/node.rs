@@ -30,7 +30,7 @@ use crate::descriptors::{Shares, raise_limit};
 use crate::disk::Disk;
 use crate::disk_reports;
 use crate::envelope;
-use crate::groups::{Groups, GroupsConfig};
+use crate::groups::{Groups, GroupsConfig, offset_expiry};
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
 use crate::http::{self, Health, Readiness};
@@ -392,6 +392,7 @@ pub(crate) async fn start_parts(
     let mut tasks = vec![
         groups_task,
         transactions_upkeep,
+        tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
         tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
     ];
     if let Some(provider) = &token_provider {

@@ -19,6 +19,7 @@ mod live_group;
 pub(crate) mod machine;
 #[cfg(test)]
 mod machine_tests;
+pub(crate) mod offset_expiry;
 pub(crate) mod offsets;
 mod opening;
 mod part_key;

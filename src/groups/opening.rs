@@ -83,8 +83,7 @@ impl Groups {
                 Coordinator::new(group, view, limits, consumer_settings, image, clock);
             let mut tasks = JoinSet::new();
             tasks.spawn(coordinator.clone().lead());
-            let (image, retention) = (self.image.clone(), self.config.offsets_retention);
-            tasks.spawn(coordinator.clone().clean_up_offsets(image, retention));
+            tasks.spawn(coordinator.clone().clean_up_offsets(self.image.clone()));
             info!(position, "opened a coordinator");
             self.coordinators.write().unpoisoned().insert(
                 position,

@@ -13,7 +13,9 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 
 use super::context::Context;
 use super::lookup;
+use crate::metadata::broker::confirmation::Unconfirmed;
 use crate::partition::Partitions;
+use crate::partition::irreversible::Trim;
 use crate::partition::registry::Registry;
 
 /// Kafka's offset for "all records".
@@ -36,10 +38,12 @@ pub(crate) async fn delete_records(
         for asked in &topic.partitions {
             let result =
                 DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
-            results.push(match delete(&registry, &topic.name, asked, timeout).await {
-                Ok(start) => result.with_low_watermark(start),
-                Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
-            });
+            results.push(
+                match delete(&partitions, &registry, &topic.name, asked, timeout).await {
+                    Ok(start) => result.with_low_watermark(start),
+                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
+                },
+            );
         }
         topics.push(
             DeleteRecordsTopicResult::default()
@@ -51,6 +55,7 @@ pub(crate) async fn delete_records(
 }
 
 async fn delete(
+    partitions: &Partitions,
     registry: &Registry,
     topic: &str,
     asked: &DeleteRecordsPartition,
@@ -71,7 +76,14 @@ async fn delete(
     if offset <= replica.view.log_start_offset() {
         return Ok(replica.view.log_start_offset());
     }
-    let deleted = replica.delete_before(offset, timeout).await;
+    // The topic's cleanup.policy may have changed.
+    let confirming = partitions.confirm(replica.decide(Trim { offset }, registry.image()));
+    let trim = match tokio::time::timeout(timeout, confirming).await {
+        Ok(Ok(trim)) => trim,
+        Ok(Err(Unconfirmed::NoController)) | Err(_) => return Err(ResponseError::RequestTimedOut),
+        Ok(Err(_)) => return Err(ResponseError::NotLeaderOrFollower),
+    };
+    let deleted = replica.delete_before(trim, timeout).await;
     deleted.map_err(|error| match error {
         ProposeError::Unknown => ResponseError::RequestTimedOut,
         ProposeError::NotLeader { .. } | ProposeError::Closed => ResponseError::NotLeaderOrFollower,

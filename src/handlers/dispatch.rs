@@ -52,7 +52,7 @@ impl Dispatch for Handlers {
             return Dispatched::Running(Box::pin(ready(Err(close))));
         }
         let context = broker.context(connection, &request);
-        // Until the metadata is known, nobody knows who may do what, nor by which configs a share group skips records for good.
+        // After a start, the ACLs and the delivery limits of share groups are not known yet.
         if (!context.rights.are_all() || is_of_share_member(&request))
             && !broker.metadata.has_caught_up()
             && !is_before_login(request.header.api_key)

@@ -15,15 +15,16 @@ use tokio::time::Instant;
 use super::record_reads;
 use super::share_acknowledge::find;
 use crate::limits::SHARE_READ_BYTES_MAX;
+use crate::metadata::broker::confirmation::Premise;
 use crate::metadata::state::group_configs::OffsetReset;
 use crate::partition::fetch_budget::BudgetPermit;
+use crate::partition::irreversible::ShareStart;
 use crate::partition::log::read::ReadRange;
 use crate::partition::share::Sharing;
 use crate::partition::share::acquisitions::{AcquiredRange, FetchedBatch, Wanted};
 use crate::partition::share::ranges::Span;
 use crate::partition::share::sessions::TopicPartition;
 use crate::partition::share::settings::ShareSettings;
-use crate::partition::share::stored::ShareChange;
 use crate::partition::view::PartitionView;
 use crate::partition::{Partition, Partitions};
 
@@ -176,19 +177,28 @@ impl Partitions {
         if let Some(sharing) = replica.shares.get(&member.group, epoch) {
             return Ok(sharing);
         }
-        let start_offset = match member.settings.reset {
+        let (image, mut time) = (self.image(), None);
+        let start_offset = match self.share_settings_in(&image, &member.group).reset {
             OffsetReset::Earliest => replica.view.log_start_offset(),
             OffsetReset::Latest => replica.view.high_watermark(),
             OffsetReset::ByDuration { ms } => {
-                let (log, time) = (Arc::clone(&replica.log), self.now_ms().saturating_sub(ms));
-                let found = self.run_blocking(move || log.find_by_timestamp(time)).await;
+                let now_ms = *time.insert(self.now_ms());
+                let (log, from) = (Arc::clone(&replica.log), now_ms.saturating_sub(ms));
+                let found = self.run_blocking(move || log.find_by_timestamp(from)).await;
                 let found = found.map_err(|error| record_reads::code_of(replica, error))?;
                 found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
             }
         };
-        let begin = ShareChange::Begin { start_offset };
-        let begun = replica.shares.change(&member.group, begin).await;
-        begun?;
+        let start = ShareStart {
+            group: member.group.clone(),
+            start_offset,
+        };
+        let decision = (replica.decide(start, &image))
+            .given([Premise::GroupConfigs(member.group.clone())])
+            .given(time.map(Premise::Time));
+        let start = self.confirm(decision).await;
+        let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
+        replica.start_sharing(start).await?;
         let sharing = replica.shares.get(&member.group, epoch);
         sharing.ok_or(ResponseError::NotLeaderOrFollower)
     }

@@ -21,6 +21,7 @@ use super::machine::PartitionMachine;
 use super::view::PartitionView;
 use super::{Partition, Partitions};
 use crate::limits::REPLICAS_CHANGING_MAX;
+use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use crate::metadata::broker::freshness::has_caught_up;
 use crate::metadata::state::feature_level::NOTED_WITHHELD;
 use crate::metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
@@ -34,11 +35,33 @@ const CHECKPOINT_BYTES: u64 = if cfg!(feature = "simulation") {
 
 /// Pause before another try to open a replica.
 const OPEN_RETRY: Duration = Duration::from_secs(5);
+/// Pause before an erasure that was not confirmed is decided again.
+const ERASE_RETRY: Duration = Duration::from_millis(200);
+
+/// Deletes the data of a replica.
+#[derive(Clone, Copy)]
+struct Erasure {
+    group: GroupId,
+    /// The partition still exists, on other brokers.
+    is_elsewhere: bool,
+}
+
+async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
+    let erasure = erasure.into_action();
+    let data = if erasure.is_elsewhere {
+        DataAfterClose::Left
+    } else {
+        DataAfterClose::Deleted
+    };
+    raft.close_group(erasure.group, data).await;
+}
 
 /// A finished change of a replica.
 enum Finished {
     Opened(GroupId, anyhow::Result<Arc<Partition>>),
     Closed(GroupId),
+    /// It is closed, but its erasure was not confirmed.
+    Kept(Erasure),
     /// It has no log of its own yet, and was not opened.
     Unfounded(GroupId),
 }
@@ -169,7 +192,7 @@ impl Manager {
             self.close_removed(partition);
         }
         for partition in replaced {
-            self.close(partition, DataAfterClose::Kept);
+            self.close(partition);
         }
         // In the same order on every broker: a group can elect a leader when a majority has opened it.
         for group in changed {
@@ -231,7 +254,7 @@ impl Manager {
                 self.open.insert(group, Arc::clone(&partition));
                 if self.is_replaced(group) {
                     self.open.remove(&group);
-                    return self.close(partition, DataAfterClose::Kept);
+                    return self.close(partition);
                 }
                 self.partitions.publish(&partition);
             }
@@ -246,6 +269,8 @@ impl Manager {
                 self.changing.remove(&group);
                 self.open(group);
             }
+            Finished::Kept(erasure) if self.is_removed(erasure.group) => self.erase(erasure),
+            Finished::Kept(erasure) => self.handle_finished(Finished::Closed(erasure.group)),
             Finished::Unfounded(group) => {
                 self.changing.remove(&group);
                 if self.caught_up {
@@ -319,15 +344,15 @@ impl Manager {
         let registry = self.partitions.registry.load();
         let topic = registry.by_name(&partition.topic);
         let slot = topic.and_then(|topic| topic.partition(partition.index));
-        let data = if slot.is_some_and(|slot| slot.group == group) {
-            DataAfterClose::Left
-        } else {
-            DataAfterClose::Deleted
-        };
-        self.close(partition, data);
+        partition.close();
+        self.erase(Erasure {
+            group,
+            is_elsewhere: slot.is_some_and(|slot| slot.group == group),
+        });
     }
 
-    fn close(&mut self, partition: Arc<Partition>, data: DataAfterClose) {
+    /// Closes a replica and keeps its data.
+    fn close(&mut self, partition: Arc<Partition>) {
         let group = partition.group();
         self.changing.insert(group);
         let (raft, permits) = (Arc::clone(&self.raft), Arc::clone(&self.permits));
@@ -335,19 +360,35 @@ impl Manager {
             let _permit = permits.acquire().await;
             partition.close();
             drop(partition);
-            raft.close_group(group, data).await;
+            raft.close_group(group, DataAfterClose::Kept).await;
             Finished::Closed(group)
         });
     }
 
-    /// Deletes the data of a group that is not open here.
-    fn erase(&mut self, group: GroupId, data: DataAfterClose) {
+    /// Closes a group that the registry's image does not place here, and deletes its data once the
+    /// controller has confirmed that.
+    fn erase(&mut self, erasure: Erasure) {
+        let (group, broker) = (erasure.group, self.raft.replica().broker);
         self.changing.insert(group);
-        let (raft, permits) = (Arc::clone(&self.raft), Arc::clone(&self.permits));
+        let image = Arc::clone(self.partitions.registry().image());
+        let decision = Decision::new(erasure, image).given([Premise::NotPlaced { group, broker }]);
+        let (partitions, permits) = (Arc::clone(&self.partitions), Arc::clone(&self.permits));
         self.work.spawn(async move {
-            let _permit = permits.acquire().await;
-            raft.close_group(group, data).await;
-            Finished::Closed(group)
+            let confirmed = partitions.confirm(decision).await;
+            let permit = permits.acquire().await;
+            match confirmed {
+                Ok(erasure) => {
+                    erase(&partitions.raft, erasure).await;
+                    Finished::Closed(group)
+                }
+                Err(error) => {
+                    debug!(%group, %error, "the erasure of a replica is postponed");
+                    (partitions.raft.close_group(group, DataAfterClose::Kept)).await;
+                    drop(permit);
+                    tokio::time::sleep(ERASE_RETRY).await;
+                    Finished::Kept(erasure)
+                }
+            }
         });
     }
 
@@ -368,13 +409,11 @@ impl Manager {
                 continue;
             }
             debug!(%group, "erasing a replica that is no longer placed here");
-            let data = if elsewhere.contains(&group.0) {
-                DataAfterClose::Left
-            } else {
-                DataAfterClose::Deleted
-            };
             orphans += 1;
-            self.erase(group, data);
+            self.erase(Erasure {
+                group,
+                is_elsewhere: elsewhere.contains(&group.0),
+            });
         }
         if orphans > 0 {
             info!(

@@ -16,6 +16,7 @@ pub(crate) mod fetch_sessions;
 #[cfg(test)]
 mod fuzz_tests;
 pub(crate) mod incoming;
+pub(crate) mod irreversible;
 pub(crate) mod isolation;
 mod list;
 pub(crate) mod log;
@@ -408,7 +409,12 @@ impl Partitions {
 
     /// How records are delivered to a share group.
     pub(crate) fn share_settings(&self, group: &str) -> ShareSettings {
-        ShareSettings::of(group, &self.metadata.image(), &self.config)
+        self.share_settings_in(&self.metadata.image(), group)
+    }
+
+    /// The same according to a given image.
+    pub(crate) fn share_settings_in(&self, image: &Image, group: &str) -> ShareSettings {
+        ShareSettings::of(group, image, &self.config)
     }
 
     /// Gives the records back that a member of a share group has acquired in these partitions.

@@ -98,12 +98,6 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
-    /// Whether the settings of the topics are no older than this process. By older ones no record is deleted: retention may
-    /// have been raised while the broker was away.
-    pub(super) fn has_caught_up(&self) -> bool {
-        self.caught_up
-    }
-
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<TopicHandle>> {
         self.by_name.get(name)
     }
@@ -132,7 +126,7 @@ impl Registry {
     }
 
     /// The image that it was built from.
-    pub(super) fn image(&self) -> &Arc<Image> {
+    pub(crate) fn image(&self) -> &Arc<Image> {
         &self.image
     }
 

@@ -7,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use drave_raft::{ProposeError, Selection};
+use drave_raft::Selection;
 use drave_storage::Unpoisoned;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::command::Command;
+use super::irreversible::Trim;
 use super::log::ReadError;
-use super::machine::Reply;
 use super::purge::Purger;
 use super::{Partition, Partitions};
+use crate::metadata::broker::confirmation::{Decision, Premise};
+use crate::metadata::state::image::Image;
 use crate::metadata::state::topic_configs::TopicSettings;
 
 /// Interval of the rounds. Each purges what is before the log start offset, in the partitions that are active.
@@ -70,7 +71,6 @@ impl SizeCheck {
 /// Checks of a round, besides purging.
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    may_delete: bool,
     by_size: bool,
     by_time: bool,
     /// Also partitions in which nothing has changed.
@@ -113,11 +113,9 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while trims.try_join_next().is_some() {}
-        let may_delete = partitions.registry().has_caught_up();
         let round = Round {
-            may_delete,
-            by_size: may_delete && round.is_multiple_of(SIZE_CHECK_ROUNDS),
-            by_time: may_delete && time_checks.take(Instant::now()),
+            by_size: round.is_multiple_of(SIZE_CHECK_ROUNDS),
+            by_time: time_checks.take(Instant::now()),
             is_full: round.is_multiple_of(FULL_CHECK_ROUNDS),
         };
         let mut groups = if round.is_full || round.by_time {
@@ -126,15 +124,24 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
             partitions.raft.active_groups()
         };
         groups.add(purger.take_rebuilt());
-        for topic in partitions.registry().topics() {
+        let registry = partitions.registry();
+        for topic in registry.topics() {
             for replica in topic.replicas_among(&groups) {
                 let (name, partition) = (&replica.topic, replica.index);
                 if let Err(error) = purger.purge(&partitions, &replica, round.is_full).await {
                     warn!(topic = name, partition, %error, "deleted records can't be purged now");
                 }
-                match check(&partitions, &replica, &topic.settings, round).await {
-                    Ok(Some(offset)) => {
-                        trims.spawn(trim(replica, offset));
+                match check(
+                    &partitions,
+                    &replica,
+                    registry.image(),
+                    &topic.settings,
+                    round,
+                )
+                .await
+                {
+                    Ok(Some(decision)) => {
+                        trims.spawn(trim(Arc::clone(&partitions), replica, decision));
                     }
                     Ok(None) => {}
                     Err(error) => {
@@ -147,13 +154,14 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
     }
 }
 
-/// Returns the offset to [`trim`] to, if retention is due.
+/// Returns a [`trim`], if retention is due. `settings` are from `image`.
 async fn check(
     partitions: &Partitions,
     replica: &Arc<Partition>,
+    image: &Arc<Image>,
     settings: &TopicSettings,
     round: Round,
-) -> Result<Option<i64>, ReadError> {
+) -> Result<Option<Decision<Trim>>, ReadError> {
     let progress = &replica.retention;
     let (start, end) = (
         replica.view.log_start_offset(),
@@ -163,7 +171,7 @@ async fn check(
         // The check is not lost if a trim is under way now.
         progress.is_expiring.store(true, Ordering::Relaxed);
     }
-    if !round.may_delete || progress.trimming.load(Ordering::Relaxed) {
+    if progress.trimming.load(Ordering::Relaxed) {
         return Ok(None);
     }
     let by_time = progress.is_expiring.swap(false, Ordering::Relaxed);
@@ -178,21 +186,30 @@ async fn check(
     if size.is_none() && ms.is_none() {
         return Ok(None);
     }
-    let cutoff = ms.map(|ms| replica.clock.now_ms().saturating_sub(ms));
+    let now_ms = replica.clock.now_ms();
+    let cutoff = ms.map(|ms| now_ms.saturating_sub(ms));
     let checked = Arc::clone(replica);
     let offset = partitions
         .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
         .await?;
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
-    Ok(offset)
+    let time = cutoff.map(|_| Premise::Time(now_ms));
+    Ok(offset.map(|offset| replica.decide(Trim { offset }, image).given(time)))
 }
 
-/// Commits the new log start offset. Runs in a task of its own, since it may wait for a quorum.
-async fn trim(replica: Arc<Partition>, offset: i64) {
-    match replica.delete_before(offset, TRIM_TIMEOUT).await {
-        Ok(start) => debug!(group = %replica.group(), start, "deleted old records"),
+/// Confirms and commits the new log start offset. Runs in a task of its own, since it may wait for
+/// the controller and for a quorum.
+async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: Decision<Trim>) {
+    let group = replica.group();
+    match partitions.confirm(decision).await {
+        Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
+            Ok(start) => debug!(%group, start, "deleted old records"),
+            Err(error) => debug!(%group, %error, "old records are not deleted, trying again later"),
+        },
         Err(error) => {
-            debug!(group = %replica.group(), %error, "old records are not deleted, trying again later")
+            debug!(%group, %error, "the deletion of old records is postponed");
+            // Decide again without waiting for the next check by time.
+            replica.retention.is_expiring.store(true, Ordering::Relaxed);
         }
     }
     replica.retention.trimming.store(false, Ordering::Relaxed);
@@ -222,22 +239,6 @@ fn new_start_offset(
         }
     }
     Ok(Some(offset).filter(|offset| *offset > start))
-}
-
-impl Partition {
-    /// Moves the log start offset up to `offset` on all replicas; records before it can no longer
-    /// be read. Returns the log start offset.
-    pub(crate) async fn delete_before(
-        &self,
-        offset: i64,
-        timeout: Duration,
-    ) -> Result<i64, ProposeError> {
-        let trim = Command::TrimPrefix { offset };
-        match self.group.propose(trim, timeout).await?.reply {
-            Reply::LogStart(start) => Ok(start),
-            _ => unreachable!("the reply to a trim is the log start offset"),
-        }
-    }
 }
 
 #[cfg(test)]

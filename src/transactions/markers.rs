@@ -7,18 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_protocol::marker::Marker;
-use drave_raft::GroupId;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use super::Transactions;
+use super::{Transactions, routing};
 use crate::groups::coordinator::Coordinator;
 use crate::groups::transactions::{Participants, TransactionRecord};
 use crate::log_message_rate;
-use crate::metadata::broker::freshness::has_caught_up;
-use crate::metadata::state::image::Image;
 use crate::metadata::state::names::summarize;
 use crate::partition::append::AppendError;
 
@@ -27,8 +24,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// After this time [`super::upkeep`] begins anew.
 const WRITE_WAIT: Duration = Duration::from_secs(30);
-/// Time for this broker's image to catch up with the controller.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes markers until every participant has one. False if this takes too long, or this broker is not the
 /// coordinator any more.
@@ -51,7 +46,9 @@ pub(super) async fn write(
             coordinator_epoch,
             committed: prepared.is_committed(),
         };
-        missing = transactions.write_markers(marker, &missing).await;
+        missing = transactions
+            .write_markers(coordinator, marker, &missing)
+            .await;
         if missing.is_empty() {
             return true;
         }
@@ -73,42 +70,32 @@ pub(super) async fn write(
     }
 }
 
-/// Raft group of a partition; `None` if the image lacks the partition.
-fn group_of(image: &Image, (topic, partition): (&String, i32)) -> Option<GroupId> {
-    let topic = image.topics.get(topic)?;
-    let placement = topic.partitions.get(usize::try_from(partition).ok()?)?;
-    Some(GroupId(placement.group))
-}
-
 impl Transactions {
     /// Writes a marker once, to all participants side by side. Returns those that may lack it.
-    async fn write_markers(&self, marker: Marker, participants: &Participants) -> Participants {
+    async fn write_markers(
+        &self,
+        coordinator: &Coordinator,
+        marker: Marker,
+        participants: &Participants,
+    ) -> Participants {
         let mut missing = Participants::default();
         let mut by_leader: BTreeMap<u32, Participants> = BTreeMap::new();
-        let partitions = || {
-            let topics = participants.partitions.iter();
-            topics.flat_map(|(topic, partitions)| partitions.iter().map(move |it| (topic, *it)))
-        };
-        let image = self.metadata.image();
-        let is_known = |it| group_of(&image, it).is_some();
-        // A partition that the image lacks needs no marker if its topic is deleted. It may be so new, too, that the
-        // image has to catch up.
-        // One from before the start may have a deleted topic under the same name.
-        let is_recent = has_caught_up(&image, &self.raft);
-        let is_current = is_recent && partitions().all(is_known)
-            || self.metadata.catch_up(CATCH_UP_TIMEOUT).await.is_ok();
-        let image = self.metadata.image();
-        for (topic, partition) in partitions() {
-            let led_by = match group_of(&image, (topic, partition)) {
-                Some(group) if is_recent || is_current => self.raft.leadership(group),
-                None if is_current => continue,
-                _ => None,
-            };
-            let of_leader = match led_by {
-                Some(known) => by_leader.entry(known.leader.broker).or_default(),
-                None => &mut missing,
-            };
-            of_leader.insert_partition(topic, partition);
+        let confirming =
+            (self.routing).confirm(&self.metadata, coordinator.replica(), participants);
+        if !participants.partitions.is_empty()
+            && let Some(confirmed) = confirming.await
+        {
+            let groups = routing::resolve(&confirmed, &self.metadata, participants);
+            for ((topic, partition), group) in routing::partitions(participants).zip(groups) {
+                let Some(group) = group else { continue };
+                let of_leader = match self.raft.leadership(group) {
+                    Some(known) => by_leader.entry(known.leader.broker).or_default(),
+                    None => &mut missing,
+                };
+                of_leader.insert_partition(topic, partition);
+            }
+        } else {
+            missing.partitions = participants.partitions.clone();
         }
         for group in &participants.groups {
             let of_leader = match self.groups.leader(group) {

@@ -6,6 +6,7 @@
 //!
 //! - [`requests`]: what clients ask of the coordinator, one request at a time for each id.
 //! - [`markers`]: ends a transaction in all its partitions and groups.
+//! - [`routing`]: keeps markers from going to a deleted topic of the same name.
 //! - [`peers`]: the calls between the brokers that take part.
 //! - [`upkeep`]: a task that ends transactions which nobody else does: after another broker has become the
 //!   coordinator, and after their timeout.
@@ -21,6 +22,7 @@ mod id_locks;
 mod markers;
 mod peers;
 mod requests;
+mod routing;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -33,6 +35,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 use self::id_locks::IdLocks;
+use self::routing::Routing;
 use crate::config::Config;
 use crate::groups::Groups;
 use crate::groups::coordinator::Coordinator;
@@ -74,6 +77,7 @@ pub(crate) struct Transactions {
     /// `transactional.id.expiration.ms`
     expiration_ms: i64,
     locks: Arc<IdLocks>,
+    routing: Routing,
 }
 
 impl Transactions {
@@ -94,6 +98,7 @@ impl Transactions {
             partitions,
             expiration_ms: i64::try_from(expiration_ms).unwrap_or(i64::MAX),
             locks: Arc::default(),
+            routing: Routing::default(),
         });
         peers::serve(&transactions);
         let upkeep = tokio::spawn(upkeep::run(transactions.clone()));

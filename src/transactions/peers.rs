@@ -10,8 +10,9 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use super::{TransactionalProducer, Transactions};
+use super::{TransactionalProducer, Transactions, routing};
 use crate::groups::transactions::Participants;
+use crate::metadata::state::feature_level::VERIFIED_GROUP_IDS;
 use crate::peer_calls::{self, PeerRequest, Service};
 
 /// The coordinator is asked again for this long while it has no leader, or another one.
@@ -25,12 +26,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Asks the coordinator whether participants are in the producer's open transaction, and with `adds` to add them.
-    Ask {
-        producer: TransactionalProducer,
-        participants: Participants,
-        adds: bool,
-    },
+    /// As [`Request::AskWithIds`], from and to brokers that don't support [`VERIFIED_GROUP_IDS`].
+    Ask(Question),
     /// Has the leaders of partitions and of groups' coordinators write a marker.
     WriteMarkers {
         producer_id: i64,
@@ -39,6 +36,17 @@ enum Request {
         committed: bool,
         participants: Participants,
     },
+    /// A question, with the sender's [`routing::group_ids`] of its partitions.
+    AskWithIds(Question, Vec<Option<u64>>),
+}
+
+/// Asks the coordinator whether participants are in the producer's open transaction, and with
+/// `adds` to add them. Sent between brokers: never reorder the fields.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Question {
+    producer: TransactionalProducer,
+    participants: Participants,
+    adds: bool,
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -70,20 +78,26 @@ pub(super) fn serve(transactions: &Arc<Transactions>) {
     });
 }
 
+async fn answer(
+    transactions: &Arc<Transactions>,
+    question: Question,
+    group_ids: &[Option<u64>],
+) -> Response {
+    let (producer, participants) = (&question.producer, &question.participants);
+    let image = transactions.metadata.image();
+    (transactions.routing).compare(&image, participants, group_ids);
+    let asked = if question.adds {
+        transactions.add(producer, participants).await
+    } else {
+        transactions.check(producer, participants).await
+    };
+    Response::Asked(asked.map_or_else(|error| error.code(), |()| 0))
+}
+
 async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response {
     match request {
-        Request::Ask {
-            producer,
-            participants,
-            adds,
-        } => {
-            let asked = if adds {
-                transactions.add(&producer, &participants).await
-            } else {
-                transactions.check(&producer, &participants).await
-            };
-            Response::Asked(asked.map_or_else(|error| error.code(), |()| 0))
-        }
+        Request::Ask(question) => answer(transactions, question, &[]).await,
+        Request::AskWithIds(question, ids) => answer(transactions, question, &ids).await,
         Request::WriteMarkers {
             producer_id,
             producer_epoch,
@@ -110,7 +124,7 @@ impl Transactions {
         participants: Participants,
         adds: bool,
     ) -> Result<(), ResponseError> {
-        let request = Request::Ask {
+        let question = Question {
             producer: producer.clone(),
             participants,
             adds,
@@ -118,7 +132,7 @@ impl Transactions {
         let deadline = Instant::now() + COORDINATOR_WAIT;
         loop {
             let asked = match self.groups.leader(&producer.transactional_id) {
-                Ok(leader) => self.ask(leader, &request).await,
+                Ok(leader) => self.ask(leader, question.clone()).await,
                 Err(error) => Err(error),
             };
             match asked {
@@ -132,8 +146,16 @@ impl Transactions {
         }
     }
 
-    async fn ask(&self, broker: u32, request: &Request) -> Result<(), ResponseError> {
-        match peer_calls::call(&self.raft, broker, request, ASK_TIMEOUT).await {
+    async fn ask(&self, broker: u32, question: Question) -> Result<(), ResponseError> {
+        let takes_ids = (self.raft.watch_peers().borrow().iter())
+            .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
+        let request = if takes_ids {
+            let ids = routing::group_ids(&self.metadata.image(), &question.participants).collect();
+            Request::AskWithIds(question, ids)
+        } else {
+            Request::Ask(question)
+        };
+        match peer_calls::call(&self.raft, broker, &request, ASK_TIMEOUT).await {
             Ok(Response::Asked(0)) => Ok(()),
             Ok(Response::Asked(code)) => {
                 let error = ResponseError::try_from_code(code);

@@ -1,10 +1,10 @@
-//! A broker that was away comes back while there is no controller, and leads partitions by the metadata that it has on its disk.
-//! It serves them, but does nothing by it that can't be undone.
+//! A broker that was stopped, paused or isolated leads partitions with stale metadata or a wrong
+//! clock. It serves them, but does nothing irreversible.
 
 use std::net::TcpStream;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{GroupId, ShareFetchRequest};
@@ -21,6 +21,8 @@ use crate::topics::configs::alter;
 
 /// After this time a broker has noted on its disk that a change of the metadata is committed.
 const NOTED: Duration = Duration::from_secs(2);
+/// The timestamp by which ListOffsets asks for the log start offset.
+const EARLIEST: i64 = -2;
 /// Time for a broker to act.
 const A_WHILE: Duration = Duration::from_secs(4);
 
@@ -170,4 +172,71 @@ fn a_share_group_does_not_begin_where_it_would_have_before() {
     cluster.wait_ready();
     let fetched = Caller::new(&kafka, "workers", "late", TOPIC).fetch(5_000);
     assert_eq!(fetched.expect("no error").acquired_records.len(), 1);
+}
+
+/// Creates a topic whose only replica is on broker 3.
+fn create_on_broker_3(kafka: &Kafka, topic: &str, configs: &[(&str, &str)]) {
+    let (created, why) = kafka.try_create(topic, 1, 1, configs);
+    assert_eq!(created, code::NONE, "{why}");
+    start_move(kafka, topic, 1, &[3]);
+    wait_moved(kafka, topic);
+}
+
+/// Waits until retention has run on broker 3 with a controller, by having it delete a new record.
+fn wait_for_retention(kafka: &Kafka) {
+    create_on_broker_3(kafka, "expiring", &[("retention.ms", "1")]);
+    let record = Batch::of(&[("k", "v")]).encode();
+    assert_eq!(kafka.produce("expiring", 0, record).error_code, code::NONE);
+    eventually("an expired record to be deleted", || {
+        (kafka.offset("expiring", 0, EARLIEST).offset == 1).then_some(())
+    });
+}
+
+#[test]
+fn a_paused_broker_deletes_nothing_by_a_retention_that_was_raised_meanwhile() {
+    const TOPIC: &str = "kept";
+    const RETENTION: Duration = Duration::from_secs(8);
+    let cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=200"]);
+    let kafka = Kafka::new(&cluster.address(1));
+    let retention_ms = RETENTION.as_millis().to_string();
+    create_on_broker_3(&kafka, TOPIC, &[("retention.ms", &retention_ms)]);
+    let record = Batch::of(&[("k", "v")]).encode();
+    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+    let expires_at = Instant::now() + RETENTION;
+
+    cluster::signal("STOP", cluster.node(3).pid());
+    eventually("broker 3 to be fenced", || {
+        (kafka.metadata(&[]).ok()?.brokers.len() == 2).then_some(())
+    });
+    assert_eq!(alter(&kafka, TOPIC, "retention.ms", "-1").0, code::NONE);
+    sleep(expires_at.saturating_duration_since(Instant::now()));
+    cluster::signal("CONT", cluster.node(3).pid());
+
+    eventually("broker 3 to be back", || {
+        (kafka.metadata(&[]).ok()?.brokers.len() == 3).then_some(())
+    });
+    wait_for_retention(&kafka);
+    assert_eq!(kafka.read_all(TOPIC, 0).len(), 1);
+}
+
+#[test]
+fn an_isolated_broker_whose_clock_is_days_ahead_deletes_nothing() {
+    const TOPIC: &str = "kept";
+    let mut cluster = Cluster::start_with(3, &["--log-retention-check-interval-ms=200"]);
+    stop(&mut cluster, &[3]);
+    cluster.node_mut(3).set_clock_ahead("+9d");
+    start(&mut cluster, &[3]);
+    cluster.wait_ready();
+    let kafka = Kafka::new(&cluster.address(1));
+    create_on_broker_3(&kafka, TOPIC, &[("retention.ms", "604800000")]);
+    let record = Batch::of(&[("k", "v")]).encode();
+    assert_eq!(kafka.produce(TOPIC, 0, record).error_code, code::NONE);
+
+    // The others return while a trim that was decided by the wrong clock waits for a controller.
+    stop(&mut cluster, &[1, 2]);
+    sleep(A_WHILE);
+    start(&mut cluster, &[1, 2]);
+    cluster.wait_ready();
+    wait_for_retention(&kafka);
+    assert_eq!(kafka.read_all(TOPIC, 0).len(), 1);
 }

@@ -107,6 +107,29 @@ fn state_machines_know_no_clock_and_no_chance() {
     assert_absent("src", machine, &words);
 }
 
+/// The functions in these files take a `Confirmed`, so that their callers don't compile without one.
+#[test]
+fn irreversible_commands_are_made_only_where_a_confirmation_is_required() {
+    let partition = ["irreversible.rs", "command.rs", "machine.rs"];
+    let commands = [
+        ("Command::TrimPrefix", &partition[..]),
+        ("Command::Clean(", &partition),
+        ("ShareChange::Begin", &["irreversible.rs", "stored.rs"]),
+        ("DataAfterClose::Deleted", &["manager.rs"]),
+        ("DataAfterClose::Left", &["manager.rs"]),
+    ];
+    for (command, files) in commands {
+        let is_elsewhere = |path: &Path| {
+            let inside = path
+                .strip_prefix(env!("CARGO_MANIFEST_DIR"))
+                .unwrap_or(path);
+            let is_test = inside.to_string_lossy().contains("tests");
+            !is_test && !files.iter().any(|file| path.ends_with(file))
+        };
+        assert_absent("src", is_elsewhere, &[command]);
+    }
+}
+
 /// Another source of records, such as a compacted log, must not be a change of whoever reads them.
 #[test]
 fn only_a_partitions_log_knows_raft_indexes_of_records() {

@@ -1,13 +1,11 @@
-//! The task that deletes expired offsets, and offsets of deleted topics. It waits until its proposals are
+//! Deletes expired offsets, and offsets of deleted topics. Each step waits until its proposal is
 //! committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::Instant;
-use tracing::info;
+use tracing::{debug, info};
 use uuid::Uuid;
 
 use super::Coordinator;
@@ -18,24 +16,25 @@ use crate::groups::command::{
     DropTopics, ExpireOffsets, ExpireUnsubscribed, GroupCommand, Unsubscribed,
 };
 use crate::groups::stored_group::GroupState;
+use crate::metadata::Metadata;
+use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use crate::metadata::state::changes::TopicChange;
 use crate::metadata::state::feature_level::UNSUBSCRIBED_EXPIRY;
 use crate::metadata::state::image::Image;
 
-/// Interval of the search for expired offsets, unless the retention is shorter.
-const EXPIRE_INTERVAL: Duration = Duration::from_secs(600);
+/// Offsets to delete because of their age.
+enum Expiry {
+    Groups(ExpireOffsets),
+    Topics(ExpireUnsubscribed),
+}
 
 impl Coordinator {
-    /// Runs until the image's sender is dropped.
+    /// Deletes the offsets of deleted topics, until the image's sender is dropped.
     pub(in crate::groups) async fn clean_up_offsets(
         self: Arc<Self>,
         mut image: watch::Receiver<Arc<Image>>,
-        retention: Duration,
     ) {
         let mut serves = self.serves.subscribe();
-        let interval = EXPIRE_INTERVAL.min(retention);
-        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-        let mut expire_at = Instant::now() + interval;
         let mut seen = image.borrow().clone();
         let mut was_serving = false;
         loop {
@@ -49,11 +48,6 @@ impl Coordinator {
             was_serving = serving;
             tokio::select! {
                 changed = serves.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep_until(expire_at), if serving => {
-                    expire_at = Instant::now() + interval;
-                    self.expire_offsets(retention_ms).await;
-                    self.expire_unsubscribed(retention_ms).await;
-                }
                 changed = image.changed() => {
                     if changed.is_err() { return }
                     let now = image.borrow_and_update().clone();
@@ -67,64 +61,75 @@ impl Coordinator {
         }
     }
 
-    /// Deletes offsets older than `retention_ms` of groups without members.
-    async fn expire_offsets(&self, retention_ms: i64) {
-        let groups: Vec<String> = {
-            let Ok(mut term) = self.serving() else {
-                return;
-            };
-            term.classic.drop_idle();
-            term.consumer.drop_idle();
-            let state = self.state();
+    /// Deletes the offsets older than `retention_ms` that no member needs, if this replica leads.
+    pub(in crate::groups) async fn expire_offsets(&self, metadata: &Metadata, retention_ms: i64) {
+        let coordinator = self.group.id();
+        for find in [Self::expired_groups, Self::expired_topics] {
             let now = self.clock.now_ms();
-            let expired = state.groups.iter().filter(|(id, group)| {
-                let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
-                group.needs_expiry(now, retention_ms) && !is_live
-            });
-            expired.map(|(id, _)| id.clone()).collect()
-        };
-        if !groups.is_empty() {
-            let count = groups.len();
-            let expire = GroupCommand::ExpireOffsets(ExpireOffsets {
-                retention_ms,
-                groups,
-            });
-            let outcome = self.propose(expire).await;
-            info!(coordinator = %self.group.id(), count, ?outcome, "deleted expired offsets");
+            let Some(expiry) = find(self, now, retention_ms) else {
+                continue;
+            };
+            let decision = Decision::new(expiry, metadata.image())
+                .given([Premise::leader(&self.group), Premise::Time(now)]);
+            match metadata.confirm(decision).await {
+                Ok(expiry) => self.expire(expiry).await,
+                Err(error) => debug!(%coordinator, %error, "the expiry of offsets is postponed"),
+            }
         }
     }
 
-    /// Deletes offsets older than `retention_ms` of topics that their group no longer subscribes to.
-    async fn expire_unsubscribed(&self, retention_ms: i64) {
-        if self.image.borrow().feature_level < UNSUBSCRIBED_EXPIRY {
-            return;
-        }
-        let groups: Vec<Unsubscribed> = {
-            let Ok(term) = self.serving() else {
-                return;
-            };
-            let (state, now) = (self.state(), self.clock.now_ms());
-            let groups = state.groups.iter().filter_map(|(id, group)| {
-                let old = group.topics_with_old_offsets(now, retention_ms);
-                let unused = old.filter(|(_, topic)| is_unsubscribed(&term, id, topic));
-                let topics: Vec<Uuid> = unused.map(|(topic, _)| *topic).collect();
-                (!topics.is_empty()).then(|| Unsubscribed {
-                    group: id.clone(),
-                    revision: group.members_revision(),
-                    topics,
-                })
-            });
-            groups.collect()
+    async fn expire(&self, expiry: Confirmed<Expiry>) {
+        let (count, kind, command) = match expiry.into_action() {
+            Expiry::Groups(it) => (it.groups.len(), "empty", GroupCommand::ExpireOffsets(it)),
+            Expiry::Topics(it) => (
+                it.groups.len(),
+                "unsubscribed",
+                GroupCommand::ExpireUnsubscribed(it),
+            ),
         };
-        if !groups.is_empty() {
-            let (coordinator, count) = (self.group.id(), groups.len());
-            let expire = GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
-                retention_ms,
-                groups,
-            });
-            let outcome = self.propose(expire).await;
-            info!(%coordinator, count, ?outcome, "deleted expired offsets of unsubscribed topics");
+        let outcome = self.propose(command).await;
+        info!(coordinator = %self.group.id(), count, kind, ?outcome, "deleted expired offsets");
+    }
+
+    /// Finds groups without members that have offsets older than `retention_ms`.
+    fn expired_groups(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
+        let mut term = self.serving().ok()?;
+        term.classic.drop_idle();
+        term.consumer.drop_idle();
+        let state = self.state();
+        let expired = state.groups.iter().filter(|(id, group)| {
+            let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
+            group.needs_expiry(now, retention_ms) && !is_live
+        });
+        let groups: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        (!groups.is_empty()).then_some(Expiry::Groups(ExpireOffsets {
+            retention_ms,
+            groups,
+        }))
+    }
+
+    /// Finds offsets older than `retention_ms` of topics that their group no longer subscribes to.
+    fn expired_topics(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
+        if self.image.borrow().feature_level < UNSUBSCRIBED_EXPIRY {
+            return None;
         }
+        let term = self.serving().ok()?;
+        let state = self.state();
+        let groups = state.groups.iter().filter_map(|(id, group)| {
+            let old = group.topics_with_old_offsets(now, retention_ms);
+            let unused = old.filter(|(_, topic)| is_unsubscribed(&term, id, topic));
+            let topics: Vec<Uuid> = unused.map(|(topic, _)| *topic).collect();
+            (!topics.is_empty()).then(|| Unsubscribed {
+                group: id.clone(),
+                revision: group.members_revision(),
+                topics,
+            })
+        });
+        let groups: Vec<Unsubscribed> = groups.collect();
+        (!groups.is_empty()).then_some(Expiry::Topics(ExpireUnsubscribed {
+            retention_ms,
+            groups,
+        }))
     }
 
     /// Deletes offsets of topics that the image lacks.

@@ -46,6 +46,11 @@ impl Coordinator {
             && (state.transactions).has_room(id, record, state.bytes(), bytes_max)
     }
 
+    /// The coordinator's Raft replica.
+    pub(crate) fn replica(&self) -> &drave_raft::Replica {
+        &self.group
+    }
+
     /// Kafka's coordinator epoch: it grows with each leader.
     pub(crate) fn epoch(&self) -> Result<i32, ResponseError> {
         let term = self.group.ready_term().ok_or_else(|| self.not_serving())?;

@@ -3,6 +3,7 @@
 pub(crate) mod bootstrap;
 pub(in crate::metadata) mod broker_discovery;
 pub(in crate::metadata) mod client;
+pub(crate) mod confirmation;
 pub(crate) mod follower_lag;
 pub(crate) mod freshness;
 pub(in crate::metadata) mod in_sync;

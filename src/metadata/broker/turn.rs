@@ -1,8 +1,9 @@
 //! The changes of one group's members that its leader makes, step by step, until they are as placed.
 //!
-//! When a move has ended, the replicas that have left are erased, so none of them may become a voter again. A leader's image can
-//! be older than that, after a start or behind a slow link. Two rules rule it out: a leader goes by no image from before its
-//! election, and it ends a move only when a quorum has confirmed, after the move began, that it still leads.
+//! When a move has ended, the replicas that have left are erased, so none of them may become a
+//! voter again. A leader's image can be older than that, after a start or behind a slow link. Two
+//! rules prevent it: a leader follows only a placement that was [`Confirmed`] in its term, and it
+//! ends a move only when a quorum has confirmed, after the move began, that it still leads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
 use crate::metadata::Metadata;
+use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use crate::metadata::broker::replacement::{Step, log_end, next_step};
 use crate::metadata::state::command::{Command, Reply};
 use crate::metadata::state::image::{Place, Placement};
@@ -66,9 +68,20 @@ impl Turn {
         let Ok(tenure) = self.group.tenure() else {
             return TurnEnd::Blocked;
         };
-        if !self.is_current().await {
-            return TurnEnd::Retry;
+        let decision = Decision::new(self.placement.clone(), self.metadata.image()).given([
+            Premise::Placement(self.place, self.placement.clone()),
+            Premise::leader(&self.group),
+        ]);
+        match self.metadata.confirm(decision).await {
+            Ok(target) => self.change_members(&tenure, &target).await,
+            Err(error) => {
+                debug!(group = %self.group.id(), %error, "a change of members is postponed");
+                TurnEnd::Retry
+            }
         }
+    }
+
+    async fn change_members(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
         let began = Instant::now();
         let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
         let (group, raft) = (&self.group, &self.metadata.raft);
@@ -91,12 +104,12 @@ impl Turn {
             }
             let recent_end = ends[0].1;
             let here = group.replica();
-            let step = next_step(&self.placement, here, &raft.peers(), &status, recent_end);
+            let step = next_step(target.action(), here, &raft.peers(), &status, recent_end);
             if !matches!(step, Step::CatchUp) {
                 debug!(group = %group.id(), ?step, "changing a group's members");
             }
             let done = match step {
-                Step::Complete => return self.complete(&tenure).await,
+                Step::Complete => return self.complete(tenure, target).await,
                 Step::ReplicaDown => return TurnEnd::Blocked,
                 Step::CatchUp => {
                     sleep(POLL).await;
@@ -124,23 +137,15 @@ impl Turn {
         }
     }
 
-    /// Whether the placement is the one that the controller has now.
-    async fn is_current(&self) -> bool {
-        if let Err(error) = self.metadata.catch_up(CHANGE_TIMEOUT).await {
-            debug!(group = %self.group.id(), %error, "a group's members wait for a controller");
-            return false;
-        }
-        self.metadata.image().placement(self.place) == Some(&self.placement)
-    }
-
     /// Ends the move, after which the old replicas delete their data.
-    async fn complete(&self, tenure: &Tenure) -> TurnEnd {
-        let Some(moving) = &self.placement.moving else {
+    async fn complete(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
+        let placement = target.action();
+        let Some(moving) = &placement.moving else {
             return TurnEnd::Complete;
         };
         let (here, peers) = (self.group.replica(), self.metadata.raft.peers());
         let confirmed = tenure.confirmed_status(CHANGE_TIMEOUT).await;
-        let step = confirmed.map(|it| next_step(&self.placement, here, &peers, &it, log_end(&it)));
+        let step = confirmed.map(|it| next_step(placement, here, &peers, &it, log_end(&it)));
         if !matches!(step, Ok(Step::Complete)) {
             return TurnEnd::Retry;
         }

@@ -36,6 +36,8 @@ pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
 pub(crate) const ARRIVALS: FeatureLevel = FeatureLevel(7);
 /// From this level on the log of a partition says what its leaders withhold from readers.
 pub(crate) const NOTED_WITHHELD: FeatureLevel = FeatureLevel(7);
+/// A broker that supports this level is sent the group ids of the partitions in a transaction.
+pub(crate) const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);
 /// From this level on there are ACLs.
 pub(crate) const ACLS: FeatureLevel = FeatureLevel(7);
 /// From this level on there are delegation tokens.

@@ -23,10 +23,11 @@ use super::pace::Pace;
 use super::peers;
 use super::postpone::{Fit, check_fit, postpone};
 use super::progress::Estimate;
-use super::round::Round;
+use super::round::{Order, Round};
 use super::run::{Job, trim_offset};
 use super::step::{Step, digest_of_majority, next_step};
 use crate::limits::CLEANERS_MAX;
+use crate::metadata::broker::confirmation::{Confirmed, Premise};
 use crate::metadata::state::feature_level::COMPACTION;
 use crate::metadata::state::topic_configs::{Compaction, config_in_force};
 use crate::partition::command::Command;
@@ -85,9 +86,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         if is_time {
             looked_at = Some(Instant::now());
         }
-        let may_order = is_time
-            && partitions.registry().has_caught_up()
-            && partitions.image().feature_level >= COMPACTION;
+        let may_order = is_time && partitions.image().feature_level >= COMPACTION;
         let uncompacted = if Instant::now() >= all_at {
             all_at = Instant::now() + AT_REST_INTERVAL;
             Selection::All
@@ -253,15 +252,34 @@ async fn order(
             wants_dry_run.store(true, Ordering::Relaxed);
             return Ok(());
         }
-        let ordered = replica.group.propose(Command::Clean(due), PROPOSE_TIMEOUT);
-        match ordered.await {
-            Ok(_) => end_after(last_step::ORDERED),
+        let Some(due) = confirm_order(partitions, replica, due, configs).await else {
+            return Ok(());
+        };
+        match replica.order_round(due, PROPOSE_TIMEOUT).await {
+            Ok(()) => end_after(last_step::ORDERED),
             Err(error) => {
                 debug!(group = %replica.group(), %error, "a round is not ordered, trying again later");
             }
         }
     }
     Ok(())
+}
+
+/// Confirms that the topic still has the `configs` from which an order was computed.
+async fn confirm_order(
+    partitions: &Partitions,
+    replica: &Partition,
+    order: Order,
+    configs: Compaction,
+) -> Option<Confirmed<Order>> {
+    let registry = partitions.registry();
+    if registry.by_name(&replica.topic)?.settings.compaction != Some(configs) {
+        return None;
+    }
+    let decision = replica.decide(order, registry.image());
+    let confirmed = partitions.confirm(decision.given([Premise::Time(order.now_ms)]));
+    let postponed = |error: &_| debug!(group = %replica.group(), %error, "a round is postponed");
+    confirmed.await.inspect_err(postponed).ok()
 }
 
 /// Runs the next round; or copies what it has left elsewhere, if this replica can't run it.
