@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drave_storage::{Checkpoint, GroupState, SharedLog};
 use openraft::storage::SnapshotMeta;
 use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::codec;
 use crate::config::Types;
@@ -44,8 +44,13 @@ struct MembersRecord<'a> {
 struct WholeRecord<'a> {
     #[serde(borrow)]
     members: MembersRecord<'a>,
-    #[serde(borrow)]
+    #[serde(borrow, serialize_with = "as_bytes")]
     state: &'a [u8],
+}
+
+/// By default serde writes a slice element by element. The format is the same.
+fn as_bytes<S: Serializer>(bytes: &&[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// A decoded checkpoint.
@@ -129,4 +134,18 @@ pub(crate) fn snapshot_of(checkpoint: Checkpoint) -> Result<GroupSnapshot, Strin
         },
         snapshot: checkpoint.bytes,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_stored_as_a_sequence_of_bytes() {
+        let membership = StoredMembership::default();
+        let state: Vec<u8> = (0..=255).collect();
+        let members = encode_membership(membership.membership()).to_vec();
+        let expected = codec::encode(WHOLE, &(None::<u8>, members, &state));
+        assert_eq!(encode(&membership, Some(&state)), expected);
+    }
 }
