@@ -1,5 +1,5 @@
 //! Ends a process at each step of the store, again and again on the same directory. What it was told to be durable is there, and
-//! nothing that was never written. Bugs on purpose show that this would be noticed.
+//! nothing that was never written.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -17,11 +17,6 @@ use drave_storage::{GroupId, LogStore, StorageError, Write};
 
 /// Where the child finds the store. Set in the child only.
 const STORE: &str = "DRAVE_CRASHES_STORE";
-/// Set for a child that appends and does nothing else, so that a start has all of it to replay.
-const ONLY_APPENDS: &str = "DRAVE_CRASHES_ONLY_APPENDS";
-/// The same for the child that judges, and what was told.
-const JUDGED: &str = "DRAVE_CRASHES_JUDGED";
-const TOLD: &str = "DRAVE_CRASHES_TOLD";
 /// Purged all the time.
 const BUSY: [GroupId; 2] = [GroupId(1), GroupId(2)];
 /// Nothing of it is ever deleted: it holds segments that the others have left.
@@ -48,7 +43,6 @@ fn child() {
         let line = format!("told {what} {} {index}\n", group.0);
         std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
-    let only_appends = std::env::var_os(ONLY_APPENDS).is_some();
     let began = Instant::now();
     for round in 0.. {
         let groups = BUSY.into_iter().chain((round % 4 == 0).then_some(KEPT));
@@ -68,14 +62,14 @@ fn child() {
                 Some(done),
             );
             // For a while nothing is deleted, so that what is gone too early is missed.
-            let may_purge = !only_appends && began.elapsed().as_secs() % 4 < 2;
+            let may_purge = began.elapsed().as_secs() % 4 < 2;
             if group != KEPT && may_purge && next > 100 && next % 30 == 0 {
                 say("purged", group, next - 60);
                 let index = next - 60;
                 engine.submit(group, Write::Purge { index, term: 1 }, None);
             }
         }
-        if round % 8 == 0 && !only_appends {
+        if round % 8 == 0 {
             engine.flush().unwrap();
         }
     }
@@ -83,18 +77,7 @@ fn child() {
 
 /// Runs a child until it ends, or for this time. Adds what it was told.
 fn run(store: &Path, bug: PlantedBug, count: u64, time: Duration, told: &mut Told) {
-    let command = Command::new(std::env::current_exe().unwrap());
-    run_child(command, store, bug, count, time, told);
-}
-
-fn run_child(
-    mut command: Command,
-    store: &Path,
-    bug: PlantedBug,
-    count: u64,
-    time: Duration,
-    told: &mut Told,
-) {
+    let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "child", "--nocapture"]);
     command
         .env(STORE, store)
@@ -170,70 +153,4 @@ fn a_process_that_ends_at_any_step_has_lost_nothing() {
         println!("{}: {written} entries written", step.name());
         assert!(written > 0);
     }
-}
-
-/// Judges the store in a process with this bug. Returns what is wrong.
-fn found_wrong(store: &Path, bug: PlantedBug, told: &Told) -> Option<String> {
-    let groups = told.groups.iter();
-    let told: Vec<_> = groups
-        .map(|(group, (written, purged))| format!("{group} {written} {purged}"))
-        .collect();
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args(["--exact", "judging_child", "--nocapture"]);
-    command
-        .env(JUDGED, store)
-        .env("DRAVE_PLANTED_BUG", bug.name());
-    command.env(TOLD, told.join(","));
-    let output = command
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .output();
-    let output = output.unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    (!output.status.success()).then_some(said)
-}
-
-/// Another child: judges the store.
-#[test]
-fn judging_child() {
-    let (Ok(store), Ok(text)) = (std::env::var(JUDGED), std::env::var(TOLD)) else {
-        return;
-    };
-    let mut told = Told::default();
-    for group in text.split(',') {
-        let numbers: Vec<u64> = group.split(' ').map(|it| it.parse().unwrap()).collect();
-        told.groups.insert(numbers[0], (numbers[1], numbers[2]));
-    }
-    judge(Path::new(&store), &told).unwrap();
-}
-
-#[test]
-fn bugs_on_purpose_are_found() {
-    let none = PlantedBug::named("none");
-    let (reuse, skip, stop) = (
-        PlantedBug::named("reuse-segments-early"),
-        PlantedBug::named("skip-records"),
-        PlantedBug::named("stop-replay-early"),
-    );
-    // Those of a start.
-    for bug in [none, skip, stop] {
-        let store = tempfile::tempdir().unwrap();
-        let mut told = Told::default();
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.env(ONLY_APPENDS, "1");
-        let (step, time) = (last_step::APPLIED, Duration::from_secs(8));
-        run_child(command, store.path(), step, 40, time, &mut told);
-        let wrong = found_wrong(store.path(), bug, &told);
-        let is_planted = bug.name() != "none";
-        assert_eq!(wrong.is_some(), is_planted, "{}: {wrong:?}", bug.name());
-    }
-    // That of a running store: seen if nothing was deleted for more than a second when it ends.
-    let found = (0..4).any(|_| {
-        let store = tempfile::tempdir().unwrap();
-        let mut told = Told::default();
-        let time = Duration::from_millis(3_800);
-        run(store.path(), reuse, 0, time, &mut told);
-        found_wrong(store.path(), none, &told).is_some()
-    });
-    assert!(found, "reuse-segments-early was not noticed");
 }

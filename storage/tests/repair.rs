@@ -115,40 +115,49 @@ fn repair_all(store: &dyn LogStore, whole: &[Entry], first: u64) -> usize {
 }
 
 #[test]
-fn cut_and_empty_files_are_repaired() {
+fn cut_files_are_repaired() {
     let whole = entries(0..60, 1, ENTRY_BYTES);
     let cut_in_half = |path: &Path| {
         let file = fs::File::options().write(true).open(path).unwrap();
         file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     };
-    let cut_to_nothing = |path: &Path| drop(fs::File::create(path).unwrap());
-    let damages: [&dyn Fn(&Path); 2] = [&cut_in_half, &cut_to_nothing];
-    for damage in damages {
-        for purged in [None, Some(11)] {
-            let directory = store_of(&whole);
-            let engine = open(directory.path());
-            if let Some(index) = purged {
-                engine.submit(G, Write::Purge { index, term: 1 }, None);
-                engine.flush().unwrap();
-            }
-            let size = engine.size_on_disk(G);
-            drop(engine);
-            journal_files(directory.path())
-                .iter()
-                .for_each(|path| damage(path));
-            let first = purged.map_or(0, |index| index + 1);
-            let engine = open(directory.path());
-            assert_eq!(engine.open_group(G).unwrap().last, Some((59, 1)));
-            assert!(repair_all(&*engine, &whole, first) > 0);
-            drop(engine);
-            let engine = open(directory.path());
-            assert_eq!(
-                engine.read(G, first, 60, ALL).unwrap(),
-                whole[first as usize..]
-            );
-            assert_eq!(engine.size_on_disk(G), size);
+    for purged in [None, Some(11)] {
+        let directory = store_of(&whole);
+        let engine = open(directory.path());
+        if let Some(index) = purged {
+            engine.submit(G, Write::Purge { index, term: 1 }, None);
+            engine.flush().unwrap();
         }
+        let size = engine.size_on_disk(G);
+        drop(engine);
+        journal_files(directory.path())
+            .iter()
+            .for_each(|path| cut_in_half(path));
+        let first = purged.map_or(0, |index| index + 1);
+        let engine = open(directory.path());
+        assert_eq!(engine.open_group(G).unwrap().last, Some((59, 1)));
+        assert!(repair_all(&*engine, &whole, first) > 0);
+        drop(engine);
+        let engine = open(directory.path());
+        assert_eq!(
+            engine.read(G, first, 60, ALL).unwrap(),
+            whole[first as usize..]
+        );
+        assert_eq!(engine.size_on_disk(G), size);
     }
+}
+
+#[test]
+fn a_store_with_empty_journal_files_is_refused() {
+    let directory = store_of(&entries(0..60, 1, ENTRY_BYTES));
+    for path in journal_files(directory.path()) {
+        fs::File::create(path).unwrap();
+    }
+    let refusal = drave_storage::Engine::open(directory.path(), small())
+        .map(drop)
+        .unwrap_err();
+    let damage = refusal.unrecoverable_damage().unwrap();
+    assert!(damage.contains("of the journal is missing"), "{damage}");
 }
 
 #[test]

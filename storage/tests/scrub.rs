@@ -87,6 +87,7 @@ fn an_entry_that_the_tail_cache_hides_is_found_and_rewritten_from_memory() {
     let whole = unique(0..8, ENTRY_BYTES);
     let engine = open(directory.path());
     append(&*engine, G, &whole);
+    engine.flush().unwrap();
     engine.flush_tables().unwrap();
     flip(&directory.path().join("journal"), &whole[7].payload);
     assert_eq!(engine.read(G, 0, 8, ALL).unwrap(), whole);

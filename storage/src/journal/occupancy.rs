@@ -76,6 +76,8 @@ struct Known {
     examined: Option<Examined>,
     /// Garbage collection has met corruption in it and leaves it alone for now.
     is_pinned: bool,
+    /// It was pinned, and is examined next.
+    is_unpinned: bool,
 }
 
 /// The result of looking up every payload of a segment in the index.
@@ -347,6 +349,10 @@ impl Occupancy {
         pressure: Pressure,
         bytes_of: impl Fn(u32) -> u64,
     ) -> Option<Victim> {
+        if let Some((&segment, _)) = self.segments.iter().find(|(_, known)| known.is_unpinned) {
+            let may_move = true;
+            return Some(Victim { segment, may_move });
+        }
         let (all, all_dead) = self.dead(0..number, &bytes_of);
         if pressure == Pressure::None && all_dead * ALL_DEAD_FRACTION_MIN < all {
             return None;
@@ -379,14 +385,14 @@ impl Occupancy {
     pub(crate) fn examined(&mut self, segment: u32, live: u64) {
         if let Some(known) = self.segments.get_mut(&segment) {
             let estimate = known.live.unwrap_or(live);
-            known.examined = Some(Examined { live, estimate });
+            (known.examined, known.is_unpinned) = (Some(Examined { live, estimate }), false);
         }
     }
 
     /// Excludes a segment from garbage collection until [`Occupancy::unpin_all`].
     pub(crate) fn pin(&mut self, segment: u32) {
         if let Some(known) = self.segments.get_mut(&segment) {
-            known.is_pinned = true;
+            (known.is_pinned, known.is_unpinned) = (true, false);
         }
     }
 
@@ -396,7 +402,7 @@ impl Occupancy {
 
     pub(crate) fn unpin_all(&mut self) {
         for known in self.segments.values_mut().filter(|known| known.is_pinned) {
-            (known.is_pinned, known.examined) = (false, None);
+            (known.is_pinned, known.is_unpinned) = (false, true);
         }
     }
 
