@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
 
+use crate::blob_garbage::blob_bytes;
 use crate::damage::Repair;
 use crate::group_id::GroupId;
 use crate::group_log::GroupLog;
@@ -68,7 +69,8 @@ impl Change {
         if let Some(table) = &self.table {
             table.add_to(db)?;
         }
-        if self.empties_tables {
+        // RocksDB would not count the blobs of a deleted table as garbage.
+        if self.empties_tables && blob_bytes(db) == 0 {
             // A bound is shorter than the key of an entry, so it sorts before that entry.
             let end = self
                 .effects
@@ -190,7 +192,7 @@ impl<'a> Families<'a> {
         if let (Some(runs), Some((from, to))) = (&self.runs, change.runs_removed()) {
             batch.delete_range_cf(runs, from, to);
         }
-        self.add_effects(batch, group, &change.effects);
+        self.add_effects(batch, change);
     }
 
     fn add_entry<'b>(
@@ -217,8 +219,11 @@ impl<'a> Families<'a> {
         }
     }
 
-    fn add_effects(&self, batch: &mut WriteBatch, group: GroupId, effects: &Effects) {
+    fn add_effects(&self, batch: &mut WriteBatch, change: &Change) {
+        let (group, effects) = (change.group.id, &change.effects);
         if let Some((from, to)) = effects.entries_removed {
+            // The deleted tables may hold the tombstones of earlier purges.
+            let from = if change.empties_tables { 0 } else { from };
             let (from, to) = (keys::entry_bound(group, from), keys::entry_bound(group, to));
             batch.delete_range_cf(&self.log, from, to);
         }

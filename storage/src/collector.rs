@@ -104,6 +104,8 @@ struct Evacuation {
 pub(crate) struct Collector {
     evacuation: Option<Evacuation>,
     is_behind: bool,
+    /// A move has found no space, so only holes can help.
+    is_blocked: bool,
 }
 
 impl Collector {
@@ -133,6 +135,10 @@ impl Collector {
             Phase::Queued(ticket) => evacuation.release(shared, ticket),
         };
         let progress = pinned_on_error(shared, segment, progress)?;
+        if progress == Progress::Blocked {
+            self.is_blocked = true;
+            return Ok(Progress::Worked);
+        }
         self.evacuation = Some(evacuation);
         Ok(progress)
     }
@@ -142,8 +148,16 @@ impl Collector {
         let bytes_of = |number| index.bytes_of(number);
         let (all, dead) = index.occupancy().dead(0..flushed, bytes_of);
         self.is_behind = all > 0 && dead * DEAD_FRACTION_BEHIND >= all;
-        let Some(victim) = index.occupancy().victim(flushed, pressure, bytes_of) else {
-            return Ok(Progress::Idle);
+        let Some(victim) = index
+            .occupancy()
+            .victim(flushed, pressure, !self.is_blocked, bytes_of)
+        else {
+            let was_blocked = std::mem::take(&mut self.is_blocked);
+            return Ok(if was_blocked {
+                Progress::Blocked
+            } else {
+                Progress::Idle
+            });
         };
         let examined = Evacuation::examine(shared, victim, pressure);
         self.evacuation = pinned_on_error(shared, victim.segment, examined)?;

@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::disk_space::DiskSpace;
-use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, PLACED_BYTES_MIN, RESERVE_BYTES_MAX};
+use crate::limits::{
+    CONTROL_FLOOR_BYTES_MAX, ENTRY_DISK_OVERHEAD_BYTES, PLACED_BYTES_MIN, RESERVE_BYTES_MAX,
+};
 use crate::poison::Unpoisoned;
 
 /// The default reserve is this fraction of the disk, up to [`RESERVE_BYTES_MAX`].
@@ -28,7 +30,7 @@ pub enum Priority {
     Replication,
     /// The log cleaner, which writes in order to free space. Leaves an eighth.
     Cleaning,
-    /// Small entries from another broker, which may be deletions. Leaves a sixteenth.
+    /// Small entries from another broker, which may be deletions. Leaves a sixteenth, at most 4 MiB.
     Control,
 }
 
@@ -52,6 +54,8 @@ pub struct Ledger {
     total: AtomicU64,
     /// Available bytes at the last measurement.
     measured: AtomicU64,
+    /// Bytes that only [`Priority::Control`] may use in addition: a part of a deleted ballast.
+    for_control: AtomicU64,
     /// Bytes granted since the last measurement.
     taken: AtomicU64,
     /// Bytes of all live [`Reservation`]s.
@@ -112,11 +116,19 @@ impl Ledger {
 
     /// The size of the disk, and the bytes that no writer has claimed.
     pub fn space(&self) -> DiskSpace {
-        let claimed = self.taken.load(Ordering::Acquire) + self.reserved.load(Ordering::Acquire);
         DiskSpace {
             total: self.total.load(Ordering::Acquire),
-            free: (self.measured.load(Ordering::Acquire)).saturating_sub(claimed),
+            free: (self.measured.load(Ordering::Acquire)).saturating_sub(self.claimed()),
         }
+    }
+
+    fn claimed(&self) -> u64 {
+        self.taken.load(Ordering::Acquire) + self.reserved.load(Ordering::Acquire)
+    }
+
+    /// Sets the bytes that only [`Priority::Control`] may use, beyond the measured ones.
+    pub(crate) fn set_for_control(&self, bytes: u64) {
+        self.for_control.store(bytes, Ordering::Release);
     }
 
     /// Whether bytes were granted since the last measurement.
@@ -171,18 +183,22 @@ impl Ledger {
     }
 
     fn claim(&self, account: &AtomicU64, priority: Priority, bytes: u64) -> bool {
-        let floor = self.reserve()
-            / match priority {
-                Priority::Replication => 4,
-                Priority::Cleaning => 8,
-                Priority::Control => 16,
-            };
-        if self.space().free < bytes.saturating_add(floor) {
+        let (floor, extra) = match priority {
+            Priority::Replication => (self.reserve() / 4, 0),
+            Priority::Cleaning => (self.reserve() / 8, 0),
+            Priority::Control => (
+                (self.reserve() / 16).min(CONTROL_FLOOR_BYTES_MAX),
+                self.for_control.load(Ordering::Acquire),
+            ),
+        };
+        let free =
+            || (self.measured.load(Ordering::Acquire) + extra).saturating_sub(self.claimed());
+        if free() < bytes.saturating_add(floor) {
             return false;
         }
         // Two writers can pass the check above with the same bytes.
         account.fetch_add(bytes, Ordering::AcqRel);
-        let fits = self.space().free >= floor;
+        let fits = free() >= floor;
         if !fits {
             subtract(account, bytes);
         }

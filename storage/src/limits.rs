@@ -27,6 +27,8 @@ pub(crate) const RECORD_SEARCH_BYTES: usize = 2 * WRITE_BATCH_BYTES_MAX;
 pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Largest default of the reserve.
 pub(crate) const RESERVE_BYTES_MAX: u64 = 1_024 * MIB as u64;
+/// Small entries from other brokers must leave at most this much of the reserve.
+pub(crate) const CONTROL_FLOOR_BYTES_MAX: u64 = 4 * MIB as u64;
 /// Largest ballast file.
 pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Bytes that an entry takes in the journal, and again in the index, beside its payload.

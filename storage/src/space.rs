@@ -19,6 +19,11 @@ impl Shared {
             let compaction = (self.sizes).compaction_bytes(self.index.table_bytes() + unflushed);
             let needed = queued + unflushed + compaction + self.ballast.missing_bytes();
             let DiskSpace { total, free } = self.device.space()?;
+            // Deletions arrive as small entries, and a deleted ballast is meant for them.
+            let of_ballast = (free.saturating_sub(queued)).min(self.ballast.missing_bytes());
+            let beyond = self.sizes.ballast_bytes / 2 + free.saturating_sub(needed);
+            self.ledger
+                .set_for_control(of_ballast.saturating_sub(beyond));
             let free = if SPARE_FILES_COUNT_AS_FREE.is_planted() {
                 (free + self.index.segments.spare_bytes()).saturating_sub(queued + unflushed)
             } else {

@@ -55,8 +55,11 @@ impl Shared {
         if complete + current <= worth && !index.has_much_unflushed(&self.sizes) {
             return Ok(false);
         }
-        self.working_space(index.unflushed_changes())
-            .map_err(io("measuring the disk"))?;
+        // A flush that runs out of space would end the process.
+        let needed = index.unflushed_changes() + self.sizes.ballast_bytes / 8;
+        if (self.ballast.make_room(needed)).map_err(io("measuring the disk"))? < needed {
+            return Ok(false);
+        }
         if current > worth / 2 {
             self.writer.wait_written(self.writer.roll());
         }
@@ -139,13 +142,16 @@ fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageErro
         let estimated = index.estimate_next();
         estimated.map_err(|error| io_error(index.db.path(), "reading the index", error))
     })?;
-    let has_flushed = shared.flush_if_due(pressure)?;
     let free = |pressure| {
         shared.free_empty_segments()?;
         repeat(SLICE, || Ok(index.segments.delete_surplus(pressure)))
     };
     // Empty segments first: they cost nothing, and may end the pressure.
     free(pressure)?;
+    let has_flushed = shared.flush_if_due(pressure)?;
+    if has_flushed {
+        free(pressure)?;
+    }
     let mut progress = Progress::Idle;
     let collects = repeat(SLICE, || {
         progress = collector.step(shared, measure()?)?;

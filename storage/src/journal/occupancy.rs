@@ -347,6 +347,7 @@ impl Occupancy {
         &self,
         number: u32,
         pressure: Pressure,
+        can_move: bool,
         bytes_of: impl Fn(u32) -> u64,
     ) -> Option<Victim> {
         if let Some((&segment, _)) = self.segments.iter().find(|(_, known)| known.is_unpinned) {
@@ -363,7 +364,7 @@ impl Occupancy {
             let is_small = |part: u64| part * DEAD_FRACTION_MIN_PRESSED < bytes;
             let may_move = pressure == Pressure::None || known.unexamined().is_some_and(is_small);
             let is_candidate = if may_move {
-                Victim::is_worth_moving(dead, bytes, pressure)
+                can_move && Victim::is_worth_moving(dead, bytes, pressure)
             } else {
                 // An estimate misses truncated entries, and those that an earlier process moved.
                 !is_small(dead) || pressure == Pressure::Critical

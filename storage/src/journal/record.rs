@@ -206,11 +206,13 @@ pub(super) fn search(segment: &Segment, from: u32) -> io::Result<Option<u32>> {
 }
 
 /// Bytes of contents and changes, if `header` could begin a record of at most `room` bytes.
+/// Records with very large changes are passed over: random bytes would often pass for one.
 fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
     let length = |at: usize| Some(u32::from_be_bytes(*header[at..].first_chunk()?) as usize);
     let (payloads, contents, changes) = (length(4)?, length(8)?, length(12)?);
     let is_plausible = changes > 0
         && contents % content::CONTENT_BYTES == 0
+        && contents + changes <= RECORD_SEARCH_BYTES
         && (payloads == 0 || contents > 0)
         && HEADER_BYTES + payloads + contents + changes <= room;
     is_plausible.then_some(contents + changes)

@@ -4,11 +4,13 @@ use bytes::Bytes;
 use rocksdb::WriteBatch;
 
 use super::oracle::GROUPS;
+use super::process::Job;
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::{self, family};
 use crate::keys::{self, EntryKey};
+use crate::ledger::Priority;
 use crate::log::{Entry, Write};
 use crate::reader::Reader;
 use crate::store::LogStore;
@@ -129,4 +131,57 @@ fn a_startup_refuses_a_journal_without_a_segment_that_has_live_payloads() {
     let refusal = world.open().map(drop).unwrap_err().to_string();
     let reason = format!("segment 1 of the journal is missing, {}", path.display());
     assert!(refusal.contains(&reason), "{refusal}");
+}
+
+#[test]
+fn holes_free_space_although_a_move_is_blocked() {
+    let mut world = World::new(0, 2 << 20).unwrap();
+    let sparse = GROUPS[2];
+    // Small payloads of a dropped group leave garbage that only a move can free.
+    for index in 0..60 {
+        let others = if index < 30 {
+            (DROPPED, index, 1_000)
+        } else {
+            (sparse, index - 30, 14_000)
+        };
+        for (group, index, bytes) in [(KEPT, index, 1_000), others] {
+            let append = Write::Append(vec![entry(index, 2, bytes)]);
+            assert!(world.submit(group, append).unwrap());
+        }
+        world.process().drain().unwrap();
+    }
+    let process = world.process();
+    world.submit(DROPPED, Write::Drop).unwrap();
+    process.drain().unwrap();
+    process.shared.index.flush().unwrap();
+    process.count_tables();
+    let take_all = |left: u64| {
+        let mut state = world.device.state();
+        state.foreign_bytes += state.free().saturating_sub(left);
+    };
+    process.shared.ballast.make_room(u64::MAX).unwrap();
+    while process.step(Job::Estimate).unwrap() {}
+    take_all(8_192);
+    while process.step(Job::Collect).unwrap() {
+        take_all(8_192);
+    }
+    assert_eq!(process.engine.activity().gathered_bytes, 0, "no move fits");
+    world.submit(sparse, Write::Drop).unwrap();
+    world.settle().unwrap();
+    assert!(world.device.state().free() > 30 * 10_000);
+    world.check_all().unwrap();
+}
+
+#[test]
+fn small_entries_may_use_half_of_a_deleted_ballast() {
+    let mut world = World::new(0, 2 << 20).unwrap();
+    world.crash(false);
+    let free = world.device.state().free();
+    world.device.state().foreign_bytes = free;
+    world.start().unwrap();
+    let process = world.process();
+    let (ledger, ballast) = (&process.shared.ledger, process.shared.sizes.ballast_bytes);
+    assert!(!ledger.take(Priority::Replication, 100));
+    assert!(ledger.take(Priority::Control, ballast / 4));
+    assert!(!ledger.take(Priority::Control, ballast / 4));
 }
