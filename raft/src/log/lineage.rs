@@ -86,7 +86,9 @@ impl Lineage {
         if self.term_at(index) != Some(term) {
             *self = Lineage::from_purged(index, term);
         }
-        let surplus = self.terms.len().saturating_sub(TERMS_REMEMBERED_MAX);
+        // The terms of retained entries stay, however many they are.
+        let purged_terms = self.terms.partition_point(|(_, first)| *first <= index);
+        let surplus = purged_terms.saturating_sub(TERMS_REMEMBERED_MAX);
         if surplus > 0 {
             self.terms.drain(..surplus);
             self.first = self.terms[0].1;
@@ -196,6 +198,17 @@ mod tests {
 
         log.purge(9, 4);
         assert_eq!((log.last(), log.term_at(8)), (Some((9, 4)), None));
+    }
+
+    #[test]
+    fn a_purge_keeps_the_terms_of_all_retained_entries() {
+        let terms: Vec<u64> = (0..3 * TERMS_REMEMBERED_MAX as u64).collect();
+        let (whole, mut log) = (log(0, &terms), log(0, &terms));
+        for index in [10, 20, TERMS_REMEMBERED_MAX as u64, 500, 501] {
+            log.purge(index, index);
+            assert_eq!(log.term_at(index), Some(index));
+            assert_eq!(log.fork(&whole), Some(whole.end()), "purged up to {index}");
+        }
     }
 
     #[test]
