@@ -153,6 +153,8 @@ pub(crate) const REDUNDANCY_CHECKS_MAX: usize = 128;
 pub(crate) const COORDINATOR_CHECKPOINT_BYTES: u64 = 4 * MIB as u64;
 /// Members of a consumer group.
 pub(crate) const GROUP_MEMBERS_MAX: usize = 10_000;
+/// Recent producers for which a group coordinator fences former transaction coordinators.
+pub(crate) const FENCED_PRODUCERS_MAX: usize = 10_000;
 /// Protocol metadata of all members of a group; and, counted apart, their assignments.
 pub(crate) const GROUP_BYTES_MAX: usize = 4 * MIB;
 /// Consumer groups with configs of their own, which every broker has in memory.

@@ -36,10 +36,14 @@ pub(super) async fn write(
     let deadline = Instant::now() + WRITE_WAIT;
     let mut missing = prepared.participants.clone();
     let mut pause = PAUSE_MIN;
+    let Ok(coordinator_epoch) = coordinator.epoch() else {
+        return false;
+    };
     loop {
-        let Ok(coordinator_epoch) = coordinator.epoch() else {
+        // Another coordinator may have ended the transaction between two terms of this one.
+        if coordinator.epoch() != Ok(coordinator_epoch) {
             return false;
-        };
+        }
         let marker = Marker {
             producer_id: prepared.producer.id,
             producer_epoch: prepared.producer.epoch,
@@ -154,17 +158,10 @@ impl Transactions {
     }
 
     async fn end_in_group(&self, marker: Marker, group: &str) -> bool {
-        let Marker {
-            producer_id,
-            producer_epoch,
-            committed,
-            ..
-        } = marker;
         let Ok(coordinator) = self.groups.coordinator(group) else {
             return false;
         };
-        let ended = coordinator.end_offsets(group, producer_id, producer_epoch, committed);
-        match ended.await {
+        match coordinator.end_offsets(group, marker).await {
             Ok(()) => true,
             Err(
                 ResponseError::NotCoordinator

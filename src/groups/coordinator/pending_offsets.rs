@@ -5,9 +5,11 @@
 //! transaction may end while its coordinator answers. So a commit is registered before the question, the end of the
 //! transaction revokes it, and a revoked commit is not stored.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
+use drave_protocol::marker::Marker;
 use drave_raft::ProposeError;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
@@ -16,6 +18,7 @@ use super::{Coordinator, STORE_TIMEOUT};
 use crate::groups::classic::Identity;
 use crate::groups::command::{CommitPendingOffsets, EndPendingOffsets, GroupCommand};
 use crate::groups::machine::Outcome;
+use crate::limits::FENCED_PRODUCERS_MAX;
 
 /// Commits whose transactions are being confirmed.
 #[derive(Default)]
@@ -23,7 +26,31 @@ pub(super) struct Confirmations {
     commits: Mutex<Vec<Weak<Confirmation>>>,
     /// Held from the look at a confirmation until its commit is submitted. The log then has the commit before the
     /// end of the transaction, or not at all.
-    submitting: tokio::sync::Mutex<()>,
+    submitting: tokio::sync::Mutex<CoordinatorEpochs>,
+}
+
+/// The highest epoch of a transaction coordinator that has ended each producer's transactions here.
+/// It is not replicated, and covers the most recent producers.
+#[derive(Default)]
+struct CoordinatorEpochs {
+    recent: BTreeMap<i64, i32>,
+    older: BTreeMap<i64, i32>,
+}
+
+impl CoordinatorEpochs {
+    /// Notes the epoch of a marker. Returns `false` if its coordinator has been replaced.
+    fn admit(&mut self, marker: &Marker) -> bool {
+        let id = marker.producer_id;
+        let known = self.recent.get(&id).or_else(|| self.older.get(&id));
+        if known.is_some_and(|known| *known > marker.coordinator_epoch) {
+            return false;
+        }
+        if self.recent.len() >= FENCED_PRODUCERS_MAX {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(id, marker.coordinator_epoch);
+        true
+    }
 }
 
 struct Confirmation {
@@ -91,48 +118,51 @@ impl Coordinator {
             .register(group, pending.producer_id, term);
         confirmed.await?;
         let command = GroupCommand::CommitPendingOffsets(pending);
-        match self.propose_in_order(command, Some(&confirmation)).await? {
+        let holds = |_: &mut CoordinatorEpochs| {
+            let holds = !confirmation.is_revoked.load(Ordering::Relaxed)
+                && confirmation.term == self.group.ready_term();
+            // The client repeats its request, and hears from the transaction's coordinator how it ended.
+            holds
+                .then_some(())
+                .ok_or(ResponseError::CoordinatorLoadInProgress)
+        };
+        match self.propose_in_order(command, holds).await? {
             Outcome::StaleGeneration => Err(self.late_commit(group)),
             _ => Ok(()),
         }
     }
 
     /// Ends a producer's transaction in a group: its offsets become the group's committed ones, or are dropped. Can
-    /// be repeated. `producer_epoch` is that of the marker: offsets of a greater one belong to a later transaction.
+    /// be repeated. Offsets of a greater producer epoch than the marker's belong to a later transaction. So may all
+    /// offsets if the marker comes from a former transaction coordinator, which is refused.
     pub(crate) async fn end_offsets(
         &self,
         group: &str,
-        producer_id: i64,
-        producer_epoch: i16,
-        committed: bool,
+        marker: Marker,
     ) -> Result<(), ResponseError> {
         drop(self.serving()?);
-        self.confirmations.revoke(group, producer_id);
+        self.confirmations.revoke(group, marker.producer_id);
         let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
             group: group.to_owned(),
-            producer_id,
-            producer_epoch,
-            committed,
+            producer_id: marker.producer_id,
+            producer_epoch: marker.producer_epoch,
+            committed: marker.committed,
         });
-        self.propose_in_order(end, None).await.map(drop)
+        let is_current = |epochs: &mut CoordinatorEpochs| {
+            (epochs.admit(&marker).then_some(())).ok_or(ResponseError::TransactionCoordinatorFenced)
+        };
+        self.propose_in_order(end, is_current).await.map(drop)
     }
 
-    /// Proposes a command about a transaction, unless its confirmation does not hold any more.
+    /// Proposes a command about a transaction if `check` passes. No other such command is submitted in between.
     async fn propose_in_order(
         &self,
         command: GroupCommand,
-        confirmation: Option<&Confirmation>,
+        check: impl FnOnce(&mut CoordinatorEpochs) -> Result<(), ResponseError>,
     ) -> Result<Outcome, ResponseError> {
-        let holds = |confirmation: &Confirmation| {
-            !confirmation.is_revoked.load(Ordering::Relaxed)
-                && confirmation.term == self.group.ready_term()
-        };
         let proposed = async {
-            let submitting = self.confirmations.submitting.lock().await;
-            if !confirmation.is_none_or(holds) {
-                // The client repeats its request, and hears from the transaction's coordinator how it ended.
-                return Err(ResponseError::CoordinatorLoadInProgress);
-            }
+            let mut submitting = self.confirmations.submitting.lock().await;
+            check(&mut submitting)?;
             let submitted = self.group.submit(command).await;
             drop(submitting);
             let proposed = match submitted {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drave_protocol::marker::Marker;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -21,6 +22,15 @@ use crate::metadata::state::feature_level::CONSUMER_PROTOCOL;
 use crate::metadata::state::image::Image;
 
 const PRODUCER: i64 = 7;
+
+fn marker(coordinator_epoch: i32, committed: bool) -> Marker {
+    Marker {
+        producer_id: PRODUCER,
+        producer_epoch: 0,
+        coordinator_epoch,
+        committed,
+    }
+}
 
 fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCommitRequest {
     let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
@@ -70,7 +80,7 @@ async fn a_consumer_waits_for_the_end_of_the_transaction_that_changes_its_offset
     let refused = call(&groups, 2, delete).await.results.remove(0);
     assert_eq!(refused.error_code, ResponseError::NonEmptyGroup.code());
 
-    let end = coordinator.end_offsets(GROUP, PRODUCER, 0, true);
+    let end = coordinator.end_offsets(GROUP, marker(1, true));
     end.await.unwrap();
     assert_eq!(stable(&groups).await, (20, 0));
 }
@@ -81,7 +91,7 @@ async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let coordinator = groups.coordinator(GROUP).unwrap();
     // The transaction's coordinator confirms it, and ends it before its answer arrives.
-    let confirmed = coordinator.end_offsets(GROUP, PRODUCER, 0, true);
+    let confirmed = coordinator.end_offsets(GROUP, marker(1, true));
     let late = commit_in_transaction(&groups, in_transaction("", -1, 20), false, confirmed).await;
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
     assert_eq!(late.topics[0].partitions[0].error_code, retriable);
@@ -155,4 +165,30 @@ async fn only_a_member_of_this_generation_commits_in_a_transaction_if_it_says_wh
         let error = commit_pending(&groups, request).await;
         assert_eq!(error, expected, "{member} of {generation}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_transaction_coordinator_does_not_end_the_next_transaction() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    assert_eq!(
+        commit_pending(&groups, in_transaction("", -1, 100)).await,
+        0
+    );
+    coordinator
+        .end_offsets(GROUP, marker(2, true))
+        .await
+        .unwrap();
+    assert_eq!(
+        commit_pending(&groups, in_transaction("", -1, 200)).await,
+        0
+    );
+    let late = coordinator.end_offsets(GROUP, marker(1, true)).await;
+    assert_eq!(late, Err(ResponseError::TransactionCoordinatorFenced));
+    coordinator
+        .end_offsets(GROUP, marker(2, false))
+        .await
+        .unwrap();
+    assert_eq!(stable(&groups).await, (100, 0));
 }
