@@ -82,6 +82,8 @@ pub(crate) const SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN: usize = MIB;
 pub(crate) const APPENDS_QUEUED_MAX: usize = 64;
 /// Append requests of one group and leader that openraft works on at once on a follower.
 pub(crate) const APPENDS_IN_RAFT_MAX: usize = 48;
+/// Largest command. Its append request must fit into a frame.
+pub(crate) const COMMAND_BYTES_MAX: usize = 63 * MIB;
 /// A smaller append request holds no record batch, and is accepted even when the disk is full.
 pub(crate) const RECORDS_APPEND_BYTES_MIN: u64 = 68;
 /// The most that the space ledger adds to an append request for the overhead of small entries.
@@ -96,6 +98,7 @@ pub(crate) const RAFT_CALLS_QUEUED_MAX: u64 = 4096;
 pub(crate) const RAFT_APPLIES_QUEUED_MAX: u64 = 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < FRAME_BYTES_MAX);
+const _: () = assert!(COMMAND_BYTES_MAX < FRAME_BYTES_MAX);
 const _: () = assert!(SNAPSHOT_PIECE_BYTES < FRAME_BYTES_MAX);
 const _: () = assert!(BULK_APPEND_BYTES_MIN < APPEND_BYTES_MAX as u64);
 const _: () = assert!(APPENDS_IN_FLIGHT_MAX <= APPENDS_IN_RAFT_MAX);

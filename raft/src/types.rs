@@ -165,6 +165,9 @@ pub enum ProposeError {
     /// The group is closed on this node.
     #[error("the group is closed on this node")]
     Closed,
+    /// The command does not fit into a message to another replica; nothing was appended.
+    #[error("the command is too large to replicate")]
+    TooLarge,
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ async fn delete(
     };
     let deleted = replica.delete_before(trim, timeout).await;
     deleted.map_err(|error| match error {
-        ProposeError::Unknown => ResponseError::RequestTimedOut,
+        ProposeError::Unknown | ProposeError::TooLarge => ResponseError::RequestTimedOut,
         ProposeError::NotLeader { .. } | ProposeError::Closed => ResponseError::NotLeaderOrFollower,
     })
 }

@@ -366,6 +366,20 @@ async fn refusals_can_be_encoded_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_that_is_too_large_to_replicate_is_refused_and_blocks_no_other() {
+    let cluster = Cluster::start(3).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let mut large = commit(&StrBytes::default(), -1, 1);
+    let mut partition = large.topics[0].partitions.remove(0);
+    partition.committed_metadata = Some(StrBytes::from_string("m".repeat(4_096)));
+    large.topics[0].partitions = vec![partition; 17_000];
+    let refused = call(&groups, 9, large).await.topics[0].partitions[0].error_code;
+    assert_eq!(refused, ResponseError::InvalidCommitOffsetSize.code());
+    call(&groups, 9, commit(&StrBytes::default(), -1, 2)).await;
+    assert_eq!(committed(&groups, 7).await.0, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn existing_groups_go_on_when_a_coordinator_is_full() {
     let config = GroupsConfig {
         coordinator_bytes_max: 5_000,

@@ -322,6 +322,7 @@ impl Appender {
             // The leader has lost its quorum. The next leader knows whether the entry was committed.
             ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
             ProposeError::Unknown => AppendError::TimedOut,
+            ProposeError::TooLarge => AppendError::Overloaded,
         };
         for batch in batches {
             batch.fail(error);

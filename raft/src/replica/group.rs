@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Responder;
+use crate::limits::COMMAND_BYTES_MAX;
 use crate::machine::state_machine::{COMMAND_TAG_MIN, Command, StateMachine};
 use crate::replica::handle::Replica;
 use crate::replica::leadership::{Action, Event};
@@ -76,6 +77,10 @@ impl<M: StateMachine> Group<M> {
         }
         let (tag, payload) = command.encode();
         assert!(tag >= COMMAND_TAG_MIN, "tag {tag} belongs to Raft");
+        if payload.len() > COMMAND_BYTES_MAX {
+            // No later entry could be committed behind it.
+            return Err(ProposeError::TooLarge);
+        }
         let command = RawCommand {
             tag,
             stamp: inner.clock.now_ms(),

@@ -4,6 +4,7 @@
 //! peer stay in order: each such stream has a feed, a task that lives while appends arrive.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -399,24 +400,36 @@ impl Inbound for Receiver {
 ///
 /// Entries that the replica already has need no space. A new leader sends such entries to find out
 /// where the logs match, and could not commit anything if a full replica refused them.
+///
+/// An append that was refused before and is still not committed may use more of the reserve. The
+/// group has no majority without this replica, and no deletion can be committed behind that append.
 fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
     let entries = || append.entries.iter().map(LogEntry::stored);
     let all_bytes = entries().map(|entry| entry.payload.len() as u64).sum();
-    take_space(node, all_bytes) || {
-        let log = group.log.state();
-        let new = entries().filter(|entry| {
-            entry.index >= log.first_index() && log.term_at(entry.index) != Some(entry.term)
-        });
-        take_space(node, new.map(|entry| entry.payload.len() as u64).sum())
+    if take_space(node, all_bytes, false) {
+        return true;
     }
+    let log = group.log.state();
+    let new = entries().filter(|entry| {
+        entry.index >= log.first_index() && log.term_at(entry.index) != Some(entry.term)
+    });
+    let (new_bytes, next) = (
+        new.map(|entry| entry.payload.len() as u64).sum(),
+        log.next_index(),
+    );
+    let is_awaited = entries().any(|entry| entry.index == next)
+        && (append.leader_commit.as_ref()).is_none_or(|commit| commit.index < next)
+        && group.refused_index.swap(next, Ordering::Relaxed) == next;
+    take_space(node, new_bytes, is_awaited)
 }
 
 /// Takes the disk space for new entries with so many payload bytes. Smaller appends may use more
 /// of the reserve, since the command that frees space may be among them.
-fn take_space(node: &NodeInner, bytes: u64) -> bool {
+fn take_space(node: &NodeInner, bytes: u64, is_awaited: bool) -> bool {
     let priority = match bytes {
         ..RECORDS_APPEND_BYTES_MIN => return true,
         RECORDS_APPEND_BYTES_MIN..BULK_APPEND_BYTES_MIN => Priority::Control,
+        _ if is_awaited => Priority::Control,
         _ => Priority::Replication,
     };
     // Small entries are written to the journal and to a table, each time with a key.

@@ -202,6 +202,7 @@ impl Coordinator {
                 ResponseError::NotCoordinator
             }
             ProposeError::Unknown => ResponseError::CoordinatorNotAvailable,
+            ProposeError::TooLarge => ResponseError::InvalidCommitOffsetSize,
         }
     }
 

@@ -35,7 +35,7 @@ impl From<ProposeError> for Fault {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::NotLeader { .. } => Fault::NotLeader,
-            ProposeError::Unknown | ProposeError::Closed => Fault::Unknown,
+            ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge => Fault::Unknown,
         }
     }
 }

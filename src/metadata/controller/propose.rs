@@ -52,6 +52,8 @@ pub(in crate::metadata) async fn propose(
         },
         Err(ProposeError::NotLeader { .. }) => Response::NotLeader,
         // The entry of a replica that closes may still be committed by the next leader.
-        Err(ProposeError::Unknown | ProposeError::Closed) => Response::Unknown,
+        Err(ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge) => {
+            Response::Unknown
+        }
     }
 }
