@@ -113,6 +113,13 @@ impl Incoming {
             let error = ResponseError::NotEnoughReplicas;
             return Err(Refused::because(error, lacking.to_string()));
         }
+        if let Some(broker) = partitions.blocking_full_broker(slot) {
+            let reason = format!(
+                "the disk of broker {broker} is full, and no majority of the partition's replicas \
+                 has space: delete topics or records, or enlarge the disk"
+            );
+            return Err(Refused::because(ResponseError::KafkaStorageError, reason));
+        }
         Ok(Incoming {
             topic: Arc::clone(topic),
             replica,

@@ -388,6 +388,20 @@ impl Partitions {
         })
     }
 
+    /// Returns a follower's broker whose full disk leaves the partition without a majority that can
+    /// store records. A record that is appended then would block the deletions behind it.
+    fn blocking_full_broker(&self, slot: &PartitionSlot) -> Option<u32> {
+        let disks = self.metadata.capacity.disks.load();
+        let is_full = |replica: &&ReplicaId| {
+            replica.broker != self.config.node_id
+                && disks.get(&replica.broker).is_some_and(|disk| disk.is_full)
+        };
+        let full = slot.replicas.iter().find(is_full)?;
+        let with_space = slot.replicas.iter().filter(|replica| !is_full(replica));
+        let with_space: Vec<ReplicaId> = with_space.copied().collect();
+        (self.count_alive(&with_space) <= slot.replicas.len() / 2).then_some(full.broker)
+    }
+
     /// Counts those of `replicas` that are on live brokers.
     fn count_alive(&self, replicas: &[ReplicaId]) -> usize {
         let peers = self.peers.borrow();
