@@ -43,18 +43,23 @@ async fn report(broker: Arc<Broker>, request: DescribeDisk) -> Option<DiskReport
         replica_bytes = broker.partitions.run_blocking(sizes).await.ok()?;
     }
     // Measured after the replicas, so that bytes copied in between are not missing from both.
-    let (image, disk) = (broker.metadata.image(), &broker.partitions.disk);
+    let disk = &broker.partitions.disk;
     let room = disk.room();
     let disk = Disk::new(
         room.total.saturating_sub(privileged_bytes(&broker)),
         room.free,
-        config_in_force(&image, &broker.config).balancer_disk_max_load,
+        disk_load_max(&broker),
         disk.refusal().is_some(),
     );
     Some(DiskReport {
         disk,
         replica_bytes,
     })
+}
+
+fn disk_load_max(broker: &Broker) -> f64 {
+    let config = config_in_force(&broker.metadata.image(), &broker.config);
+    config.balancer_disk_max_load
 }
 
 fn privileged_bytes(broker: &Broker) -> u64 {
@@ -95,7 +100,7 @@ pub(crate) fn replica_size(broker: &Broker, topic: &str, index: i32, group: Grou
 pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
     let image = broker.metadata.image();
     PlacementState {
-        disk_load_max: config_in_force(&image, &broker.config).balancer_disk_max_load,
+        disk_load_max: disk_load_max(broker),
         privileged_bytes: privileged_bytes(broker),
         is_emptied: image.is_emptied(broker.config.node_id),
         shortages: broker.metadata.capacity.shortages.load().to_vec(),
