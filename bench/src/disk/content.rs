@@ -2,6 +2,7 @@
 //! is needed to restore the state of the last sync. For appended data that is the old size, for
 //! an overwritten page its old bytes.
 
+use super::allocation::Allocation;
 use super::extents::Extents;
 use super::images::{Images, PAGE_BYTES, Page, SavedPage};
 use super::space::Space;
@@ -30,7 +31,7 @@ pub(super) struct Content {
     /// Pages of `before` that a failed sync marked clean: later syncs don't write them unless
     /// they change again.
     pub(super) lost: BTreeSet<u64>,
-    allocated: Extents,
+    pub(super) allocated: Allocation,
 }
 
 /// Index of the first page that begins at or after `offset`.
@@ -38,27 +39,37 @@ fn page_up(offset: u64) -> u64 {
     offset.div_ceil(PAGE_BYTES)
 }
 
+/// Asks the backing file system which pages of a file are not holes.
+fn pages_with_data(file: &File, size: u64) -> io::Result<Extents> {
+    use rustix::fs::{SeekFrom, seek};
+    let mut pages = Extents::default();
+    let mut offset = 0;
+    while offset < size {
+        let data = match seek(file, SeekFrom::Data(offset)) {
+            Ok(data) => data,
+            Err(Errno::NXIO) => break,
+            Err(error) => return Err(error.into()),
+        };
+        offset = seek(file, SeekFrom::Hole(data))?;
+        pages.insert(data / PAGE_BYTES, page_up(offset));
+    }
+    Ok(pages)
+}
+
 impl Content {
     /// Loads an existing file, which is durable as it is.
     pub(super) fn of(file: &File, space: &Space) -> io::Result<Self> {
-        let size = file.metadata()?.len();
-        let mut allocated = Extents::default();
-        let mut offset = 0;
-        while offset < size {
-            use rustix::fs::{SeekFrom, seek};
-            let data = match seek(file, SeekFrom::Data(offset)) {
-                Ok(data) => data,
-                Err(Errno::NXIO) => break,
-                Err(error) => return Err(error.into()),
-            };
-            offset = seek(file, SeekFrom::Hole(data))?;
-            allocated.insert(data / PAGE_BYTES, page_up(offset));
-        }
+        let metadata = file.metadata()?;
+        let size = metadata.len();
+        let allocated = match space.take_saved(&metadata) {
+            Some(saved) => saved,
+            None => pages_with_data(file, size)?,
+        };
         space.allocate_existing(allocated.pages());
         Ok(Self {
             size,
             durable_size: size,
-            allocated,
+            allocated: Allocation::durable(allocated),
             ..Self::default()
         })
     }
@@ -89,7 +100,7 @@ impl Content {
     /// Allocates space for `offset..end`. Returns the end of what could be allocated.
     fn allocate_for_write(&mut self, offset: u64, end: u64, space: &Space) -> io::Result<u64> {
         let (first, last) = (offset / PAGE_BYTES, page_up(end));
-        let wanted = self.allocated.missing(first, last);
+        let wanted = self.allocated.current().missing(first, last);
         let mut left = space.allocate(wanted);
         if left == wanted {
             self.allocated.insert(first, last);
@@ -97,7 +108,7 @@ impl Content {
         }
         let mut reached = first;
         while reached < last {
-            let missing = self.allocated.missing(reached, reached + 1);
+            let missing = self.allocated.current().missing(reached, reached + 1);
             if missing > left {
                 break;
             }
@@ -111,20 +122,14 @@ impl Content {
         Ok(end.min(reached * PAGE_BYTES))
     }
 
-    fn free(&mut self, first: u64, last: u64, space: &Space) {
-        let pages = self.allocated.pages();
-        self.allocated.remove(first, last);
-        space.free(pages - self.allocated.pages());
-    }
-
     /// Frees the space of a file without a name.
     pub(super) fn free_all(&mut self, space: &Space) {
-        self.free(0, u64::MAX, space);
+        self.allocated.free(0, u64::MAX, space);
     }
 
     /// Number of allocated pages.
     pub(super) fn pages(&self) -> u64 {
-        self.allocated.pages()
+        self.allocated.current().pages()
     }
 
     /// Truncates or extends the file.
@@ -134,7 +139,7 @@ impl Content {
         }
         file.set_len(size)?;
         self.size = size;
-        self.free(page_up(size), u64::MAX, &shared.space);
+        self.allocated.free(page_up(size), u64::MAX, &shared.space);
         Ok(())
     }
 
@@ -154,16 +159,14 @@ impl Content {
         if !(punch || kind.is_empty() || kind == FallocateFlags::ZERO_RANGE) {
             return Err(Errno::OPNOTSUPP.into());
         }
+        if punch {
+            return self.punch(file, offset, end, shared);
+        }
         if !kind.is_empty() && offset < self.size {
             self.save_before_change(file, offset, end.min(self.size), &shared.images)?;
         }
-        if punch {
-            rustix::fs::fallocate(file, mode, offset, length)?;
-            self.free(page_up(offset), end / PAGE_BYTES, &shared.space);
-            return Ok(());
-        }
         let (first, last) = (offset / PAGE_BYTES, page_up(end));
-        let wanted = self.allocated.missing(first, last);
+        let wanted = self.allocated.current().missing(first, last);
         let granted = shared.space.allocate(wanted);
         if granted < wanted {
             shared.space.free(granted);
@@ -178,6 +181,49 @@ impl Content {
             self.size = self.size.max(end);
         }
         Ok(())
+    }
+
+    /// Sets `start..end` to zeros, and frees the pages that are completely in this range.
+    fn punch(&mut self, file: &File, start: u64, end: u64, shared: &Shared) -> io::Result<()> {
+        let (first, last) = (start / PAGE_BYTES, page_up(end.min(self.size)));
+        for pages in self.allocated.current().within(first, last) {
+            let (from, to) = (pages.start * PAGE_BYTES, pages.end * PAGE_BYTES);
+            self.save_before_change(file, from, to, &shared.images)?;
+        }
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        rustix::fs::fallocate(file, mode, start, end - start)?;
+        let committed = (self.allocated).punch(page_up(start), end / PAGE_BYTES, &shared.space);
+        self.discard_old_pages(&committed, &shared.images);
+        Ok(())
+    }
+
+    /// Makes the holes durable whose space the disk has needed since they were punched.
+    pub(super) fn commit_holes(&mut self, shared: &Shared) {
+        let committed = self.allocated.take_committed(shared.space.commits());
+        self.discard_old_pages(&committed, &shared.images);
+    }
+
+    /// Makes zeros the durable content of these pages.
+    fn discard_old_pages(&mut self, pages: &Extents, images: &Images) {
+        for page in pages.iter() {
+            if let Some(before) = self.before.get_mut(&page) {
+                images.release(std::mem::replace(before, SavedPage::Zeros));
+            }
+        }
+    }
+
+    /// The first offset from `offset` on that is in a hole, or in an allocated page if
+    /// `finds_data`, as lseek(2) returns it. The end of the file counts as a hole.
+    pub(super) fn seek(&self, offset: u64, finds_data: bool) -> io::Result<u64> {
+        let page = offset / PAGE_BYTES;
+        let allocated = self.allocated.current().within(page, page_up(self.size));
+        let found = match allocated.first() {
+            _ if offset >= self.size => None,
+            next if finds_data => next.map(|pages| pages.start * PAGE_BYTES),
+            Some(pages) if pages.start == page => Some(pages.end * PAGE_BYTES),
+            _ => Some(offset),
+        };
+        Ok(found.ok_or(Errno::NXIO)?.clamp(offset, self.size))
     }
 
     /// Saves the pages of `start..end` before they change.
@@ -213,7 +259,9 @@ impl Content {
     }
 
     /// Makes all written data durable, except pages that a failed sync marked clean.
-    pub(super) fn sync(&mut self, images: &Images) -> io::Result<()> {
+    pub(super) fn sync(&mut self, shared: &Shared) -> io::Result<()> {
+        let images = &shared.images;
+        self.allocated.sync(&shared.space);
         self.lost.split_off(&page_up(self.size));
         let kept = (self.size % PAGE_BYTES) as usize;
         if let Some(last) = self.before.get_mut(&(self.size / PAGE_BYTES))

@@ -1,9 +1,10 @@
 //! Stores the set of a file's allocated pages as ranges.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Disjoint ranges of pages that don't touch: start to end (exclusive).
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Extents {
     ranges: BTreeMap<u64, u64>,
     pages: u64,
@@ -26,6 +27,34 @@ impl Extents {
             .map(|(from, to)| (*to).min(end).saturating_sub((*from).max(start)))
             .sum();
         wanted - present
+    }
+
+    /// The parts of `start..end` that are in the set, in ascending order.
+    pub(super) fn within(&self, start: u64, end: u64) -> Vec<Range<u64>> {
+        let before = self.ranges.range(..start).next_back();
+        (before.into_iter())
+            .chain(self.ranges.range(start..end.max(start)))
+            .map(|(from, to)| (*from).max(start)..(*to).min(end))
+            .filter(|range| !range.is_empty())
+            .collect()
+    }
+
+    pub(super) fn contains(&self, page: u64) -> bool {
+        self.last_starting_by(page).is_some_and(|(_, to)| page < to)
+    }
+
+    /// The pages of this set that are not in `other`.
+    pub(super) fn without(&self, other: &Extents) -> Extents {
+        let mut rest = self.clone();
+        for (start, end) in &other.ranges {
+            rest.remove(*start, *end);
+        }
+        rest
+    }
+
+    /// All pages, in ascending order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = u64> {
+        self.ranges.iter().flat_map(|(start, end)| *start..*end)
     }
 
     /// Adds `start..end`.
@@ -100,6 +129,9 @@ mod tests {
             }
             let missing = (from..from + length).filter(|page| !model.contains(page)).count();
             prop_assert_eq!(extents.missing(from, from + length), missing as u64);
+            let within = extents.within(from, from + length).into_iter().flatten();
+            prop_assert!(within.eq(model.range(from..from + length).copied()));
+            prop_assert_eq!(extents.contains(from), model.contains(&from));
             let mut ends = None;
             for (start, end) in &extents.ranges {
                 prop_assert!(start < end && ends.is_none_or(|last| last < start));

@@ -30,6 +30,7 @@ pub(super) struct Control {
     pub(super) sync_delay: Mutex<Duration>,
     pub(super) device: Mutex<Device>,
     pub(super) fail_syncs: AtomicBool,
+    pub(super) refuse_holes: AtomicBool,
     pub(super) syncs: AtomicU64,
     pub(super) bytes_written: AtomicU64,
     pub(super) space: Arc<Space>,
@@ -99,24 +100,30 @@ impl FileSystem {
         }
         *on = false;
         let mut tree = self.tree.lock();
-        let mut changed: Vec<(PathBuf, Arc<FileNode>)> = Vec::new();
+        let mut files: Vec<(PathBuf, Arc<FileNode>)> = Vec::new();
         for (id, node) in &tree.nodes {
             if let NodeKind::File(file) = &node.kind
                 && (!node.names.is_empty() || node.remembered > 0)
-                && !file.with(|content| content.is_durable())
             {
-                changed.push((tree.path(*id), Arc::clone(file)));
+                files.push((tree.path(*id), Arc::clone(file)));
             }
         }
         // Sorted by path, so that a seed always gives the same result.
-        changed.sort_by(|one, other| one.0.cmp(&other.0));
+        files.sort_by(|one, other| one.0.cmp(&other.0));
         let mut loss = Loss::default();
-        for (path, file) in changed {
+        for (path, file) in files {
             let backing = file.backing(&path)?;
             let images = &self.shared.images;
             let torn = self.options.torn;
-            loss.bytes += file.with(|content| content.revert(&backing, images, torn, chance))?;
-            loss.files += 1;
+            let allocated = file.with(|content| {
+                content.commit_holes(&self.shared);
+                if !content.is_durable() {
+                    loss.bytes += content.revert(&backing, images, torn, chance)?;
+                    loss.files += 1;
+                }
+                content.allocated_after_revert(&backing, torn)
+            })?;
+            self.shared.space.save(&backing.metadata()?, allocated);
         }
         loss.names = tree.revert_names()?;
         remove_hidden(&self.root)?;
@@ -330,7 +337,19 @@ impl FileSystem {
         let _power = self.power()?;
         let file = self.tree.lock().file(id)?;
         let backing = file.open_file()?;
+        if mode.contains(FallocateFlags::PUNCH_HOLE)
+            && self.control.refuse_holes.load(Ordering::Relaxed)
+        {
+            return Err(Errno::OPNOTSUPP.into());
+        }
         file.with(|content| content.allocate(&backing, mode, offset, length, &self.shared))
+    }
+
+    /// Finds the next data or hole of a file.
+    pub(super) fn seek(&self, id: u64, offset: u64, finds_data: bool) -> io::Result<u64> {
+        let _power = self.power()?;
+        let file = self.tree.lock().file(id)?;
+        file.with(|content| content.seek(offset, finds_data))
     }
 
     pub(super) fn sync(&self, id: u64) -> io::Result<()> {
@@ -341,7 +360,7 @@ impl FileSystem {
             file.with(|content| content.fail_sync(&backing, &self.shared.images))?;
             return Err(Errno::IO.into());
         }
-        file.with(|content| content.sync(&self.shared.images))?;
+        file.with(|content| content.sync(&self.shared))?;
         self.control.syncs.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
@@ -375,7 +394,7 @@ impl FileSystem {
         let mut folders = Vec::new();
         for (id, node) in &tree.nodes {
             match &node.kind {
-                NodeKind::File(file) => file.with(|content| content.sync(&self.shared.images))?,
+                NodeKind::File(file) => file.with(|content| content.sync(&self.shared))?,
                 NodeKind::Folder(_) => folders.push(*id),
                 NodeKind::Other => {}
             }

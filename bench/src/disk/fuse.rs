@@ -7,8 +7,8 @@ use super::images::PAGE_BYTES;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
     InitFlags, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
+    Request, TimeOrNow, WriteFlags,
 };
 use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
@@ -32,6 +32,9 @@ const WRITE_BYTES_MAX: u32 = 1 << 20;
 
 /// Limit for the kernel's background requests, such as read-ahead.
 const BACKGROUND_MAX: u16 = 64;
+
+/// `whence` of lseek(2). The kernel forwards only this and `SEEK_HOLE`.
+const SEEK_DATA: i32 = 3;
 
 /// Constant, because node ids are not reused.
 const GENERATION: Generation = Generation(0);
@@ -418,6 +421,22 @@ impl Filesystem for FuseHandler {
             reply,
             self.file_system.fallocate(ino.0, mode, offset, length),
         );
+    }
+
+    fn lseek(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        // A negative offset becomes one beyond the end, for which the error is the same.
+        match (self.file_system).seek(ino.0, offset as u64, whence == SEEK_DATA) {
+            Ok(found) => reply.offset(found as i64),
+            Err(error) => reply.error(error.into()),
+        }
     }
 
     fn getxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: u32, reply: fuser::ReplyXattr) {

@@ -9,12 +9,18 @@
 //! Appended data needs no old content. Old pages are stored in a file; memory use is about 40
 //! bytes for each page that is overwritten between two syncs, and a node for each file.
 //!
+//! Space is counted in pages, as `st_blocks` and statfs(2) report it. Preallocation and holes
+//! (fallocate(2)) become durable with a sync of their file. Holes also become durable when the
+//! disk needs their space, because a file system commits its journal before it reuses blocks.
+//!
 //! Limits of the simulation: a sync, and each write with `O_SYNC`, makes the whole file
 //! durable; sync(2) and syncfs(2) do nothing, because FUSE does not forward them; mode, owner
 //! and times are durable immediately; extended attributes are not supported. If the process
 //! that owns the disk is killed, the backing directory keeps the current state, as if
 //! everything had been synced.
 
+#[cfg(target_os = "linux")]
+mod allocation;
 #[cfg(target_os = "linux")]
 mod content;
 #[cfg(target_os = "linux")]

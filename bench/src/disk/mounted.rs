@@ -169,8 +169,13 @@ impl Disk {
         self.control.fail_syncs.store(fail, Ordering::Relaxed);
     }
 
+    /// Makes hole punching fail with EOPNOTSUPP, as on file systems that don't support it.
+    pub fn refuse_holes(&self, refuse: bool) {
+        self.control.refuse_holes.store(refuse, Ordering::Relaxed);
+    }
+
     /// Limits the capacity, rounded down to whole pages. `None`: the free space of the backing
-    /// file system. Files use space when they are written.
+    /// file system. Files use space when they are written or preallocated.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.control.space.set_capacity(bytes);
     }

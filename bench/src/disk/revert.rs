@@ -3,6 +3,7 @@
 
 use super::Torn;
 use super::content::{Content, read_to_end};
+use super::extents::Extents;
 use super::images::{Images, PAGE_BYTES, SavedPage};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -33,6 +34,28 @@ impl Content {
         }
         file.set_len(revert.size)?;
         Ok(revert.bytes)
+    }
+
+    /// The pages that are allocated after [`Content::revert`]. A page whose allocation changed
+    /// since the last sync is allocated if it has data. If it has none, a torn file loses it,
+    /// and any other file gets its synced state back.
+    pub(super) fn allocated_after_revert(&self, file: &File, torn: Torn) -> io::Result<Extents> {
+        let (current, synced) = (self.allocated.current(), self.allocated.synced());
+        let mut left = synced.clone();
+        if torn == Torn::No {
+            return Ok(left);
+        }
+        let (added, freed) = (current.without(synced), synced.without(current));
+        for page in added.iter().chain(freed.iter()) {
+            let mut bytes = [0; PAGE_BYTES as usize];
+            read_to_end(file, &mut bytes, page * PAGE_BYTES)?;
+            if bytes == [0; PAGE_BYTES as usize] {
+                left.remove(page, page + 1);
+            } else {
+                left.insert(page, page + 1);
+            }
+        }
+        Ok(left)
     }
 }
 
@@ -76,6 +99,9 @@ impl Revert<'_> {
             let start = page * PAGE_BYTES;
             let cut_off = shortened && self.size == then && start + PAGE_BYTES > now;
             let only_old = cut_off || self.content.lost.contains(page);
+            // A hole is a change of metadata, which is not torn within a page.
+            let is_allocated = self.content.allocated.current().contains(*page);
+            let unit = if is_allocated { unit } else { PAGE_BYTES };
             let mut mixed = images.load(before)?;
             let mut new = [0; PAGE_BYTES as usize];
             read_to_end(self.file, &mut new, start)?;

@@ -1,16 +1,35 @@
 //! Capacity and used space of a disk, in pages.
 
+use super::extents::Extents;
 use super::images::PAGE_BYTES;
 use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 
 /// Shared by all files of a disk.
 #[derive(Debug, Default)]
-pub(super) struct Space(Mutex<Usage>);
+pub(super) struct Space {
+    usage: Mutex<Usage>,
+    /// Allocated pages of each file while the power is off.
+    saved: Mutex<HashMap<FileVersion, Extents>>,
+}
+
+/// Inode, size and modification time of a backing file. A file that is changed while the power
+/// is off gets another version.
+type FileVersion = (u64, u64, i64, i64);
+
+fn version(file: &Metadata) -> FileVersion {
+    (file.ino(), file.len(), file.mtime(), file.mtime_nsec())
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     used: u64,
     capacity: Option<u64>,
+    /// Free pages that come from holes which are not durable yet.
+    uncommitted: u64,
+    commits: u64,
 }
 
 impl Usage {
@@ -25,39 +44,76 @@ impl Usage {
 impl Space {
     /// Sets the capacity; `None`: unlimited.
     pub(super) fn set_capacity(&self, bytes: Option<u64>) {
-        self.0.lock().capacity = bytes.map(|bytes| bytes / PAGE_BYTES);
+        self.usage.lock().capacity = bytes.map(|bytes| bytes / PAGE_BYTES);
     }
 
     /// Allocates up to `wanted` pages. Returns how many were free.
     pub(super) fn allocate(&self, wanted: u64) -> u64 {
-        let mut usage = self.0.lock();
+        let mut usage = self.usage.lock();
         let granted = wanted.min(usage.available());
         usage.used += granted;
+        if usage.available() < usage.uncommitted {
+            usage.uncommitted = 0;
+            usage.commits += 1;
+        }
         granted
     }
 
     /// Allocates pages for existing files, even beyond the capacity.
     pub(super) fn allocate_existing(&self, pages: u64) {
-        self.0.lock().used += pages;
+        self.usage.lock().used += pages;
     }
 
     /// Frees pages.
     pub(super) fn free(&self, pages: u64) {
-        let mut usage = self.0.lock();
+        let mut usage = self.usage.lock();
         usage.used = usage
             .used
             .checked_sub(pages)
             .expect("pages are given back once");
     }
 
+    /// Frees the pages of a hole that is not durable yet. Returns [`Space::commits`].
+    pub(super) fn free_uncommitted(&self, pages: u64) -> u64 {
+        let mut usage = self.usage.lock();
+        usage.used = (usage.used.checked_sub(pages)).expect("pages are given back once");
+        usage.uncommitted += pages;
+        usage.commits
+    }
+
+    /// Records that a sync made holes durable, which were punched when [`Space::commits`] was
+    /// `punched_in`.
+    pub(super) fn commit(&self, pages: u64, punched_in: u64) {
+        let mut usage = self.usage.lock();
+        if usage.commits == punched_in {
+            usage.uncommitted -= pages;
+        }
+    }
+
+    /// How often all holes became durable because their space was needed.
+    pub(super) fn commits(&self) -> u64 {
+        self.usage.lock().commits
+    }
+
+    /// Saves the pages that a power cut leaves of a backing file.
+    pub(super) fn save(&self, file: &Metadata, pages: Extents) {
+        self.saved.lock().insert(version(file), pages);
+    }
+
+    /// Returns the saved pages of a backing file, unless it has changed since the power cut.
+    pub(super) fn take_saved(&self, file: &Metadata) -> Option<Extents> {
+        self.saved.lock().remove(&version(file))
+    }
+
     /// Resets the used space before the disk is loaded again.
     pub(super) fn clear(&self) {
-        self.0.lock().used = 0;
+        let mut usage = self.usage.lock();
+        (usage.used, usage.uncommitted) = (0, 0);
     }
 
     /// Capacity and free pages; `None` without a capacity.
     pub(super) fn limit(&self) -> Option<(u64, u64)> {
-        let usage = *self.0.lock();
+        let usage = *self.usage.lock();
         Some((usage.capacity?, usage.available()))
     }
 }

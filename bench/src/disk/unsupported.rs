@@ -49,6 +49,11 @@ impl Disk {
         match self.0 {}
     }
 
+    /// Makes hole punching fail.
+    pub fn refuse_holes(&self, _refuse: bool) {
+        match self.0 {}
+    }
+
     /// Limits the capacity.
     pub fn set_capacity(&self, _bytes: Option<u64>) {
         match self.0 {}

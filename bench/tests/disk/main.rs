@@ -3,6 +3,7 @@
 
 mod bytes;
 mod faults;
+mod holes;
 mod mapped;
 mod model;
 mod names;
