@@ -12,7 +12,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat soak programs trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-long compat soak ageing programs trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -40,6 +40,10 @@ compat: build
 # Half an hour of random faults; the tests have some seconds of it.
 soak: build
 	TEST_PROGRAM=$(DRAVE) DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) cargo test --locked --workspace --test faults soak
+
+# An hour of retention, compaction and faults on small disks; requires root. MINUTES= and SEED= change duration and seed.
+ageing: build
+	$(DRAVE) bench durability --scenario ageing --ageing-seconds $$((60 * $(or $(MINUTES),60))) $(if $(SEED),--seed $(SEED)) --report target/ageing
 
 # Kafka Streams, Connect, Flink and others, unmodified; brokers are killed meanwhile with PROGRAMS=--kill-brokers.
 programs: build

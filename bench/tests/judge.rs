@@ -528,6 +528,11 @@ fn every_defect_is_found_in_a_history_of_many_parts() {
         FindingKind::ReadableTooLate,
         FindingKind::DeletedKeyCameBack,
         FindingKind::DeletionMissed,
+        // Only the checker of the `ageing` scenario reports these.
+        FindingKind::NotServed,
+        FindingKind::DeletedWithoutCause,
+        FindingKind::Stalled,
+        FindingKind::BrokerExited,
     ];
     let mut expected = FindingKind::ALL.to_vec();
     expected.retain(|kind| !elsewhere.contains(kind));

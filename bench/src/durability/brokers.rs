@@ -48,11 +48,15 @@ pub(super) struct FaultInjection {
     pub(super) links: Option<u64>,
     /// Puts the data of each broker on a disk that can fail, with these options.
     pub(super) disks: Option<Options>,
+    /// Capacity of these disks; `None`: unlimited.
+    pub(super) disk_bytes: Option<u64>,
+    /// The broker whose disk does not support hole punching.
+    pub(super) without_holes: Option<u32>,
     /// Gives each broker a wall clock that can jump.
     pub(super) clocks: bool,
     /// Puts a proxy between clients and each broker. Holds the seed for what happens to requests.
     pub(super) requests: Option<u64>,
-    /// Has brokers look for compacted logs to clean all the time.
+    /// Has brokers look for compacted logs to clean, and for expired records, all the time.
     pub(super) cleaning: bool,
     /// Brokers besides the usual [`BROKERS`].
     pub(super) more_brokers: u32,
@@ -90,7 +94,10 @@ impl Brokers {
             }
             if let Some(options) = fault_injection.disks {
                 let at = config.folder.join("mount");
-                brokers.disks.push(disk(&config.folder, &at, options)?);
+                let disk = disk(&config.folder, &at, options)?;
+                disk.set_capacity(fault_injection.disk_bytes);
+                disk.refuse_holes(fault_injection.without_holes == Some(config.id));
+                brokers.disks.push(disk);
                 config.data = at.join("data");
             }
             if let Some(seed) = fault_injection.requests {
@@ -275,7 +282,7 @@ impl Brokers {
     /// Has a stopped cluster go on from what its disks have, whatever state they were put back in. Returns what the last
     /// broker was told; nothing if the implementation needs no such step.
     pub(super) fn restore(&self) -> anyhow::Result<Option<String>> {
-        if !matches!(self.implementation, Implementation::Drave) {
+        if !matches!(self.implementation, Implementation::Drave { .. }) {
             return Ok(None);
         }
         let run = |id: u32, way: &str, more: &[PathBuf]| {

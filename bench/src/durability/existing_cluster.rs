@@ -121,6 +121,7 @@ impl ExistingCluster {
             consumers::read_back(&admin, topic, "the cluster", None, &expected_ends(&history))
                 .await;
         Ok(ScenarioOutcome {
+            verdict: None,
             history,
             notes,
             broken_off: None,

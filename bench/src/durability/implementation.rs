@@ -11,14 +11,19 @@ use anyhow::{Context, ensure};
 const HEAP: &str = "1g";
 /// `log.cleaner.backoff.ms` for scenarios with a compacted topic.
 const CLEANER_BACKOFF_MS: u32 = 50;
+/// `log.retention.check.interval.ms` in the same scenarios.
+const RETENTION_CHECK_MS: u32 = 500;
 /// Any 16 bytes in Kafka's base64 format; the clusters exist only during a scenario.
 const KAFKA_CLUSTER_ID: &str = "ZHJhdmUtZHVyYWJsZS1iZQ";
 
 /// A Kafka implementation that scenarios can start.
 #[derive(Clone, Debug)]
 pub enum Implementation {
-    /// This executable.
-    Drave,
+    /// drave.
+    Drave {
+        /// The binary of the brokers; `None`: this executable.
+        program: Option<PathBuf>,
+    },
     /// Apache Kafka 4 in KRaft mode; every node is broker and controller.
     Kafka {
         /// Folder with Kafka's jars.
@@ -45,7 +50,8 @@ pub(super) struct BrokerConfig {
     pub(super) folder: PathBuf,
     /// Data directory.
     pub(super) data: PathBuf,
-    /// Whether the broker looks for compacted logs to clean every [`CLEANER_BACKOFF_MS`].
+    /// Whether the broker looks for compacted logs to clean every [`CLEANER_BACKOFF_MS`], and for
+    /// expired records every [`RETENTION_CHECK_MS`].
     pub(super) cleans: bool,
 }
 
@@ -53,7 +59,10 @@ impl Implementation {
     /// Name and version for reports.
     pub fn name(&self) -> String {
         match self {
-            Implementation::Drave => format!("drave {}", env!("CARGO_PKG_VERSION")),
+            Implementation::Drave { program } => match program {
+                Some(program) => program.display().to_string(),
+                None => format!("drave {}", env!("CARGO_PKG_VERSION")),
+            },
             Implementation::Kafka { libs, fsync } => {
                 let version = kafka_version(libs).unwrap_or_default();
                 let fsync = if *fsync { ", fsync" } else { "" };
@@ -65,7 +74,7 @@ impl Implementation {
     /// Settings that differ from the defaults and affect the results.
     pub fn settings(&self) -> String {
         match self {
-            Implementation::Drave => String::new(),
+            Implementation::Drave { .. } => String::new(),
             Implementation::Kafka { fsync, .. } => {
                 let settings = kafka_settings(*fsync);
                 let settings: Vec<&str> = settings.lines().collect();
@@ -77,7 +86,7 @@ impl Implementation {
     /// Load before the first measurement and fault: a JVM has to compile its hot code.
     pub(super) fn warm_up(&self) -> Duration {
         match self {
-            Implementation::Drave => Duration::ZERO,
+            Implementation::Drave { .. } => Duration::ZERO,
             Implementation::Kafka { .. } => Duration::from_secs(15),
         }
     }
@@ -91,7 +100,7 @@ impl Implementation {
     /// Time limit for the start of a cluster, in seconds.
     pub(super) fn start_seconds(&self) -> u64 {
         match self {
-            Implementation::Drave => 30,
+            Implementation::Drave { .. } => 30,
             Implementation::Kafka { .. } => 120,
         }
     }
@@ -137,8 +146,9 @@ impl Implementation {
         all: &[BrokerConfig],
     ) -> anyhow::Result<Vec<OsString>> {
         match self {
-            Implementation::Drave => {
-                let program = std::env::current_exe().context("this program's own path")?;
+            Implementation::Drave { program } => {
+                let program = program.clone().map_or_else(std::env::current_exe, Ok);
+                let program = program.context("this program's own path")?;
                 let peers: Vec<String> = all
                     .iter()
                     .map(|config| format!("{}@{}", config.id, config.peer))
@@ -159,6 +169,9 @@ impl Implementation {
                 );
                 if config.cleans {
                     command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());
+                    let interval =
+                        format!("--log-retention-check-interval-ms={RETENTION_CHECK_MS}");
+                    command.push(interval.into());
                 }
                 Ok(command)
             }
@@ -232,6 +245,7 @@ fn kafka_properties(config: &BrokerConfig, all: &[BrokerConfig], fsync: bool) ->
     );
     if config.cleans {
         text += &format!("log.cleaner.backoff.ms={CLEANER_BACKOFF_MS}\n");
+        text += &format!("log.retention.check.interval.ms={RETENTION_CHECK_MS}\n");
     }
     text + &kafka_settings(fsync)
 }

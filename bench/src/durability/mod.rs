@@ -5,9 +5,10 @@
 //! with simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`]
 //! tests a running cluster whose faults the user injects. `producers`, `transactions`,
 //! `transformers`, `sharers` and `consumers` record what they write and read; `admins` and `committers` contend for
-//! topics and committed offsets.
+//! topics and committed offsets. [`Ageing`] has its own load and checker.
 
 mod admins;
+mod ageing;
 mod brokers;
 mod caller;
 mod chaos;
@@ -27,6 +28,7 @@ mod transactions;
 mod transformers;
 mod wall_clock;
 
+pub use ageing::Ageing;
 pub use chaos::{Application, Chaos, ChaosOutcome};
 pub use clients::Load;
 pub use existing_cluster::ExistingCluster;

@@ -59,7 +59,7 @@ impl Counters {
         }
     }
 
-    fn count(&self, partition: usize, records: usize, now_us: u64) {
+    pub(super) fn count(&self, partition: usize, records: usize, now_us: u64) {
         self.acknowledged
             .fetch_add(records as u64, Ordering::Relaxed);
         let last = self.last_us[partition].swap(now_us, Ordering::Relaxed);

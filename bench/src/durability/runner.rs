@@ -14,7 +14,8 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, sleep};
 
-use super::brokers::{BROKERS, Brokers};
+use super::ageing::Ageing;
+use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::clients::{Clients, Load};
 use super::clock::Clock;
 use super::committers;
@@ -25,6 +26,7 @@ use super::progress::Progress;
 use super::scenario::Scenario;
 use super::sharers::ShareGroup;
 use super::testbed::Testbed;
+use crate::judge::Verdict;
 use crate::load::{self, ProduceLoad};
 use drave_client::{Cluster, ProducerConfig, check, str_bytes, topic_name};
 
@@ -49,6 +51,8 @@ pub struct Runner {
     pub torn: Torn,
     /// What a power cut leaves of unsynced directory entries.
     pub names: NamesPolicy,
+    /// Size of the `ageing` scenario, which ignores `load` and `rounds`.
+    pub ageing: Ageing,
 }
 
 /// Result of a scenario.
@@ -56,6 +60,8 @@ pub struct Runner {
 pub struct ScenarioOutcome {
     /// Input of the judge.
     pub history: History,
+    /// Findings of a scenario that has its own checker. Its history is not for the judge.
+    pub verdict: Option<Verdict>,
     /// Notes for the report.
     pub notes: Vec<String>,
     /// Why the scenario ended early, if it did. The history covers the time until then.
@@ -91,6 +97,11 @@ impl Runner {
             torn: self.torn,
             names: self.names,
         });
+        if scenario == Scenario::Ageing {
+            return self
+                .run_ageing(fault_injection, seed, &folder, progress)
+                .await;
+        }
         fault_injection.cleaning = load.compacted;
         let mut brokers = Brokers::start(&self.implementation, &folder, fault_injection).await?;
         let bootstrap = brokers.bootstrap();
@@ -172,8 +183,31 @@ impl Runner {
         progress.fault("");
         Ok(ScenarioOutcome {
             history,
+            verdict: None,
             notes: std::mem::take(&mut testbed.notes),
             broken_off: read.err().map(|error| format!("{error:#}")),
+        })
+    }
+
+    async fn run_ageing(
+        &self,
+        mut fault_injection: FaultInjection,
+        seed: u64,
+        folder: &Path,
+        progress: &Progress,
+    ) -> anyhow::Result<ScenarioOutcome> {
+        fault_injection.cleaning = true;
+        fault_injection.disk_bytes = Some(self.ageing.disk_bytes);
+        fault_injection.without_holes = self.seed.is_multiple_of(3).then_some(BROKERS);
+        let mut brokers = Brokers::start(&self.implementation, folder, fault_injection).await?;
+        let mut aged = self.ageing.run(&mut brokers, seed, progress).await?;
+        let note = |id| format!("the disk of broker {id} does not support hole punching");
+        aged.notes.extend(fault_injection.without_holes.map(note));
+        Ok(ScenarioOutcome {
+            history: aged.history,
+            verdict: Some(aged.verdict),
+            notes: aged.notes,
+            broken_off: None,
         })
     }
 

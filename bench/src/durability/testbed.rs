@@ -235,27 +235,35 @@ impl FlippedBit {
 
 /// Waits until every partition of a topic, and of the internal ones, has a leader and all replicas are in sync.
 pub(super) async fn wait_in_sync(cluster: &Cluster, topic: &str) -> anyhow::Result<()> {
+    wait_topics_in_sync(cluster, |name| name == topic).await
+}
+
+/// The same for all topics whose names `is_wanted` accepts.
+pub(super) async fn wait_topics_in_sync(
+    cluster: &Cluster,
+    is_wanted: impl Fn(&str) -> bool,
+) -> anyhow::Result<()> {
     let deadline = Instant::now() + SYNC_TIMEOUT;
+    let first_behind = |topic: &MetadataResponseTopic| {
+        let name = topic.name.as_ref()?.as_str();
+        let behind = topic.partitions.iter().find(|partition| {
+            *partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
+        })?;
+        let in_sync: Vec<i32> = behind.isr_nodes.iter().map(|id| id.0).collect();
+        (topic.is_internal || is_wanted(name))
+            .then(|| format!("{name}-{} has the ISR {in_sync:?}", behind.partition_index))
+    };
     loop {
-        let metadata = cluster.metadata(None, false).await;
-        let behind = metadata.map_or(usize::MAX, |metadata| {
-            let is_waited_for = |it: &&MetadataResponseTopic| {
-                it.is_internal || it.name.as_ref().is_some_and(|name| name.as_str() == topic)
-            };
-            let topics = metadata.topics.iter().filter(is_waited_for);
-            let partitions = topics.flat_map(|topic| &topic.partitions);
-            let behind = partitions.filter(|partition| {
-                *partition.leader_id < 0
-                    || partition.isr_nodes.len() < partition.replica_nodes.len()
-            });
-            behind.count()
-        });
-        if behind == 0 {
+        let behind = match cluster.metadata(None, false).await {
+            Ok(metadata) => metadata.topics.iter().find_map(first_behind),
+            Err(error) => Some(error.to_string()),
+        };
+        let Some(behind) = behind else {
             return Ok(());
-        }
+        };
         ensure!(
             Instant::now() < deadline,
-            "replicas are not in sync after {} s",
+            "replicas are not in sync after {} s: {behind}",
             SYNC_TIMEOUT.as_secs()
         );
         sleep(PAUSE).await;

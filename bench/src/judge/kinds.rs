@@ -76,11 +76,19 @@ pub enum FindingKind {
     Undecided,
     /// Counts contradictions.
     BrokenHistory,
+    /// Counts records.
+    NotServed,
+    /// Counts records.
+    DeletedWithoutCause,
+    /// Counts topics, replicas and recoveries from faults.
+    Stalled,
+    /// Counts exits.
+    BrokerExited,
 }
 
 impl FindingKind {
     /// All kinds, in the order of the report.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 39] = [
         Self::AcknowledgedAndLost,
         Self::AcknowledgedAtAnotherOffset,
         Self::Duplicated,
@@ -116,6 +124,10 @@ impl FindingKind {
         Self::StaleMetadata,
         Self::Undecided,
         Self::BrokenHistory,
+        Self::NotServed,
+        Self::DeletedWithoutCause,
+        Self::Stalled,
+        Self::BrokerExited,
     ];
 
     /// Short name for tables.
@@ -156,6 +168,10 @@ impl FindingKind {
             Self::StaleMetadata => "stale metadata",
             Self::Undecided => "undecided",
             Self::BrokenHistory => "broken history",
+            Self::NotServed => "not served",
+            Self::DeletedWithoutCause => "deleted without cause",
+            Self::Stalled => "stalled",
+            Self::BrokerExited => "broker exited",
         }
     }
 
@@ -257,6 +273,16 @@ impl FindingKind {
             Self::BrokenHistory => {
                 "The history contradicts itself, so the benchmark that wrote it is at fault."
             }
+            Self::NotServed => {
+                "A replica does not serve an acknowledged record at or above its log start offset."
+            }
+            Self::DeletedWithoutCause => {
+                "The log start offset passed a record that neither retention nor DeleteRecords allowed to delete."
+            }
+            Self::Stalled => {
+                "A request, an election or the recovery from a fault failed or did not complete within minutes."
+            }
+            Self::BrokerExited => "A broker exited although no fault was injected.",
         }
     }
 }

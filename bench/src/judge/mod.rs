@@ -87,9 +87,9 @@ use crate::record::RecordId;
 use index::{Index, SentRecord, describe_record};
 use log::{Log, describe_all};
 use transactions::{Presence, Transactions};
-use verdict::Findings;
 
 pub use kinds::FindingKind;
+pub(crate) use verdict::Findings;
 pub use verdict::{Counts, Finding, SAMPLES_MAX, Verdict};
 pub use visibility::READABLE_US_MAX;
 

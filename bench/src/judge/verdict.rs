@@ -27,7 +27,8 @@ impl Verdict {
     }
 }
 
-/// Number of records, transactions and operations in a history. Each record counts once.
+/// Number of records, transactions and operations in a history. Each record counts once; only the
+/// `ageing` scenario counts a record each time it is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Records that producers sent.
@@ -80,11 +81,11 @@ pub struct Finding {
 
 /// Collects findings.
 #[derive(Debug, Default)]
-pub(super) struct Findings(BTreeMap<(bool, FindingKind), Finding>);
+pub(crate) struct Findings(BTreeMap<(bool, FindingKind), Finding>);
 
 impl Findings {
     /// Counts a violation; `sample` is only called for the first [`SAMPLES_MAX`].
-    pub(super) fn violation(&mut self, kind: FindingKind, sample: impl FnOnce() -> String) {
+    pub(crate) fn violation(&mut self, kind: FindingKind, sample: impl FnOnce() -> String) {
         self.add(kind, true, sample);
     }
 
@@ -107,7 +108,7 @@ impl Findings {
     }
 
     /// Returns the findings in the order of [`FindingKind`].
-    pub(super) fn verdict(self, counts: Counts) -> Verdict {
+    pub(crate) fn verdict(self, counts: Counts) -> Verdict {
         let (violations, tolerated): (Vec<_>, Vec<_>) =
             (self.0.into_iter()).partition(|((promised, _), _)| *promised);
         let findings = |pairs: Vec<(_, Finding)>| pairs.into_iter().map(|(_, it)| it).collect();

@@ -1,10 +1,11 @@
 //! Command-line arguments of `drave bench durability`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drave_bench::disk::{NamesPolicy, Torn};
-use drave_bench::durability::{Implementation, Load, Runner, Scenario};
+use drave_bench::durability::{Ageing, Implementation, Load, Runner, Scenario};
 
 use crate::cli::output::OutputArgs;
 use crate::cli::profile::addresses;
@@ -20,6 +21,9 @@ pub(in crate::cli) struct DurabilityArgs {
         conflicts_with = "bootstrap"
     )]
     pub(super) target: Vec<Target>,
+    /// The binary for the brokers of the target drave, such as an earlier version [default: this one]
+    #[arg(long, value_name = "FILE", conflicts_with = "bootstrap")]
+    program: Option<PathBuf>,
     /// Folder of Apache Kafka's jars
     #[arg(
         long,
@@ -88,10 +92,19 @@ pub(in crate::cli) struct DurabilityArgs {
     /// Compact the topic, in every scenario: records get keys, and all producers are idempotent
     #[arg(long)]
     compacted: bool,
+    /// Duration of the scenario ageing, without its final reads
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    ageing_seconds: u64,
+    /// Capacity of each broker's disk in the scenario ageing
+    #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(128..=1 << 20))]
+    ageing_disk_mib: u64,
+    /// Write rate in the scenario ageing
+    #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    ageing_mib_per_second: u64,
     /// Folder for the report
     #[arg(long, value_name = "DIR", default_value = "durability-report")]
     pub(super) report: PathBuf,
-    /// Save the history of each scenario next to the report, for `drave bench judge`
+    /// Save the history of each scenario except ageing next to the report, for `drave bench judge`
     #[arg(long)]
     pub(super) histories: bool,
     /// Folder for the brokers' data and logs, kept [default: a temporary one]
@@ -149,7 +162,7 @@ impl DurabilityArgs {
     /// Runs the scenarios on brokers of this kind.
     pub(super) fn runner(&self, target: Target, seed: u64) -> Runner {
         Runner {
-            implementation: target.implementation(&self.kafka_libs),
+            implementation: self.implementation(target),
             load: self.load(),
             rounds: self.rounds,
             seed,
@@ -162,6 +175,23 @@ impl DurabilityArgs {
                 NamesPolicy::LostUnlessSynced
             } else {
                 NamesPolicy::Durable
+            },
+            ageing: Ageing {
+                duration: Duration::from_secs(self.ageing_seconds),
+                disk_bytes: self.ageing_disk_mib << 20,
+                bytes_per_second: self.ageing_mib_per_second << 20,
+            },
+        }
+    }
+
+    fn implementation(&self, target: Target) -> Implementation {
+        match target {
+            Target::Drave => Implementation::Drave {
+                program: self.program.clone(),
+            },
+            Target::Kafka | Target::KafkaFsync => Implementation::Kafka {
+                libs: self.kafka_libs.clone(),
+                fsync: target == Target::KafkaFsync,
             },
         }
     }
@@ -176,16 +206,6 @@ impl DurabilityArgs {
 }
 
 impl Target {
-    fn implementation(self, libs: &Path) -> Implementation {
-        match self {
-            Target::Drave => Implementation::Drave,
-            Target::Kafka | Target::KafkaFsync => Implementation::Kafka {
-                libs: libs.to_owned(),
-                fsync: self == Target::KafkaFsync,
-            },
-        }
-    }
-
     /// Name on the command line.
     pub(super) fn name(self) -> String {
         let value = self.to_possible_value().expect("none is skipped");

@@ -144,14 +144,14 @@ impl Benchmark<'_> {
         std::fs::write(&page, html(&self.report)).with_context(|| format!("{}", page.display()))
     }
 
-    /// Saves the history if `--histories` is given.
+    /// Saves the history if `--histories` is given and the judge can check it.
     fn save_history(
         &self,
         target: &str,
         scenario: &str,
         outcome: &ScenarioOutcome,
     ) -> anyhow::Result<()> {
-        if !self.args.histories {
+        if !self.args.histories || outcome.verdict.is_some() {
             return Ok(());
         }
         let current = self.report.targets.last().context("it has begun")?;

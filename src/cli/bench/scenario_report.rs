@@ -30,7 +30,7 @@ pub(super) fn judged(name: &str, description: &str, outcome: ScenarioOutcome) ->
     ScenarioReport {
         name: name.to_owned(),
         description: description.to_owned(),
-        verdict: judge(&history),
+        verdict: outcome.verdict.unwrap_or_else(|| judge(&history)),
         availability: measure(&history, OUTAGE_US),
         faults: history.faults,
         notes: outcome.notes,

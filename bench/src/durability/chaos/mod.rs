@@ -143,7 +143,8 @@ impl Chaos {
         command: impl Fn(Application) -> Vec<OsString>,
     ) -> anyhow::Result<ChaosOutcome> {
         let no_faults = FaultInjection::default();
-        let mut brokers = Brokers::start(&Implementation::Drave, folder, no_faults).await?;
+        let drave = Implementation::Drave { program: None };
+        let mut brokers = Brokers::start(&drave, folder, no_faults).await?;
         let bootstrap = brokers.bootstrap();
         let cluster = Cluster::new(&bootstrap, "drave-chaos");
         for topic in [FROM, TO] {

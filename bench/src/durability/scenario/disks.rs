@@ -117,7 +117,11 @@ pub(super) async fn power_cut_all(testbed: &mut Testbed<'_>) -> anyhow::Result<(
 }
 
 /// Kills the processes before the disks lose power, so that nothing is synced in between.
-async fn power_cut(testbed: &mut Testbed<'_>, ids: &[u32], who: &str) -> anyhow::Result<()> {
+pub(super) async fn power_cut(
+    testbed: &mut Testbed<'_>,
+    ids: &[u32],
+    who: &str,
+) -> anyhow::Result<()> {
     testbed.begin_fault(format!("power cut of broker {} ({who})", join_ids(ids)));
     for id in ids {
         testbed.brokers.kill(*id);

@@ -1,5 +1,6 @@
-//! Scenarios of the durability benchmark: each has one kind of fault, but for the last one, which has all.
+//! Scenarios of the durability benchmark: each has one kind of fault, except `mix` and `ageing`.
 
+mod ageing;
 mod clocks;
 mod disks;
 mod links;
@@ -82,6 +83,8 @@ pub enum Scenario {
     Snapshots,
     /// Several faults of all kinds at once, at random
     Mix,
+    /// Small disks are overwritten many times under retention, compaction and deletion, with kills, pauses and power cuts
+    Ageing,
 }
 
 impl Scenario {
@@ -125,6 +128,7 @@ impl Scenario {
                 | Scenario::FailingSync
                 | Scenario::FullDisk
                 | Scenario::Mix
+                | Scenario::Ageing
         );
         let requests = matches!(self, Scenario::ClientRequests | Scenario::Mix);
         FaultInjection {
@@ -133,6 +137,8 @@ impl Scenario {
             clocks: matches!(self, Scenario::ClockJump | Scenario::Mix),
             requests: requests.then_some(disk.seed),
             cleaning: false,
+            disk_bytes: None,
+            without_holes: None,
             more_brokers: match self {
                 Scenario::Move | Scenario::MoveAndKill => moves::MORE_BROKERS,
                 _ => 0,
@@ -205,6 +211,7 @@ impl Scenario {
                 }
                 Scenario::Snapshots => snapshots::restore_all(testbed).await?,
                 Scenario::Mix => mix::mix(testbed).await?,
+                Scenario::Ageing => ageing::random_fault(testbed).await?,
             }
         }
         Ok(())

@@ -29,7 +29,7 @@ pub(super) async fn kill_rolling(testbed: &mut Testbed<'_>) -> anyhow::Result<()
     Ok(())
 }
 
-async fn kill(testbed: &mut Testbed<'_>, ids: &[u32], who: &str) -> anyhow::Result<()> {
+pub(super) async fn kill(testbed: &mut Testbed<'_>, ids: &[u32], who: &str) -> anyhow::Result<()> {
     testbed.begin_fault(format!("kill -9 of broker {} ({who})", join_ids(ids)));
     for id in ids {
         testbed.brokers.kill(*id);

@@ -1,0 +1,49 @@
+//! Keys and values of the records. Both are functions of a record's position in its writer's
+//! output, so the ledger stores one entry per batch and can still check every byte.
+
+use std::sync::LazyLock;
+
+/// Largest value; it fits into a batch of Kafka's default `max.message.bytes`.
+pub(super) const VALUE_BYTES_MAX: u32 = 900_000;
+/// Keys have between 1 and this many bits. Low keys are overwritten at once, high keys rarely.
+const KEY_BITS_MAX: u64 = 12;
+/// One in so many records is a tombstone.
+const TOMBSTONE_ONE_IN: u64 = 32;
+/// Number of positions in [`NOISE`] at which a value can begin.
+const NOISE_STARTS: u64 = 1 << 20;
+
+/// Incompressible bytes of which every value is a slice.
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let words = (NOISE_STARTS + u64::from(VALUE_BYTES_MAX)).div_ceil(8);
+    (0..words)
+        .flat_map(|word| mix(word).to_le_bytes())
+        .collect()
+});
+
+/// The content of one record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Content {
+    pub(super) key: [u8; 2],
+    /// `None`: a tombstone.
+    pub(super) value: Option<&'static [u8]>,
+}
+
+/// Content of the record with this `sequence` in the partition with the seed `stream`.
+pub(super) fn content(stream: u64, sequence: u64, value_bytes: u32) -> Content {
+    let hash = mix(stream.wrapping_add(sequence));
+    let key_bits = 1 + (hash >> 16 & 0xff) % KEY_BITS_MAX;
+    let is_tombstone = (hash >> 24).is_multiple_of(TOMBSTONE_ONE_IN);
+    let start = ((hash >> 32) % NOISE_STARTS) as usize;
+    Content {
+        key: (hash as u16 & ((1 << key_bits) - 1)).to_be_bytes(),
+        value: (!is_tombstone).then(|| &NOISE[start..start + value_bytes as usize]),
+    }
+}
+
+/// SplitMix64 (Steele, Lea, Flood 2014).
+fn mix(number: u64) -> u64 {
+    let mut word = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    word ^ (word >> 31)
+}

@@ -1,0 +1,277 @@
+//! The `ageing` scenario: overwrites small disks many times while brokers fail, so that retention,
+//! compaction, garbage collection and space accounting all work on old data.
+//!
+//! Each workload of `topics` has a `writer` and a `reader`, and each partition a `ledger`, which
+//! is both the model and the checker. At the end all brokers are restarted, each becomes the
+//! leader of all partitions in turn and is read completely, and every partition is written once
+//! more. The general judge is not used: it needs a history of every record and knows no deletion.
+
+mod admin;
+mod content;
+mod ledger;
+#[cfg(test)]
+mod ledger_tests;
+mod reader;
+mod state;
+mod topics;
+mod writer;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use drave_client::Cluster;
+use futures_util::future::{join_all, try_join_all};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use self::state::State;
+use self::topics::{STEADY, STEADY_PARTITIONS};
+use self::writer::Writer;
+use super::brokers::{BROKERS, Brokers};
+use super::clock::Clock;
+use super::producers::Counters;
+use super::progress::Progress;
+use super::scenario::Scenario;
+use super::testbed::{Testbed, wait_topics_in_sync};
+use crate::history::History;
+use crate::judge::{FindingKind, Verdict};
+
+/// A request that has not succeeded after this time is a permanent stall. Every fault is shorter.
+const STALL_LIMIT: Duration = Duration::from_secs(120);
+
+/// Size of the `ageing` scenario.
+#[derive(Clone, Copy, Debug)]
+pub struct Ageing {
+    /// How long records are written and faults are injected.
+    pub duration: Duration,
+    /// Capacity of each broker's disk.
+    pub disk_bytes: u64,
+    /// Write rate of all topics together; each broker stores all of it.
+    pub bytes_per_second: u64,
+}
+
+/// Result of the scenario.
+pub(super) struct Aged {
+    /// The faults, and the writes from which the availability is measured.
+    pub(super) history: History,
+    pub(super) verdict: Verdict,
+    pub(super) notes: Vec<String>,
+}
+
+impl Ageing {
+    /// Runs the scenario on a new cluster. Fails if its topics can't be created.
+    pub(super) async fn run(
+        &self,
+        brokers: &mut Brokers,
+        seed: u64,
+        progress: &Progress,
+    ) -> anyhow::Result<Aged> {
+        let cluster = Cluster::with_retry_timeout(&brokers.bootstrap(), "drave-bench", STALL_LIMIT);
+        let state = Arc::new(State {
+            clock: Clock::start(),
+            counters: Arc::new(Counters::new(STEADY_PARTITIONS)),
+            results: Default::default(),
+        });
+        let mut rng = StdRng::seed_from_u64(seed);
+        let writers = topics::workloads(self).into_iter().map(|workload| {
+            let rng = StdRng::from_rng(&mut rng);
+            Writer::create(state.clone(), cluster.with_own_connections(), workload, rng)
+        });
+        let writers = try_join_all(writers).await?;
+        brokers.sync_disks()?;
+        progress.scenario(&Scenario::Ageing.name(), &state.counters);
+        let mut testbed = Testbed {
+            brokers,
+            cluster,
+            topic: STEADY,
+            clock: state.clock,
+            rng,
+            progress,
+            faults: Vec::new(),
+            notes: Vec::new(),
+            flipped: Vec::new(),
+            rollback: None,
+        };
+        let (writers, stopped_us) = self.age(&mut testbed, &state, writers).await?;
+        progress.fault("reading every replica");
+        if let Err(error) = verify(&mut testbed, &state, writers).await {
+            state.stalled("the restart of all brokers", &error);
+        }
+        progress.fault("");
+        self.conclude(testbed, &state, stopped_us)
+    }
+
+    /// Runs the workloads and injects faults until the time is over or something has stalled.
+    /// Returns the writers, each with whether it still works, and when they were told to stop.
+    async fn age(
+        &self,
+        testbed: &mut Testbed<'_>,
+        state: &Arc<State>,
+        writers: Vec<Writer>,
+    ) -> anyhow::Result<(Vec<(Writer, bool)>, u64)> {
+        let (stop, stopped) = watch::channel(false);
+        let (mut writing, mut reading) = (JoinSet::new(), JoinSet::new());
+        for mut writer in writers {
+            let (state, stopped) = (state.clone(), stopped.clone());
+            let cluster = testbed.cluster.with_own_connections();
+            reading.spawn(reader::audit(state.clone(), cluster, writer.watch_topic()));
+            writing.spawn(async move {
+                let result = writer.run(stopped).await;
+                let works = report_writer(&state, &writer, result);
+                (writer, works)
+            });
+        }
+        let deadline = Instant::now() + self.duration;
+        loop {
+            testbed.pause(3_000, 8_000).await;
+            if Instant::now() >= deadline || state.results.lock().has_stalled {
+                break;
+            }
+            if let Err(error) = inject_fault(testbed, state).await {
+                let fault = testbed.faults.last().map_or("", |fault| &fault.name);
+                state.stalled(&format!("the recovery from \"{fault}\""), &error);
+            }
+        }
+        let stopped_us = state.clock.now_us();
+        stop.send_replace(true);
+        let mut writers = Vec::new();
+        while !writing.is_empty() {
+            restart_exited(testbed, state)?;
+            tokio::select! {
+                Some(writer) = writing.join_next() => writers.push(writer.context("a writer")?),
+                () = sleep(Duration::from_secs(5)) => {}
+            }
+        }
+        reading.abort_all();
+        while let Some(ended) = reading.join_next().await {
+            if let Err(error) = ended
+                && error.is_panic()
+            {
+                return Err(error).context("a reader");
+            }
+        }
+        Ok((writers, stopped_us))
+    }
+
+    fn conclude(
+        &self,
+        mut testbed: Testbed<'_>,
+        state: &State,
+        stopped_us: u64,
+    ) -> anyhow::Result<Aged> {
+        report_exited(&mut testbed, state);
+        let mut results = std::mem::take(&mut *state.results.lock());
+        for ledger in results.topics.iter().flat_map(|topic| &topic.ledgers) {
+            ledger.lock().check_log_starts(&mut results.findings);
+        }
+        let mut counts = results.counts;
+        counts.given_up = counts.sent - counts.acknowledged;
+        let mut notes = testbed.notes;
+        for id in testbed.brokers.ids() {
+            let written = testbed.brokers.disk(id)?.stats().bytes_written;
+            let (mib, times) = (
+                self.disk_bytes >> 20,
+                written as f64 / self.disk_bytes as f64,
+            );
+            notes.push(format!(
+                "broker {id} wrote {times:.1} times its disk of {mib} MiB"
+            ));
+        }
+        notes.push(format!(
+            "{} config changes, {} DeleteRecords requests, {} deleted topics",
+            results.config_changes, results.record_deletions, results.topic_deletions
+        ));
+        let history = History {
+            partitions: STEADY_PARTITIONS,
+            writes: results.steady_writes,
+            faults: testbed.faults,
+            stopped_us,
+            ..History::default()
+        };
+        let verdict = results.findings.verdict(counts);
+        Ok(Aged {
+            history,
+            verdict,
+            notes,
+        })
+    }
+}
+
+/// Injects one fault, and waits until all replicas of all topics are in sync again.
+async fn inject_fault(testbed: &mut Testbed<'_>, state: &State) -> anyhow::Result<()> {
+    if restart_exited(testbed, state)? {
+        testbed.brokers.wait_ready().await?;
+    }
+    Scenario::Ageing.run(testbed, 1).await?;
+    wait_topics_in_sync(&testbed.cluster, |_| true).await
+}
+
+/// Restarts all brokers, reads every replica, and writes to every partition once more.
+async fn verify(
+    testbed: &mut Testbed<'_>,
+    state: &State,
+    mut writers: Vec<(Writer, bool)>,
+) -> anyhow::Result<()> {
+    let exited = report_exited(testbed, state);
+    for id in testbed.brokers.ids() {
+        if !exited.contains(&id)
+            && let Err(error) = testbed.brokers.stop(id).await
+        {
+            testbed.notes.push(format!("{error:#}"));
+        }
+    }
+    for id in testbed.brokers.ids() {
+        testbed.brokers.start_process(id)?;
+    }
+    testbed.brokers.wait_ready().await?;
+    for broker in 1..=BROKERS as i32 {
+        let reads = writers.iter().map(async |(writer, _)| {
+            let cluster = testbed.cluster.with_own_connections();
+            reader::read_replica(state, &cluster, &writer.topic(), broker).await;
+        });
+        join_all(reads).await;
+    }
+    let working = writers.iter_mut().filter(|(_, works)| *works);
+    let writes = working.map(async |(writer, _)| {
+        let result = writer.write().await;
+        report_writer(state, writer, result);
+    });
+    join_all(writes).await;
+    Ok(())
+}
+
+/// Reports a writer that has failed. Returns whether it still works.
+fn report_writer(state: &State, writer: &Writer, result: anyhow::Result<()>) -> bool {
+    let report = |error: &_| state.stalled(&format!("topic {}", writer.topic().name), error);
+    result.inspect_err(report).is_ok()
+}
+
+/// Reports the brokers that have exited without a fault, and returns their ids.
+fn report_exited(testbed: &mut Testbed<'_>, state: &State) -> Vec<u32> {
+    let mut exited = Vec::new();
+    for id in testbed.brokers.ids() {
+        if let Some(why) = testbed.brokers.exit_reason(id) {
+            let sample = || format!("broker {id}, {why}");
+            state
+                .results
+                .lock()
+                .findings
+                .violation(FindingKind::BrokerExited, sample);
+            exited.push(id);
+        }
+    }
+    exited
+}
+
+/// Reports and restarts the brokers that have exited without a fault. Returns whether any has.
+fn restart_exited(testbed: &mut Testbed<'_>, state: &State) -> anyhow::Result<bool> {
+    let exited = report_exited(testbed, state);
+    for id in &exited {
+        testbed.brokers.start_process(*id)?;
+    }
+    Ok(!exited.is_empty())
+}

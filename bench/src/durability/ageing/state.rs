@@ -1,0 +1,53 @@
+//! What the writers and readers of the scenario share: the ledgers and the findings.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::ledger::Ledger;
+use crate::durability::clock::Clock;
+use crate::durability::producers::Counters;
+use crate::history::Write;
+use crate::judge::{Counts, FindingKind, Findings};
+
+/// A topic with the ledgers of its partitions.
+#[derive(Debug)]
+pub(super) struct Topic {
+    pub(super) name: String,
+    pub(super) ledgers: Vec<Mutex<Ledger>>,
+}
+
+/// Results so far. Lock a ledger before this.
+#[derive(Debug, Default)]
+pub(super) struct Results {
+    pub(super) findings: Findings,
+    pub(super) counts: Counts,
+    /// Records of the topic that shows the availability.
+    pub(super) steady_writes: Vec<Write>,
+    /// All topics, including the deleted ones.
+    pub(super) topics: Vec<Arc<Topic>>,
+    pub(super) config_changes: u64,
+    pub(super) record_deletions: u64,
+    pub(super) topic_deletions: u64,
+    /// Whether something has stalled, so that the run should end.
+    pub(super) has_stalled: bool,
+}
+
+/// State of a run.
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) clock: Clock,
+    pub(super) counters: Arc<Counters>,
+    pub(super) results: Mutex<Results>,
+}
+
+impl State {
+    /// Reports work that failed or did not complete within its time limit.
+    pub(super) fn stalled(&self, what: &str, error: &anyhow::Error) {
+        let seconds = self.clock.now_us() / 1_000_000;
+        let mut results = self.results.lock();
+        results.has_stalled = true;
+        let sample = || format!("{what}, after {seconds} s: {error:#}");
+        results.findings.violation(FindingKind::Stalled, sample);
+    }
+}
