@@ -4,6 +4,7 @@
 #[path = "../cluster/mod.rs"]
 mod cluster;
 
+mod ageing;
 mod chaos;
 mod durability;
 mod soak;
