@@ -14,6 +14,7 @@
 
 pub mod batch;
 pub mod damage;
+pub mod filler;
 pub mod groups;
 pub mod kafka;
 pub mod keyed;
@@ -23,6 +24,7 @@ pub mod moves;
 pub mod plot;
 pub mod ports;
 mod shared;
+pub mod small_disk;
 pub mod transactions;
 pub mod whole;
 pub mod wire;
@@ -154,7 +156,8 @@ impl Cluster {
         Cluster::at(places, flags, prepare).start_all()
     }
 
-    fn start_all(mut self) -> Cluster {
+    /// Starts prepared brokers and waits until all are ready.
+    pub fn start_all(mut self) -> Cluster {
         self.nodes.iter_mut().for_each(Node::start);
         self.wait_ready();
         self
@@ -522,6 +525,14 @@ impl Node {
         let mut answer = String::new();
         socket.read_to_string(&mut answer).expect("answered");
         answer
+    }
+
+    /// Value of a series without labels in `/metrics`.
+    pub fn metric(&self, name: &str) -> f64 {
+        let metrics = self.metrics();
+        let value = (metrics.lines()).find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let value = value.unwrap_or_else(|| panic!("there is no metric {name}"));
+        value.parse().expect("a number")
     }
 
     /// CPU time used by the process, in seconds.

@@ -5,6 +5,7 @@
 mod cluster;
 
 mod consoles;
+mod full_disks;
 mod groups;
 mod growth;
 mod hostile;

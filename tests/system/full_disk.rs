@@ -4,7 +4,10 @@
 //!
 //! The small disk is a tmpfs, which only root can mount; without it these tests are skipped, with a message.
 
-use std::path::{Path, PathBuf};
+mod cleaner;
+mod deletion;
+mod reserve;
+
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -12,9 +15,9 @@ use std::time::{Duration, Instant};
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::{files, noise, read_patiently};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
+use crate::cluster::small_disk::{self, FileSystem, SmallDisk};
 use crate::cluster::{self, Cluster};
 
-const DISK: &str = "size=300m";
 const DISK_BYTES: u64 = 300 << 20;
 /// A twentieth of it.
 const RESERVE: u64 = 15 << 20;
@@ -27,51 +30,10 @@ const BATCHES: i64 = 400;
 /// Refusals in a row, 100 ms apart, after which the disk counts as full. Logs are deleted within less.
 const REFUSALS_MIN: u32 = 25;
 
-/// A small disk, mounted for as long as this lives.
-pub(crate) struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    /// Puts the data directory of a stopped broker on a small disk; `None` where that is not allowed.
-    fn under(data: &Path) -> Option<SmallDisk> {
-        let aside = data.with_extension("aside");
-        std::fs::rename(data, &aside).expect("the data directory moves");
-        std::fs::create_dir(data).expect("a place to mount on");
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", DISK, "drave-test"])
-            .arg(data)
-            .output();
-        let disk = match mounted {
-            Ok(output) if output.status.success() => SmallDisk(data.to_owned()),
-            refused => {
-                cluster::skipped("a full disk", &format!("can't mount one: {refused:?}"));
-                return None;
-            }
-        };
-        let copied = Command::new("cp")
-            .arg("-a")
-            .arg(aside.join("."))
-            .arg(data)
-            .status();
-        assert!(copied.expect("cp runs").success());
-        Some(disk)
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // A lazy unmount, since a broker that is ending may still have open files.
-        Command::new("umount").arg("-l").arg(&self.0).status().ok();
-    }
-}
-
-/// A cluster with a broker on a small disk. The disk goes after the brokers.
+/// A cluster with a broker on a small disk.
 pub(crate) fn cluster_with_small_disk(count: u16, id: i32) -> Option<(Cluster, SmallDisk)> {
-    let mut cluster = Cluster::start_with(count, &[]);
-    assert!(cluster.node_mut(id).terminate().success());
-    let disk = SmallDisk::under(&cluster.node(id).data())?;
-    cluster.node_mut(id).start();
-    cluster.wait_ready();
-    Some((cluster, disk))
+    let (cluster, disk) = small_disk::prepare(count, id, FileSystem::Tmpfs(DISK_BYTES), &[])?;
+    Some((cluster.start_all(), disk))
 }
 
 fn value(offset: i64) -> String {

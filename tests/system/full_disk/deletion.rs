@@ -1,0 +1,55 @@
+//! Deleting a topic frees its space, although it shares the journal's files with other topics.
+
+use crate::cluster::filler::{Filler, Shape, check_deletion_frees_space, fill};
+use crate::cluster::small_disk::{self, FileSystem, MIB};
+
+const DISK: FileSystem = FileSystem::Tmpfs(256 * MIB);
+
+#[test]
+fn writes_resume_after_a_busy_topic_is_deleted() {
+    let Some((cluster, _disk)) = small_disk::start(DISK, &[]) else {
+        return;
+    };
+    check_deletion_frees_space(&cluster, 1, 9);
+}
+
+#[test]
+fn writes_resume_after_one_of_eight_equal_topics_is_deleted() {
+    let Some((cluster, _disk)) = small_disk::start(DISK, &[]) else {
+        return;
+    };
+    let create = |number| Filler::create(&cluster, &format!("topic-{number}"), Shape::LARGE, &[]);
+    let mut fillers: Vec<Filler> = (0..8).map(create).collect();
+    fill(&mut fillers.iter_mut().map(|it| (it, 1)).collect::<Vec<_>>());
+    let deleted = fillers.remove(3);
+    assert!(deleted.bytes() > 20 * MIB, "{} bytes", deleted.bytes());
+    cluster.kafka().delete(&deleted.topic);
+    fillers[0].write(deleted.bytes() / 2);
+    fillers.iter_mut().for_each(Filler::check);
+}
+
+#[test]
+fn a_broker_starts_and_deletes_on_a_disk_that_another_program_has_filled() {
+    let Some((mut cluster, disk)) = small_disk::start(DISK, &[]) else {
+        return;
+    };
+    let mut kept = Filler::create(&cluster, "kept", Shape::LARGE, &[]);
+    let mut small = Filler::create(&cluster, "small", Shape::SMALL, &[]);
+    let mut deleted = Filler::create(&cluster, "deleted", Shape::LARGE, &[]);
+    for _ in 0..10 {
+        kept.write(1);
+        small.write(1);
+        deleted.write(8 * MIB);
+    }
+    cluster.node_mut(1).kill();
+    disk.take_every_byte();
+    cluster.node_mut(1).start();
+    cluster.wait_ready();
+    for filler in [&mut kept, &mut small, &mut deleted] {
+        filler.reconnect(&cluster);
+        filler.check();
+    }
+    cluster.kafka().delete(&deleted.topic);
+    kept.write(deleted.bytes() / 4);
+    kept.check();
+}

@@ -1,0 +1,65 @@
+//! Producers are refused before the disk has no free byte, whatever they write and however the
+//! disk's size changes.
+
+use std::time::Duration;
+
+use crate::cluster::filler::{Filler, Shape, fill};
+use crate::cluster::kafka::eventually;
+use crate::cluster::small_disk::{self, FileSystem, MIB};
+
+/// Small batches go into the index, which can't use the space of spare journal files.
+#[test]
+fn small_batches_are_refused_in_time_after_journal_files_became_spare() {
+    let Some((mut cluster, disk)) = small_disk::start(FileSystem::Tmpfs(256 * MIB), &[]) else {
+        return;
+    };
+    let mut deleted = Filler::create(&cluster, "deleted", Shape::LARGE, &[]);
+    let mut small = Filler::create(&cluster, "small", Shape::SMALL, &[]);
+    // A store keeps spare files in proportion to those in use.
+    Filler::create(&cluster, "kept", Shape::LARGE, &[]).write(68 * MIB);
+    deleted.write(64 * MIB);
+    let metric = |name| cluster.node(1).metric(name) as u64;
+    let free_before = disk.free_bytes();
+    cluster.kafka().delete(&deleted.topic);
+    let mut last = 0;
+    eventually("the topic's space to be free", || {
+        std::thread::sleep(Duration::from_secs(1));
+        let free = disk.free_bytes();
+        (std::mem::replace(&mut last, free) == free && free > free_before + 16 * MIB).then_some(())
+    });
+    // Filling the whole disk would take half a million batches. Leave 6 MiB for producers, by the
+    // broker's own count.
+    let excess = metric("drave_disk_free_bytes") - metric("drave_disk_reserve_bytes") - 6 * MIB;
+    disk.leave_free(disk.free_bytes().saturating_sub(excess));
+    fill(&mut [(&mut small, 1)]);
+    assert!(small.bytes() > 0, "nothing was accepted");
+
+    assert!(cluster.node_mut(1).terminate().success());
+    cluster.node_mut(1).start();
+    cluster.wait_ready();
+    small.reconnect(&cluster);
+    small.check();
+}
+
+#[test]
+fn the_reserve_follows_a_volume_that_grows() {
+    let Some((cluster, disk)) = small_disk::start(FileSystem::Tmpfs(200 * MIB), &[]) else {
+        return;
+    };
+    let reserve = || cluster.node(1).metric("drave_disk_reserve_bytes") as u64;
+    let mut filler = Filler::create(&cluster, "filler", Shape::LARGE, &[]);
+    fill(&mut [(&mut filler, 1)]);
+    let small_reserve = reserve();
+    disk.resize(1_000 * MIB);
+    // A twentieth of the disk.
+    eventually("the reserve to grow", || {
+        (reserve() >= 50 * MIB).then_some(())
+    });
+    assert!(reserve() > small_reserve);
+    disk.leave_free(200 * MIB);
+    filler.write(50 * MIB);
+    fill(&mut [(&mut filler, 1)]);
+    let free = disk.free_bytes();
+    assert!(free > reserve() / 2, "{free} bytes are free");
+    filler.check();
+}
