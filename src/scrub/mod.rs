@@ -181,7 +181,7 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Whether every group on this broker keeps a live majority without it, and the disk has space
+    /// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
     /// for a second data directory.
     fn can_be_rebuilt(&self) -> bool {
         let broker = &self.broker;
@@ -199,6 +199,7 @@ impl Scrubber {
         broker.config.on_damage == OnDamage::Replace
             && broker.metadata.has_caught_up()
             && is_redundant
+            && broker.metadata.is_all_in_sync()
             && disk.free >= needed
     }
 

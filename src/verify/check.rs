@@ -31,6 +31,8 @@ pub(crate) struct Checked {
     /// Brokers that met corrupt log entries and repaired them, with the first affected offset.
     pub repaired_on_read: BTreeMap<i32, i64>,
     pub(super) can_add_replicas: bool,
+    /// A replica's broker that refuses producers for lack of disk space.
+    pub(super) full_broker: Option<i32>,
 }
 
 /// Compares the replicas of a partition. Returns `None` if its topic was deleted meanwhile.
@@ -69,6 +71,7 @@ impl<'a> Checker<'a> {
             unverified: BTreeMap::new(),
             repaired_on_read: BTreeMap::new(),
             can_add_replicas: false,
+            full_broker: None,
         };
         let mut checker = Checker {
             client,
@@ -78,6 +81,8 @@ impl<'a> Checker<'a> {
         let start = checker.catch_up().await?;
         let states = || start.values().map(|(state, _)| state);
         checker.checked.can_add_replicas = states().all(|state| state.can_add_replicas);
+        let full = start.iter().find(|(_, (state, _))| state.is_disk_full);
+        checker.checked.full_broker = full.map(|(broker, _)| *broker);
         let mut next = states().map(|state| state.log_start).max().unwrap_or(0);
         let end = states()
             .map(|state| state.high_watermark)

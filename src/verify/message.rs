@@ -59,6 +59,8 @@ pub(crate) struct ReplicaState {
     pub compacted_end: i64,
     /// Whether the cluster's feature level allows adding a replica to a broker.
     pub can_add_replicas: bool,
+    /// Whether the broker refuses producers for lack of disk space.
+    pub is_disk_full: bool,
 }
 
 /// What a replica serves from the requested offset to `end`.

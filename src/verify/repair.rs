@@ -25,6 +25,8 @@ pub(crate) enum Refusal {
     NoSafeSource(#[from] NoSafeSource),
     #[error("the replica on broker {0} could not be compared")]
     Unverified(i32),
+    #[error("the disk of broker {0} is full: free space first")]
+    DiskFull(i32),
     #[error("the feature level is too low to add replicas: run `drave cluster upgrade finalize`")]
     FeatureLevel,
     #[error("the partition was reassigned or is being reassigned: run the command again later")]
@@ -50,6 +52,10 @@ impl Plan {
         }
         if !checked.can_add_replicas {
             return Err(Refusal::FeatureLevel);
+        }
+        // Every write needs the whole majority until the new replicas have caught up.
+        if let Some(broker) = checked.full_broker {
+            return Err(Refusal::DiskFull(broker));
         }
         let mut minority = assignment.replicas.clone();
         minority.retain(|broker| !majority.contains(broker));
@@ -95,6 +101,11 @@ impl Plan {
         let Some(checked) = check(client, assignment.clone()).await? else {
             bail!("the topic was deleted during the repair");
         };
+        let is_restored = |broker| checked.assignment.replicas.contains(broker);
+        if !assignment.replicas.iter().all(is_restored) {
+            let command = self.restore_command();
+            bail!("the reassignment that adds the replicas again was cancelled; run `{command}`");
+        }
         if let Some((broker, reason)) = checked.unverified.first_key_value() {
             bail!("broker {broker} could not be compared after the rebuild: {reason}");
         }

@@ -33,10 +33,14 @@ pub(crate) async fn answer(broker: &Broker, request: Request) -> Response {
         return without_replica(broker, &request).await;
     };
     let can_add_replicas = broker.metadata.image().feature_level >= ARRIVALS;
+    let is_disk_full = partitions.disk.refusal().is_some();
     let answered = partitions.run_blocking(move || {
-        let before = state_of(&replica, can_add_replicas);
+        let before = state_of(&replica, can_add_replicas, is_disk_full);
         let scan = (request.scan.as_ref()).map(|request| scan(&replica, &before, request));
-        let (scan, state) = (scan.transpose()?, state_of(&replica, can_add_replicas));
+        let (scan, state) = (
+            scan.transpose()?,
+            state_of(&replica, can_add_replicas, is_disk_full),
+        );
         Ok(if state.compaction_round == before.compaction_round {
             Response::Replica { state, scan }
         } else {
@@ -67,7 +71,7 @@ async fn without_replica(broker: &Broker, request: &Request) -> Response {
     Response::Unassigned { has_data }
 }
 
-fn state_of(replica: &Partition, can_add_replicas: bool) -> ReplicaState {
+fn state_of(replica: &Partition, can_add_replicas: bool, is_disk_full: bool) -> ReplicaState {
     let prefix = replica.log.prefix();
     let shared = replica.view.read();
     ReplicaState {
@@ -79,6 +83,7 @@ fn state_of(replica: &Partition, can_add_replicas: bool) -> ReplicaState {
         compaction_round: prefix.round,
         compacted_end: prefix.end.base_offset.0,
         can_add_replicas,
+        is_disk_full,
     }
 }
 

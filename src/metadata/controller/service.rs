@@ -146,6 +146,8 @@ async fn drain(
     // Before the disks: a reassignment that ends in between is then counted there.
     let image = metadata.image();
     let reports = describe_disks(&metadata.raft, true).await.into_iter();
+    // A broker is often drained because its disk is slow.
+    let reports = reports.filter(|(id, report)| *id != broker || report.is_some());
     let Some(reports) = reports.map(|(id, report)| Some((id, report?))).collect() else {
         // A live broker did not report its disk. The caller retries.
         return Response::NotLeader;

@@ -96,6 +96,10 @@ pub(crate) async fn make_plan(
     initiator: Initiator,
 ) -> anyhow::Result<Plan> {
     let survey = Survey::take(cluster, initiator).await?;
+    if let (Goal::Rebalance, Some(broker)) = (goal, survey.silent_broker) {
+        // A plan without it would be empty, and pass for a balanced cluster.
+        anyhow::bail!("broker {broker} did not report its disk: run the command again");
+    }
     let (mut planner, mut partitions) = (survey.planner, survey.partitions);
     let shortage = match goal {
         Goal::Rebalance => {

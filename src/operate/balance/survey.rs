@@ -37,6 +37,8 @@ pub(super) struct Survey {
     pub in_flight: BTreeMap<PartitionName, Reassignment>,
     /// Bytes that the reassignments in flight will remove, by broker.
     pub leaving_bytes: BTreeMap<u32, u64>,
+    /// A broker that is up and did not report its disk.
+    pub silent_broker: Option<i32>,
 }
 
 impl Survey {
@@ -61,7 +63,9 @@ impl Survey {
             };
             Some((id, broker))
         });
+        let up = overview.brokers.iter().filter(|it| it.state == State::Up);
         let mut survey = Survey {
+            silent_broker: up.map(|it| it.id).find(|id| !directories.contains_key(id)),
             planner: Planner::new(brokers),
             partitions: Vec::new(),
             names: Vec::new(),
