@@ -2,9 +2,11 @@
 //! prefix is not that of the majority.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use drave_raft::{GroupId, ReplicaId, SideData, SideDataStep};
 use drave_storage::RunRecord;
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::copy_check::{is_only_trimmed, matches_digest};
@@ -17,12 +19,16 @@ use crate::partition::log::{PartitionLog, ReadError};
 use crate::partition::{Partition, Partitions};
 use crate::planted_bugs::{MIX_ROUNDS, end_after, last_step};
 
+/// How long a copy waits for an absent replica when all others have a corrupt prefix.
+const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
+
 /// Copies the prefix of another replica as the next one, or resumes that. The prefix is newer than
 /// this replica's, and at least of `round_min`. `preferred` is asked first. Returns whether the next
 /// prefix is complete. The caller holds [`super::progress::Progress::busy`].
 ///
-/// A corrupt prefix is accepted only if every other replica has responded and none has an intact
-/// one: its missing records are lost then, and the remaining ones still need their replicas.
+/// A corrupt prefix is accepted only if no other replica has an intact one, and each has responded
+/// or had [`ABSENT_SOURCE_WAIT`] to do so. Its missing records are lost then, and the remaining ones
+/// still need their replicas.
 pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -52,7 +58,8 @@ pub(super) async fn copy_from_others(
             Outcome::Corrupt => corrupt = corrupt.or(Some(copy)),
         }
     }
-    match corrupt.filter(|_| all_responded) {
+    let has_waited = || replica.compaction.corrupt_for(Instant::now()) >= ABSENT_SOURCE_WAIT;
+    match corrupt.filter(|_| all_responded || has_waited()) {
         Some(copy) => copy.run_unverified().await,
         None => Ok(false),
     }
@@ -104,6 +111,10 @@ impl PrefixCopy<'_> {
         if replica.compaction.is_corrupt_source(broker, round) {
             return Ok(Outcome::Corrupt);
         }
+        let is_resumed = self
+            .blocking(PartitionLog::interrupted_copy)
+            .await?
+            .is_some();
         if !self.transfer().await? {
             return Ok(Outcome::Interrupted);
         }
@@ -114,6 +125,11 @@ impl PrefixCopy<'_> {
             };
             let is_intact = self.blocking(move |log, copy| is_only_trimmed(log, copy, start));
             if !is_intact.await? {
+                self.blocking(|log, _| log.discard_copy()).await?;
+                if is_resumed {
+                    // The earlier batches may come from another broker.
+                    return Ok(Outcome::Interrupted);
+                }
                 error!(
                     topic = replica.topic,
                     partition = replica.index,
@@ -122,7 +138,6 @@ impl PrefixCopy<'_> {
                     "the compacted log on another broker lacks records; discarding the copy"
                 );
                 replica.compaction.add_corrupt_source(broker, round);
-                self.blocking(|log, _| log.discard_copy()).await?;
                 return Ok(Outcome::Corrupt);
             }
         }

@@ -38,7 +38,8 @@ pub(super) fn is_only_trimmed<R: RaftLog>(
         Some(offset) => Offset(offset),
         None => match log.store().read_run(copy.round, 0, 1)?.first() {
             Some(first) => Offset(first.position as i64),
-            None => copy.end.base_offset,
+            // Such a version keeps at least one batch when it trims.
+            None => return Ok(false),
         },
     };
     if start >= copy.end.base_offset {

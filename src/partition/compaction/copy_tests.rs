@@ -72,6 +72,7 @@ fn a_copy_may_lack_only_batches_before_the_log_start_offset() {
     let point = prefix.points[1].base_offset.0;
     let start = point + 5;
     assert!(check(Some(0), &|_| true) && check(None, &|_| true));
+    assert!(!check(None, &|_| false), "all batches are lost");
     assert!(check(Some(point), &|offset| offset >= point));
     assert!(check(Some(start), &|offset| offset >= point));
     // As earlier versions trim.

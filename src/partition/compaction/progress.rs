@@ -47,6 +47,8 @@ pub(crate) struct Progress {
     postponement_logged_at: Mutex<Option<Instant>>,
     /// Brokers whose prefix was corrupt, each with the round of that prefix.
     corrupt_sources: Mutex<BTreeMap<u32, u64>>,
+    /// Since when only corrupt prefixes were found to copy.
+    corrupt_since: Mutex<Option<Instant>>,
     /// Held by whoever writes or replaces prefixes.
     pub busy: Arc<tokio::sync::Mutex<()>>,
 }
@@ -61,6 +63,7 @@ impl Progress {
             *self.retry_at.lock().unpoisoned() = None;
             *self.estimate.lock().unpoisoned() = None;
             self.corrupt_sources.lock().unpoisoned().clear();
+            *self.corrupt_since.lock().unpoisoned() = None;
         }
         *self.next.lock().unpoisoned() = next;
     }
@@ -99,6 +102,11 @@ impl Progress {
 
     pub(super) fn add_corrupt_source(&self, broker: u32, round: u64) {
         (self.corrupt_sources.lock().unpoisoned()).insert(broker, round);
+    }
+
+    /// Notes that only corrupt prefixes were found to copy, and returns for how long that is so.
+    pub(super) fn corrupt_for(&self, now: Instant) -> Duration {
+        now - *self.corrupt_since.lock().unpoisoned().get_or_insert(now)
     }
 
     pub(crate) fn ran_at(&self) -> Option<Instant> {

@@ -75,7 +75,8 @@ impl Search {
     fn visit_compacted(&mut self, logged: &LogBatch<'_>, ordered_at: i64) -> ControlFlow<()> {
         if logged.batch.timestamp_max() < 0 && ordered_at >= self.cutoff {
             self.next_time = Some(ordered_at);
-            return self.count(logged);
+            // Not counted: the search could not resume here, and would never get further.
+            return ControlFlow::Continue(());
         }
         self.visit(logged, ordered_at)
     }
