@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::Cluster;
+use super::{Cluster, Node};
 
 pub const MIB: u64 = 1 << 20;
 
@@ -49,6 +49,15 @@ impl SmallDisk {
         Some(SmallDisk {
             root: root.to_owned(),
         })
+    }
+
+    /// Puts the data directory of a broker that has not started yet on a new file system.
+    pub fn under(node: &Node, file_system: FileSystem) -> Option<SmallDisk> {
+        let data = node.data();
+        let disk = SmallDisk::mount(&data.with_file_name("disk"), file_system)?;
+        fs::create_dir(disk.root.join("data")).expect("a data directory");
+        std::os::unix::fs::symlink(disk.root.join("data"), data).expect("a link to it");
+        Some(disk)
     }
 
     /// Changes the size of a tmpfs.
@@ -141,10 +150,7 @@ pub fn prepare(
     flags: &[&str],
 ) -> Option<(Cluster, SmallDisk)> {
     let cluster = Cluster::prepared(count, flags);
-    let data = cluster.node(id).data();
-    let disk = SmallDisk::mount(&data.with_file_name("disk"), file_system)?;
-    fs::create_dir(disk.root.join("data")).expect("a data directory");
-    std::os::unix::fs::symlink(disk.root.join("data"), data).expect("a link to it");
+    let disk = SmallDisk::under(cluster.node(id), file_system)?;
     Some((cluster, disk))
 }
 

@@ -1,5 +1,7 @@
 //! `drave cluster balance` and `remove`: a cluster grows by a broker, spreads, and shrinks again, and keeps its records.
 
+mod capacity;
+
 use std::process::{Command, Stdio};
 
 use crate::cluster::kafka::{Kafka, eventually};
