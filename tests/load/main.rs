@@ -13,6 +13,7 @@ mod moves;
 mod retention_load;
 mod room;
 mod scale;
+mod steady_writes;
 mod transactions;
 
 use cluster::alone;
