@@ -7,6 +7,18 @@ use drave_protocol::limits::{UNPACKED_BYTES_FREE, WRITE_COPY_BYTES_MAX};
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
+/// Chooses the second value in a simulation, whose short logs would never reach the first.
+macro_rules! scaled {
+    ($real:expr, $simulated:expr) => {
+        if cfg!(feature = "simulation") {
+            $simulated
+        } else {
+            $real
+        }
+    };
+}
+pub(crate) use scaled;
+
 /// Largest request of a client that has still to log in.
 pub(crate) const LOGIN_REQUEST_BYTES_MAX: usize = 64 * KIB;
 /// Bytes of the requests of all clients that have still to log in.
@@ -142,7 +154,7 @@ pub(crate) const PROFILE_LINES_MAX: usize = 200;
 /// Topic deletions that the metadata machine recognises when the request is repeated.
 pub(crate) const DELETIONS_REMEMBERED_MAX: usize = 1_000;
 /// Bytes of the metadata group's log after which it stores a checkpoint.
-pub(crate) const METADATA_CHECKPOINT_BYTES: u64 = MIB as u64;
+pub(crate) const METADATA_CHECKPOINT_BYTES: u64 = scaled!(MIB as u64, 8 * KIB as u64);
 /// Groups whose members this broker changes at the same time, after a disk was replaced.
 pub(crate) const RECONCILED_GROUPS_MAX: usize = 8;
 /// Those of them that only move to other brokers. One fills a replica while the other changes its voters.
@@ -150,7 +162,7 @@ pub(crate) const MOVED_GROUPS_MAX: usize = 2;
 /// Groups that this broker checks at the same time when another one wants to discard its data.
 pub(crate) const REDUNDANCY_CHECKS_MAX: usize = 128;
 /// Bytes of a coordinator's log after which it stores a checkpoint.
-pub(crate) const COORDINATOR_CHECKPOINT_BYTES: u64 = 4 * MIB as u64;
+pub(crate) const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB as u64);
 /// Members of a consumer group.
 pub(crate) const GROUP_MEMBERS_MAX: usize = 10_000;
 /// Recent producers for which a group coordinator fences former transaction coordinators.
@@ -220,7 +232,7 @@ pub(crate) const QUICK_RECOMPRESSION_BYTES_MAX: u64 = 8 * KIB as u64;
 pub(crate) const PRODUCERS_MAX_DEFAULT: u32 = 65_536;
 
 /// Bytes of one Raft entry with appended batches, unless one batch alone is larger.
-pub(crate) const APPEND_ENTRY_BYTES_MAX: usize = MIB;
+pub(crate) const APPEND_ENTRY_BYTES_MAX: usize = scaled!(MIB, 8 * KIB);
 /// Entries of one partition in flight, below which queued batches are sent at once …
 pub(crate) const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
 /// … and the same while [`PARTITIONS_BUSY_MIN`] partitions have entries in flight: together they
@@ -229,7 +241,7 @@ pub(crate) const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub(crate) const PARTITIONS_BUSY_MIN: usize = 64;
 /// With more entries in flight, queued batches wait until they have this many bytes.
-pub(crate) const APPEND_ENTRY_BYTES_FULL: usize = 256 * KIB;
+pub(crate) const APPEND_ENTRY_BYTES_FULL: usize = scaled!(256 * KIB, 4 * KIB);
 /// Entries of one partition in flight.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 8;
 /// A single batch up to this size is copied out of its request, which the tail cache would
@@ -280,49 +292,49 @@ pub(crate) const PATTERN_BYTES_MAX: usize = MIB;
 /// Transactions that a partition's leader remembers to be confirmed until its log shows them.
 pub(crate) const CONFIRMED_TRANSACTIONS_MAX: usize = 1_024;
 /// Newest aborted transactions of a partition that are in memory.
-pub(crate) const ABORTED_IN_MEMORY_MAX: usize = 512;
+pub(crate) const ABORTED_IN_MEMORY_MAX: usize = scaled!(512, 2);
 /// Lowest bound on the idempotent producers of a partition, however many there are in total.
 pub(crate) const PARTITION_PRODUCERS_MIN: u32 = 16;
 /// Leader epochs remembered of a partition. All replicas must agree: part of the format.
 pub(crate) const LEADER_EPOCHS_MAX: usize = 4_096;
 /// Newest entries of a partition whose positions are in memory.
-pub(crate) const INDEX_POSITIONS_MAX: usize = 64;
+pub(crate) const INDEX_POSITIONS_MAX: usize = scaled!(64, 4);
 /// Newest points of a partition's sparse index that are in memory.
-pub(crate) const INDEX_POINTS_MAX: usize = 1_024;
+pub(crate) const INDEX_POINTS_MAX: usize = scaled!(1_024, 2);
 /// Newest entries with dead batches of a partition that are in memory.
-pub(crate) const INDEX_DEAD_MAX: usize = 4_096;
+pub(crate) const INDEX_DEAD_MAX: usize = scaled!(4_096, 2);
 /// Keys of a batch that are noted before it is known that all of its records can be read. One with more is read twice.
 pub(crate) const CLEANED_BATCH_KEYS_MAX: usize = 16 * KIB;
 /// Smallest read of a partition's log from the store.
-pub(crate) const LOG_READ_BYTES_MIN: usize = 64 * KIB;
+pub(crate) const LOG_READ_BYTES_MIN: usize = scaled!(64 * KIB, KIB);
 /// Bytes of expired records that one retention check reads of a partition. The next one continues.
-pub(crate) const EXPIRY_SCAN_BYTES_MAX: usize = 32 * MIB;
+pub(crate) const EXPIRY_SCAN_BYTES_MAX: usize = scaled!(32 * MIB, 4 * KIB);
 /// Deleted records that are not purged yet may take one in so many bytes of a broker's disk.
-pub(crate) const SLACK_DISK_SHARE: u64 = 50;
+pub(crate) const SLACK_DISK_SHARE: u64 = scaled!(50, u64::MAX);
 /// A replica with fewer such bytes is not worth a checkpoint.
-pub(crate) const SLACK_BYTES_MIN: u64 = 4 * KIB as u64;
+pub(crate) const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
 /// Bytes of deleted records that are replayed to rebuild checkpoints before those logs are purged.
 pub(crate) const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Bytes behind a compacted log with which it is cleaned again without a wait for more, whatever `segment.bytes` says.
 pub(crate) const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;
 /// Bytes that a round of cleaning reads at once.
-pub(crate) const CLEANER_READ_BYTES: usize = MIB;
+pub(crate) const CLEANER_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
 /// Bytes that it reads and writes before it looks at its pace.
 pub(crate) const CLEANER_STEP_BYTES: usize = 128 * KIB;
 /// Offsets for which a round of cleaning has the aborted transactions in memory.
-pub(crate) const CLEANER_ABORTED_OFFSETS: i64 = 64 * KIB as i64;
+pub(crate) const CLEANER_ABORTED_OFFSETS: i64 = scaled!(64 * KIB as i64, 8);
 /// Bytes of a compacted log that are written at once, as one file of the store.
-pub(crate) const PREFIX_WRITE_BYTES: usize = 8 * MIB;
+pub(crate) const PREFIX_WRITE_BYTES: usize = scaled!(8 * MIB, KIB);
 /// Compacted logs that are copied from other replicas at once, each with so many bytes in memory.
 pub(crate) const PREFIX_COPIES_MAX: usize = 4;
 /// Bytes of a compacted log that one replica asks another one for at once.
-pub(crate) const PREFIX_COPY_BYTES: usize = 256 * KIB;
+pub(crate) const PREFIX_COPY_BYTES: usize = scaled!(256 * KIB, 512);
 /// Bytes between two points where a search in a compacted log can begin, while it is small.
-pub(crate) const PREFIX_POINT_BYTES: u64 = 16 * KIB as u64;
+pub(crate) const PREFIX_POINT_BYTES: u64 = scaled!(16 * KIB as u64, 256);
 /// Such points of a log. With more, every second one goes.
-pub(crate) const PREFIX_POINTS_MAX: usize = 4_096;
+pub(crate) const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
 /// Keys of a partition's index that are read or deleted at once.
-pub(crate) const INDEX_KEYS_SCANNED_MAX: usize = 4_096;
+pub(crate) const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);
 
 const _: () = assert!(LOGIN_REQUEST_BYTES_MAX < LOGIN_BYTES_MAX);
 const _: () = assert!(TOKENS_PER_USER_MAX < TOKENS_MAX);

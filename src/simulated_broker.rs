@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use drave_protocol::header;
-use drave_raft::{NodeConfig, PeerListener, RaftNode, ReplicaId};
+use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId};
 use drave_storage::SharedStore;
 use tokio::task::JoinHandle;
 
@@ -17,8 +17,9 @@ use crate::config::Config;
 use crate::disk::Disk;
 use crate::handlers::dispatch::Handlers;
 use crate::metadata::state::feature_level::KNOWN;
-use crate::metadata::state::image::Endpoint;
+use crate::metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
 use crate::node::start_parts;
+use crate::partition::Partition;
 use crate::partition::isolation::Isolation;
 use crate::partition::log::read::ReadRange;
 use crate::server::{Connection, Dispatch, Dispatched};
@@ -52,6 +53,10 @@ pub struct ReplicaState {
     pub last_stable_offset: i64,
     /// Last round of cleaning that it has run, and the digest of what the round has left.
     pub cleaned: (u64, u64),
+    /// Offset up to which that round has compacted the log.
+    pub compacted_offset: i64,
+    /// Whether a round is ordered that is not confirmed, or that this replica does not serve yet.
+    pub has_open_round: bool,
     /// All record batches, as readers get them.
     pub batches: Bytes,
 }
@@ -122,25 +127,38 @@ impl SimulatedBroker {
         Ok(response.map(|response| response.chunks.concat().into()))
     }
 
-    /// Reads the replica of a partition; `None` if this broker has none that is open.
-    pub fn replica(&self, topic: &str, partition: i32) -> Option<anyhow::Result<ReplicaState>> {
-        let replica = self.broker.partitions.partition(topic, partition)?;
-        let offsets = replica.view.offsets();
+    /// Reads the replica of a partition.
+    pub fn replica(&self, topic: &str, partition: i32) -> anyhow::Result<ReplicaState> {
+        let replica = self.open_replica(topic, partition)?;
+        let (offsets, rounds) = (replica.view.offsets(), replica.view.read().rounds);
         let prefix = replica.log.prefix();
-        let range = ReadRange {
-            offset: offsets.log_start_offset,
-            bytes_max: usize::MAX,
-            at_least_one: true,
-            isolation: Isolation::ReadUncommitted,
-        };
-        let read = replica.log.read(range).map_err(anyhow::Error::from);
-        Some(read.map(|records| ReplicaState {
+        Ok(ReplicaState {
             log_start_offset: offsets.log_start_offset,
             high_watermark: offsets.high_watermark,
             last_stable_offset: offsets.last_stable_offset,
             cleaned: (prefix.round, prefix.digest),
-            batches: records.chunks.concat().into(),
-        }))
+            compacted_offset: prefix.end.base_offset.0,
+            has_open_round: rounds.unconfirmed().is_some() || rounds.last() != prefix.round,
+            batches: read(&replica, offsets.log_start_offset, usize::MAX)?,
+        })
+    }
+
+    /// Reads the batch with `offset`, or the next one, from the replica of a partition.
+    pub fn first_batch(&self, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Bytes> {
+        let replica = self.open_replica(topic, partition)?;
+        read(&replica, offset, 1)
+    }
+
+    fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {
+        let replica = self.broker.partitions.partition(topic, partition);
+        replica.context("the replica is not open")
+    }
+
+    /// Ids of the metadata group and the coordinators, each with its last applied index here.
+    pub fn internal_applied(&self) -> Vec<(u64, Option<u64>)> {
+        let open = (0..PARTITION_GROUP_MIN).filter_map(|id| self.broker.raft.group(GroupId(id)));
+        open.map(|group| (group.id().0, group.status().applied))
+            .collect()
     }
 
     /// Stops the broker in good order.
@@ -153,4 +171,14 @@ impl SimulatedBroker {
         }
         self.broker.raft.shutdown().await;
     }
+}
+
+fn read(replica: &Partition, offset: i64, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let range = ReadRange {
+        offset,
+        bytes_max,
+        at_least_one: true,
+        isolation: Isolation::ReadUncommitted,
+    };
+    Ok(replica.log.read(range)?.chunks.concat().into())
 }

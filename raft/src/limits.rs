@@ -14,8 +14,13 @@ pub const PEER_HANDSHAKES_MAX: usize = 256;
 pub(crate) const HANDSHAKE_FAULTS_LOGGED_MAX: usize = 1024;
 /// Bytes of the optional fields of a hello, read before the sender is known.
 pub(crate) const HELLO_FIELDS_BYTES_MAX: usize = 4 * KIB;
-/// Bytes of a frame, without its length field.
-pub(crate) const FRAME_BYTES_MAX: usize = 64 * MIB;
+/// Bytes of a frame, without its length field. Few in a simulation, so that a message that grows
+/// with the state exceeds it.
+pub(crate) const FRAME_BYTES_MAX: usize = if cfg!(feature = "simulation") {
+    32 * KIB
+} else {
+    64 * MIB
+};
 /// Size of the buffer that frames of a connection are read into and are slices of.
 pub(crate) const READ_BUFFER_BYTES: usize = 64 * KIB;
 /// The buffer is replaced when it has less free space than this.
@@ -83,7 +88,7 @@ pub(crate) const APPENDS_QUEUED_MAX: usize = 64;
 /// Append requests of one group and leader that openraft works on at once on a follower.
 pub(crate) const APPENDS_IN_RAFT_MAX: usize = 48;
 /// Largest command. Its append request must fit into a frame.
-pub(crate) const COMMAND_BYTES_MAX: usize = 63 * MIB;
+pub(crate) const COMMAND_BYTES_MAX: usize = FRAME_BYTES_MAX / 64 * 63;
 /// A smaller append request holds no record batch, and is accepted even when the disk is full.
 pub(crate) const RECORDS_APPEND_BYTES_MIN: u64 = 68;
 /// The most that the space ledger adds to an append request for the overhead of small entries.
@@ -128,7 +133,7 @@ pub(crate) const QUESTIONS_MAX: usize = 256;
 /// Purges that wait for their turn; one more is dropped, and the group's next checkpoint asks again.
 pub(crate) const PURGES_QUEUED_MAX: usize = 1024;
 /// Bytes of entries that a peer is sent to repair its log; a larger entry is sent alone.
-pub(crate) const REPAIR_BYTES_MAX: usize = MIB;
+pub(crate) const REPAIR_BYTES_MAX: usize = APPEND_BYTES_MAX;
 /// Entries that a peer is sent to repair its log: they are read under the group's lock.
 pub(crate) const REPAIR_ENTRIES_MAX: u64 = 256;
 /// Such answers that are read from disk at the same time; a request beyond is dropped.

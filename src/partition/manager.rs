@@ -20,18 +20,14 @@ use super::appenders::Appenders;
 use super::machine::PartitionMachine;
 use super::view::PartitionView;
 use super::{Partition, Partitions};
-use crate::limits::REPLICAS_CHANGING_MAX;
+use crate::limits::{REPLICAS_CHANGING_MAX, scaled};
 use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use crate::metadata::broker::freshness::has_caught_up;
 use crate::metadata::state::feature_level::NOTED_WITHHELD;
 use crate::metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
 
 /// Bytes of log between two checkpoints of a partition; few in a simulation, whose logs are short.
-const CHECKPOINT_BYTES: u64 = if cfg!(feature = "simulation") {
-    32 << 10
-} else {
-    16 << 20
-};
+const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);
 
 /// Pause before another try to open a replica.
 const OPEN_RETRY: Duration = Duration::from_secs(5);

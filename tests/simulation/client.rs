@@ -140,6 +140,9 @@ impl Client {
     }
 
     async fn exchange(&mut self, node: usize, frame: &[u8]) -> anyhow::Result<Bytes> {
+        // A simulated host that is down does not refuse connections, it only lets them time out.
+        let is_down = *self.cluster.outage() == Some(node);
+        anyhow::ensure!(!is_down, "connection refused");
         let mut connection = match self.connections.remove(&node) {
             Some(connection) => connection,
             None => {

@@ -37,6 +37,15 @@ pub(crate) const STATE: &str = "state";
 pub(crate) const PLACES: [Place; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
 /// Where the records of the ledger are copied to.
 pub(crate) const COPIES: Place = ("copies", 0);
+/// A topic that loses records to DeleteRecords and compaction, and one that has retention too.
+pub(crate) const TRIMMED: Place = ("trimmed", 0);
+pub(crate) const EXPIRING: Place = ("expiring", 0);
+pub(crate) const AGEING: [Place; 2] = [TRIMMED, EXPIRING];
+
+/// Every partition.
+pub(crate) fn all_places() -> impl Iterator<Item = Place> {
+    PLACES.into_iter().chain([COPIES]).chain(AGEING)
+}
 
 pub(crate) fn choose_shape(rng: &mut StdRng) -> Shape {
     let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
@@ -60,6 +69,8 @@ pub(crate) struct Cluster {
     pub(crate) is_mended: AtomicBool,
     /// Whether clients begin new work.
     pub(crate) writing: AtomicBool,
+    /// Node that is kept down after most clients have finished.
+    outage: Mutex<Option<usize>>,
     /// Clients that have not finished their work.
     pub(crate) busy: AtomicUsize,
     /// Whether what is left in the end is to be read.
@@ -85,6 +96,7 @@ impl Cluster {
             has_faults: AtomicBool::new(false),
             is_mended: AtomicBool::new(false),
             writing: AtomicBool::new(true),
+            outage: Mutex::default(),
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
             brokers: Mutex::default(),
@@ -97,6 +109,10 @@ impl Cluster {
         self.oracle.lock().unwrap()
     }
 
+    pub(crate) fn outage(&self) -> MutexGuard<'_, Option<usize>> {
+        self.outage.lock().unwrap()
+    }
+
     pub(crate) fn is_writing(&self) -> bool {
         self.writing.load(Ordering::Relaxed)
     }
@@ -106,12 +122,18 @@ impl Cluster {
         !self.is_mended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
     }
 
-    /// The replicas of a partition; `None` while one is not open.
-    pub(crate) fn replicas(&self, (topic, partition): Place) -> Option<Vec<ReplicaState>> {
+    /// The last process of each broker that has started.
+    pub(crate) fn brokers(&self) -> Vec<Arc<SimulatedBroker>> {
+        self.brokers.lock().unwrap().values().cloned().collect()
+    }
+
+    /// The replicas of a partition. Fails while one is not open or can't be read.
+    pub(crate) fn replicas(&self, (topic, partition): Place) -> Result<Vec<ReplicaState>, String> {
         let brokers = self.brokers.lock().unwrap();
         let replicas = (0..self.shape.nodes).map(|node| {
-            let replica = brokers.get(&node)?.replica(topic, partition)?;
-            replica.ok()
+            let broker = brokers.get(&node).ok_or(format!("node {node} is down"))?;
+            let replica = broker.replica(topic, partition);
+            replica.map_err(|error| format!("{topic}-{partition} on node {node}: {error:#}"))
         });
         replicas.collect()
     }
@@ -133,7 +155,8 @@ impl Cluster {
             // No record is given up.
             group_share_delivery_count_limit: u16::MAX,
             // A run is over soon.
-            log_cleaner_backoff_ms: 1_000,
+            log_cleaner_backoff_ms: 250,
+            log_retention_check_interval_ms: 500,
             ..Config::default()
         }
     }

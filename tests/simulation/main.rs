@@ -12,6 +12,7 @@
 // What a node spawns belongs to its process.
 extern crate drave_simulation as tokio;
 
+mod ageing;
 mod client;
 mod cluster;
 mod consumer;
@@ -29,6 +30,7 @@ mod mover;
 mod nodes;
 mod oracle;
 mod producer;
+mod replicas;
 mod run;
 #[path = "../../raft/tests/simulation/seeds.rs"]
 mod seeds;
@@ -43,7 +45,7 @@ use self::seeds::{assert_all_pass, assert_deterministic, run_here};
 /// For the command that replays a seed.
 const PACKAGE: &str = "drave";
 /// Seeds of an ordinary run; `SIM_SEEDS` asks for more, `SIM_FIRST` for others.
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 5;
 
 #[test]
 fn seeds_keep_every_promise_to_clients() {

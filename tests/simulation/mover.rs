@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tracing::info;
 
 use super::client::{Client, To, topic_name};
-use super::cluster::{COPIES, Cluster, PLACES, Place};
+use super::cluster::{Cluster, Place, all_places};
 
 const TIMEOUT_MS: i32 = 3_000;
 /// One of so many requests cancels a move.
@@ -27,7 +27,7 @@ const LATE_MS: u64 = 2 * TIMEOUT_MS as u64;
 
 pub(crate) async fn run(cluster: Arc<Cluster>) {
     let mut client = Client::new(&cluster);
-    let places: Vec<Place> = PLACES.into_iter().chain([COPIES]).collect();
+    let places: Vec<Place> = all_places().collect();
     let all: Vec<BrokerId> = (1..=cluster.shape.nodes as i32).map(BrokerId).collect();
     let mut place = places[0];
     // Faults begin when all replicas are open.

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::info;
 
+use super::ageing::AgeingLog;
 use super::cluster::{COPIES, LEDGER, PLACES, Place, STATE};
 use super::copiers::COPIERS;
 use super::group_history::GroupHistory;
@@ -26,6 +27,8 @@ pub(crate) struct Oracle {
     pub(crate) groups: BTreeMap<&'static str, GroupHistory>,
     /// What members of the share group have accepted.
     pub(crate) shared: ShareHistory,
+    /// What was written to the topics whose records are deleted.
+    pub(crate) ageing: BTreeMap<Place, AgeingLog>,
     /// What consumers have got while clients wrote, and their next offsets.
     consumed: BTreeMap<Place, (Vec<ReadRecord>, i64)>,
     /// What consumers get in the end.

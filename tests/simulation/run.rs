@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use drave::simulated_broker::ReplicaState;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -17,11 +18,15 @@ use turmoil::Sim;
 
 use super::client::{Client, To, topic_name};
 use super::cluster::{
-    COPIES, Cluster, LEDGER, LEDGER_PARTITIONS, PLACES, STATE, choose_shape, run_node,
+    AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, Place, STATE, TRIMMED,
+    all_places, choose_shape, run_node,
 };
 use super::faults::Faults;
 use super::nodes::{name, step};
-use super::{consumer, copiers, history, members, mover, producer, sharers, trace, transactions};
+use super::{
+    ageing, consumer, copiers, history, members, mover, producer, replicas, sharers, trace,
+    transactions,
+};
 
 const FORMED_MS_MAX: u64 = 30_000;
 /// Faults happen for so long.
@@ -35,6 +40,10 @@ const FINISH_MS_MAX: u64 = 25_000;
 const SETTLED_MS_MAX: u64 = 60_000;
 const SETTLED_POLL_MS: u64 = 100;
 const READ_MS_MAX: u64 = 20_000;
+/// A broker that is asked to stop gets so long to do that.
+const STOP_MS: u64 = 200;
+/// Replicas purge deleted records within this time.
+const PURGE_MS: u64 = 600;
 const PRODUCERS: usize = 2;
 /// Each has a client; two share an id.
 const TRANSACTIONAL_IDS: [&str; 3] = ["shared", "shared", "alone"];
@@ -43,11 +52,18 @@ const SHARERS: usize = 2;
 /// Transactional ids of the members that copy records.
 const COPIERS: [&str; 2] = ["copier one", "copier two"];
 /// Clients that complete one thing after the other.
-const DRIVERS: usize = PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS;
+const DRIVERS: usize =
+    PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS + AGEING.len();
 /// Names and values.
 type Configs = &'static [(&'static str, &'static str)];
+const AGEING_CONFIGS: Configs = &[
+    ("cleanup.policy", "compact,delete"),
+    ("max.compaction.lag.ms", "1"),
+];
 /// Topics with their numbers of partitions.
-const TOPICS: [(&str, i32, Configs); 3] = [
+const TOPICS: [(&str, i32, Configs); 5] = [
+    (TRIMMED.0, 1, AGEING_CONFIGS),
+    (EXPIRING.0, 1, AGEING_CONFIGS),
     (LEDGER, LEDGER_PARTITIONS as i32, &[]),
     (COPIES.0, 1, &[]),
     (
@@ -163,8 +179,12 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     for driver in first_member..first_member + MEMBERS {
         spawn(Box::pin(members::run(cluster.clone(), driver)));
     }
-    for driver in first_member + MEMBERS..DRIVERS {
+    let first_ageing = DRIVERS - AGEING.len();
+    for driver in first_member + MEMBERS..first_ageing {
         spawn(Box::pin(sharers::run(cluster.clone(), driver)));
+    }
+    for (topic, driver) in (first_ageing..DRIVERS).enumerate() {
+        spawn(Box::pin(ageing::run(cluster.clone(), driver, topic)));
     }
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
@@ -219,11 +239,7 @@ impl Run<'_> {
         let cluster = self.cluster.clone();
         self.until(FORMED_MS_MAX, "the cluster is not formed", || {
             let is_formed = cluster.is_formed.load(Ordering::Relaxed);
-            is_formed
-                && PLACES
-                    .iter()
-                    .chain([&COPIES])
-                    .all(|place| cluster.replicas(*place).is_some())
+            is_formed && all_places().all(|place| cluster.replicas(place).is_ok())
         })?;
         cluster.has_faults.store(true, Ordering::Relaxed);
         let faults_until = trace::now_ms() + FAULTS_MS;
@@ -242,62 +258,109 @@ impl Run<'_> {
         })?;
         cluster.writing.store(false, Ordering::Relaxed);
         self.until(FINISH_MS_MAX, "a client gets no answer", || {
-            cluster.busy.load(Ordering::Relaxed) == 0
+            cluster.busy.load(Ordering::Relaxed) == AGEING.len()
         })?;
-        self.settle()?;
+        self.outage(&mut faults)?;
+        let settled = self.settle(&BTreeMap::new())?;
         cluster.is_settled.store(true, Ordering::Relaxed);
         self.until(READ_MS_MAX, "what is left can't be read", || {
             cluster.oracle().is_all_read
         })?;
         let mut logs = BTreeMap::new();
         for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
-            let replicas = cluster.replicas(place).ok_or("a replica is not open")?;
-            let batches = drave_client::batches(replicas[0].batches.clone());
+            let batches = drave_client::batches(settled[&place].batches.clone());
             let batches = batches.map_err(|error| format!("{place:?}: {error}"))?;
             logs.insert(place, history::visible(&batches));
         }
         cluster.oracle().final_check(&logs);
+        self.restart_all(&mut faults)?;
+        self.settle(&settled).map(drop)
+    }
+
+    /// Keeps one broker down while the others write, delete and purge.
+    fn outage(&mut self, faults: &mut Faults) -> Result<(), String> {
+        let cluster = self.cluster.clone();
+        let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
+        faults.crash(&mut self.sim, node, u64::MAX);
+        *cluster.outage() = Some(node);
+        self.until(FINISH_MS_MAX, "two brokers complete nothing", || {
+            cluster.busy.load(Ordering::Relaxed) == 0
+        })?;
+        self.run_for(PURGE_MS)?;
+        *cluster.outage() = None;
+        faults.mend(&mut self.sim, u64::MAX);
         Ok(())
     }
 
-    /// Runs until every transaction has ended, the replicas of each partition are equal, and compacted ones are clean.
-    fn settle(&mut self) -> Result<(), String> {
+    /// Restarts all brokers, each gracefully or by a crash, so that they read their logs from disk.
+    fn restart_all(&mut self, faults: &mut Faults) -> Result<(), String> {
         let cluster = self.cluster.clone();
-        let from = trace::now_ms();
-        for place in PLACES.into_iter().chain([COPIES]) {
-            loop {
-                let replicas = cluster.replicas(place);
-                let is_settled = replicas.as_ref().is_some_and(|replicas| {
-                    let first = &replicas[0];
-                    let is_stable = first.last_stable_offset == first.high_watermark;
-                    let is_cleaned = place.0 != STATE || first.cleaned.0 > 0;
-                    self.rounds = self.rounds.max(first.cleaned.0);
-                    is_stable && is_cleaned && replicas.iter().all(|replica| replica == first)
-                });
-                if is_settled {
-                    break;
-                }
-                if trace::now_ms() > from + SETTLED_MS_MAX {
-                    let states = replicas.unwrap_or_default();
-                    let states = states.iter().map(|it| {
-                        let offsets = (
-                            it.log_start_offset,
-                            it.last_stable_offset,
-                            it.high_watermark,
-                        );
-                        (offsets, it.cleaned, it.batches.len())
-                    });
+        info!(target: "simulation", "all brokers restart");
+        for node in (0..cluster.shape.nodes).filter(|_| cluster.random(0..2) == 0) {
+            cluster.node(node).stop.notify_waiters();
+        }
+        self.run_for(STOP_MS)?;
+        for node in 0..cluster.shape.nodes {
+            faults.crash(&mut self.sim, node, 0);
+        }
+        faults.mend(&mut self.sim, u64::MAX);
+        self.run_for(SETTLED_POLL_MS)
+    }
+
+    /// Runs until the replicas of each group are equal and have recovered the state `before` a
+    /// restart, and checks every offset of every replica. Returns the states of the partitions.
+    fn settle(
+        &mut self,
+        before: &BTreeMap<Place, ReplicaState>,
+    ) -> Result<BTreeMap<Place, ReplicaState>, String> {
+        let cluster = self.cluster.clone();
+        let deadline_ms = trace::now_ms() + SETTLED_MS_MAX;
+        let mut states = BTreeMap::new();
+        for place in all_places() {
+            let state = self.poll(deadline_ms, || {
+                let state = replicas::settled(&cluster, place)?;
+                let progress = |it: &ReplicaState| {
+                    [it.log_start_offset, it.high_watermark, it.compacted_offset]
+                };
+                let (now, then) = (progress(&state), before.get(&place).map(progress));
+                if then.is_some_and(|then| then.iter().zip(now).any(|(then, now)| now < *then)) {
                     return Err(format!(
-                        "{SETTLED_MS_MAX} ms after the last write, {place:?} has open transactions or replicas that \
-                         differ (start, stable, end; round, digest; bytes): {:?}",
-                        states.collect::<Vec<_>>()
+                        "{place:?} is back at {now:?} from {then:?} (start, end, compacted)"
                     ));
                 }
-                let next = trace::now_ms() + SETTLED_POLL_MS;
-                while trace::now_ms() < next {
-                    self.step()?;
+                // Equal replicas may all be behind, as after a power cut.
+                if let Some(log) = cluster.oracle().ageing.get(&place) {
+                    log.check(place, &state)?;
                 }
+                Ok(state)
+            })?;
+            replicas::check_every_offset(&cluster, place, &state)?;
+            self.rounds = self.rounds.max(state.cleaned.0);
+            states.insert(place, state);
+        }
+        self.poll(deadline_ms, || replicas::check_internal_groups(&cluster))?;
+        Ok(states)
+    }
+
+    /// Runs until `check` passes. Fails with its last error at the deadline.
+    fn poll<T>(
+        &mut self,
+        deadline_ms: u64,
+        check: impl Fn() -> Result<T, String>,
+    ) -> Result<T, String> {
+        loop {
+            match check() {
+                Err(_) if trace::now_ms() <= deadline_ms => self.run_for(SETTLED_POLL_MS)?,
+                Err(what) => return Err(format!("not settled in {SETTLED_MS_MAX} ms: {what}")),
+                passed => return passed,
             }
+        }
+    }
+
+    fn run_for(&mut self, ms: u64) -> Result<(), String> {
+        let until_ms = trace::now_ms() + ms;
+        while trace::now_ms() < until_ms {
+            self.step()?;
         }
         Ok(())
     }

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use super::dead::DeadBatches;
 use super::keys::{self, Keys, Point};
 use super::position::{Offset, Position, RaftIndex};
-use crate::limits::{INDEX_DEAD_MAX, INDEX_POINTS_MAX, INDEX_POSITIONS_MAX};
+use crate::limits::{INDEX_DEAD_MAX, INDEX_POINTS_MAX, INDEX_POSITIONS_MAX, scaled};
 
 /// Payload bytes between two points. All replicas must agree: part of the format.
-const INTERVAL_BYTES: u64 = 64 * 1024;
+const INTERVAL_BYTES: u64 = scaled!(64 * 1024, 4 * 1024);
 /// Entries between two points; the same holds.
-const INTERVAL_ENTRIES: u32 = 256;
+const INTERVAL_ENTRIES: u32 = scaled!(256, 16);
 
 /// Dead batches of a range of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
