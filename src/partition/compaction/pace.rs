@@ -113,9 +113,10 @@ impl Pace {
     /// Counts bytes that were read or written, and the time that this took, and waits until more may be. Blocks.
     fn spend(&self, bytes: u64, worked: Duration) -> Result<(), ReadError> {
         // Clients gain more from free space than from CPU time when the disk is nearly full.
-        let worked = match self.space.is_low() {
-            true => Duration::ZERO,
-            false => worked,
+        let worked = if self.space.is_low() {
+            Duration::ZERO
+        } else {
+            worked
         };
         let (until, rate) = {
             let (mut limit, now) = (self.limit.lock().unpoisoned(), Instant::now());

@@ -24,9 +24,10 @@ use crate::planted_bugs::{end_after, last_step};
 /// offset, unless a later round was ordered, which reads the prefix from an earlier one.
 pub(super) fn trim_offset(view: &PartitionView, round: &Round) -> i64 {
     let shared = view.read();
-    match shared.rounds.last() == round.order.round {
-        true => shared.log.start_offset(),
-        false => round.start_offset,
+    if shared.rounds.last() == round.order.round {
+        shared.log.start_offset()
+    } else {
+        round.start_offset
     }
 }
 

@@ -311,9 +311,10 @@ async fn run_next(
             if is_open && replica.serving_epoch().is_some() {
                 confirm(partitions, replica, round).await;
             }
-            match copy_from_others(partitions, replica, None, round).await? {
-                true => Ok(()),
-                false => Err(error),
+            if copy_from_others(partitions, replica, None, round).await? {
+                Ok(())
+            } else {
+                Err(error)
             }
         }
         Err(error) => Err(error),

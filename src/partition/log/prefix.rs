@@ -94,9 +94,10 @@ impl Prefix {
 
     /// Bytes of the batches that a trim to `start_offset` keeps.
     pub(crate) fn retained_bytes(&self, start_offset: i64) -> u64 {
-        match self.covers(Offset(start_offset)) {
-            true => self.bytes_from(Offset(start_offset)),
-            false => 0,
+        if self.covers(Offset(start_offset)) {
+            self.bytes_from(Offset(start_offset))
+        } else {
+            0
         }
     }
 
