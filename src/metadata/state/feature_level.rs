@@ -15,7 +15,7 @@
 //! | 5 | moves of replicas to other brokers; share groups; streams groups |
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
 //! | 7 | replicas that are moved to a broker have the id of their arrival; logs say what is withheld from readers; ACLs; listeners of brokers; delegation tokens; roles and tenants |
-//! | 8 | the formats and commands that the constants below assign to level 8 |
+//! | 8 | expiry of the offsets of unsubscribed topics |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};

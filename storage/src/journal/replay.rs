@@ -83,9 +83,11 @@ fn read_last(
     synced: Position,
     applier: &mut impl Applier,
 ) -> io::Result<Replayed> {
-    let persist = |range| match TRUST_PAGE_CACHE.is_planted() {
-        false => segment.persist(range),
-        _ => segment.sync(),
+    let persist = |range| {
+        if TRUST_PAGE_CACHE.is_planted() {
+            return segment.sync();
+        }
+        segment.persist(range)
     };
     if synced.segment < segment.number {
         persist(0..RECORDS_START)?;
