@@ -14,6 +14,7 @@ const CLEAN_TAG: u8 = 19;
 const CONFIRM_ROUND_TAG: u8 = 20;
 const SHARE_TAG: u8 = 21;
 const WITHHOLD_TAG: u8 = 22;
+const CLEAN_PARTIALLY_TAG: u8 = 23;
 
 const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);
 
@@ -32,7 +33,7 @@ pub(crate) enum Command {
     },
     /// Sets how many idempotent producers are remembered.
     BoundProducers { producers_max: u32 },
-    /// Begins a round of cleaning. Written from level 3 on.
+    /// Begins a round of cleaning. Written from level 3 on, and a partial one from level 8 on.
     Clean(Order),
     /// A majority of the replicas has finished a round. Written from level 3 on.
     ConfirmRound {
@@ -58,7 +59,13 @@ impl drave_raft::Command for Command {
             Command::BoundProducers { producers_max } => {
                 (BOUND_PRODUCERS_TAG, number(producers_max.into()))
             }
-            Command::Clean(order) => (CLEAN_TAG, codec::encode_fixed(VERSION, &order)),
+            Command::Clean(order) => match order.keys_end {
+                None => (CLEAN_TAG, codec::encode_fixed(VERSION, &order)),
+                Some(keys_end) => (
+                    CLEAN_PARTIALLY_TAG,
+                    codec::encode_fixed(VERSION, &(order, keys_end)),
+                ),
+            },
             Command::ConfirmRound { round, digest } => (
                 CONFIRM_ROUND_TAG,
                 codec::encode_fixed(VERSION, &(round, digest)),
@@ -79,6 +86,13 @@ impl drave_raft::Command for Command {
                 })?,
             },
             CLEAN_TAG => Command::Clean(codec::decode_fixed(VERSION, payload)?),
+            CLEAN_PARTIALLY_TAG => {
+                let (order, keys_end) = codec::decode_fixed(VERSION, payload)?;
+                Command::Clean(Order {
+                    keys_end: Some(keys_end),
+                    ..order
+                })
+            }
             CONFIRM_ROUND_TAG => {
                 let (round, digest) = codec::decode_fixed(VERSION, payload)?;
                 Command::ConfirmRound { round, digest }
@@ -111,7 +125,16 @@ mod tests {
         for (start, end, state) in spans {
             records.set(Span { start, end }, state);
         }
-        let golden: [(Command, u8, &[u8]); 8] = [
+        let golden: [(Command, u8, &[u8]); 9] = [
+            (
+                Command::Clean(Order {
+                    round: 2,
+                    keys_end: Some(Position::default()),
+                    ..Order::default()
+                }),
+                23,
+                &[&[1, 0, 0, 0, 0, 0, 0, 0, 2][..], &[0; 48]].concat(),
+            ),
             (
                 Command::Share(vec![ShareUpdate {
                     group: "g".to_owned(),
@@ -144,6 +167,7 @@ mod tests {
                     end: Position::default(),
                     now_ms: 3,
                     delete_horizon: 258,
+                    keys_end: None,
                 }),
                 19,
                 &[

@@ -15,7 +15,7 @@
 //! | 5 | moves of replicas to other brokers; share groups; streams groups |
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
 //! | 7 | replicas that are moved to a broker have the id of their arrival; logs say what is withheld from readers; ACLs; listeners of brokers; delegation tokens; roles and tenants |
-//! | 8 | expiry of the offsets of unsubscribed topics |
+//! | 8 | expiry of the offsets of unsubscribed topics; partial rounds of compaction |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -54,6 +54,8 @@ pub(crate) const SHARE_GROUPS: FeatureLevel = FeatureLevel(5);
 pub(crate) const DEAD_LETTERS: FeatureLevel = FeatureLevel(6);
 /// From this level on there are streams groups.
 pub(crate) const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
+/// From this level on a round of compaction may rewrite less of the log than it reads.
+pub(crate) const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 /// From this level on offsets expire of topics that their group no longer subscribes to.
 pub(crate) const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.

@@ -59,6 +59,7 @@ pub(super) fn next_order<R: RaftLog>(
         end,
         now_ms,
         delete_horizon: now_ms.saturating_add(configs.delete_retention_ms),
+        keys_end: None,
     });
     Ok((dirt, order))
 }

@@ -12,6 +12,7 @@ use super::progress::Estimate;
 use super::round::{Order, Round};
 use super::run::Job;
 use super::space::on_disk;
+use crate::metadata::state::feature_level::PARTIAL_ROUNDS;
 use crate::partition::log::ReadError;
 use crate::partition::{Partition, Partitions};
 
@@ -39,7 +40,8 @@ pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_byte
 
 /// Whether the leader may order a round, as far as its disk is concerned.
 pub(super) enum Fit {
-    Fits,
+    /// The round, or a partial one in its place.
+    Fits(Order),
     /// Only a dry run can tell.
     Unknown,
 }
@@ -53,6 +55,7 @@ pub(super) async fn check_fit(
     may_dry_run: bool,
 ) -> Result<Fit, ReadError> {
     let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
+    let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
         let (prefix, start_offset) = (replica.log.prefix(), replica.view.log_start_offset());
         let round = Round {
@@ -69,11 +72,16 @@ pub(super) async fn check_fit(
         };
         let (space, input_bytes) = (pace.space(), job.input_bytes()?);
         if space.can_spare(on_disk(input_bytes)) {
-            return Ok(Fit::Fits);
+            return Ok(Fit::Fits(order));
         }
         let check = |estimate: &Estimate| {
             let left_bytes = estimate.prefix.retained_bytes(start_offset);
-            check_space(space, input_bytes, left_bytes).map(|()| Fit::Fits)
+            match check_space(space, input_bytes, left_bytes) {
+                Err(error) if may_be_partial && estimate.prefix.end <= order.end => {
+                    (job.partial_order(&estimate.prefix)?.map(Fit::Fits)).ok_or(error)
+                }
+                fit => fit.map(|()| Fit::Fits(order)),
+            }
         };
         let began = Instant::now();
         if let Some(known) = replica.compaction.estimate(order.round) {

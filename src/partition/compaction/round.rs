@@ -9,6 +9,8 @@ use crate::partition::list::List;
 use crate::partition::log::position::Position;
 
 const VERSION: u8 = 1;
+/// A round is followed by its [`Order::keys_end`].
+const VERSION_PARTIAL: u8 = 2;
 
 /// A round as the leader orders it. Persisted in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +23,10 @@ pub(crate) struct Order {
     pub now_ms: i64,
     /// Delete horizon of tombstones and markers that have none yet.
     pub delete_horizon: i64,
+    /// In a partial round, records up to here supersede older ones although the round ends earlier.
+    /// Every transaction with records before it has ended. Persisted after the rest, from level 8 on.
+    #[serde(skip)]
+    pub keys_end: Option<Position>,
 }
 
 /// What decides, besides the batches, which records stay. The same on all replicas; stored until they have run it.
@@ -48,11 +54,19 @@ impl Round {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        codec::encode_fixed(VERSION, self)
+        match self.order.keys_end {
+            None => codec::encode_fixed(VERSION, self),
+            Some(keys_end) => codec::encode_fixed(VERSION_PARTIAL, &(self, keys_end)),
+        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Round, FormatError> {
-        codec::decode_fixed(VERSION, bytes)
+        if codec::version_of(bytes)? != VERSION_PARTIAL {
+            return codec::decode_fixed(VERSION, bytes);
+        }
+        let (mut round, keys_end): (Round, Position) = codec::decode_fixed(VERSION_PARTIAL, bytes)?;
+        round.order.keys_end = Some(keys_end);
+        Ok(round)
     }
 }
 
@@ -106,6 +120,7 @@ mod tests {
                 end: Position::default(),
                 now_ms: 3,
                 delete_horizon: 4,
+                keys_end: None,
             },
             start_offset: 5,
             producer_offsets: vec![6, 7],
@@ -127,5 +142,11 @@ mod tests {
         assert_eq!(hex, golden);
         assert_eq!(Round::decode(&bytes), Ok(round));
         assert!(Round::decode(&bytes[..bytes.len() - 1]).is_err());
+
+        let mut partial = Round::decode(&bytes).expect("our own");
+        partial.order.keys_end = Some(Position::default());
+        let encoded = partial.encode();
+        assert_eq!(encoded, [&[2], &bytes[1..], &[0; 16]].concat());
+        assert_eq!(Round::decode(&encoded), Ok(partial));
     }
 }

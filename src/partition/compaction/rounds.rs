@@ -45,7 +45,8 @@ impl Rounds {
     pub(crate) fn order(&mut self, order: &Order, stable_offset: i64) -> bool {
         let follows = order.round == self.last + 1 && self.unconfirmed().is_none();
         let end = order.end.base_offset;
-        if !follows || end <= self.end.base_offset || end.0 > stable_offset {
+        let keys_end = order.keys_end.map_or(end, |it| it.base_offset);
+        if !follows || end <= self.end.base_offset || keys_end < end || keys_end.0 > stable_offset {
             return false;
         }
         *self = Rounds {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::cleaner::Cleaner;
 use super::key_map::KeyMap;
 use super::pace::{Cleaned, Meter, Pace};
-use super::round::{Round, Source, Uncleaned};
+use super::round::{Order, Round, Source, Uncleaned};
 use super::space::{Allowance, on_disk};
 use crate::limits::{CLEANER_ABORTED_OFFSETS, CLEANER_READ_BYTES};
 use crate::partition::log::batch::LogBatch;
@@ -57,6 +57,38 @@ impl<R: RaftLog> Job<'_, R> {
         self.describe(&keys, &mut meter)
     }
 
+    /// Returns a partial round for a round that does not fit on the disk, of which `estimate` is the
+    /// dry run. It rewrites only the oldest part of the log, where few records remain. Blocks.
+    pub(super) fn partial_order(&self, estimate: &Prefix) -> Result<Option<Order>, ReadError> {
+        let (start, start_offset) = (self.dirty()?.start, self.round.start_offset);
+        let compacted = self.prefix.retained_bytes(start_offset);
+        let trimmed = estimate.bytes - estimate.retained_bytes(start_offset);
+        let mut budget = estimate.bytes - trimmed;
+        while budget > 0 {
+            budget /= 2;
+            let fitting =
+                (estimate.points).partition_point(|it| it.bytes_before <= trimmed + budget);
+            let point = fitting.checked_sub(1).map(|last| estimate.points[last]);
+            let Some(point) = point.filter(|point| point.base_offset > start.base_offset) else {
+                break;
+            };
+            let end = self.log.end_before(point.base_offset.0)?;
+            let left = point.bytes_before.saturating_sub(trimmed);
+            if end.base_offset > start.base_offset
+                && 2 * left <= compacted + self.log.bytes_between(start, end)?
+                && Allowance::reserve(self.pace.space(), left).is_ok()
+            {
+                let keys_end = Some(estimate.end);
+                return Ok(Some(Order {
+                    end,
+                    keys_end,
+                    ..self.round.order
+                }));
+            }
+        }
+        Ok(None)
+    }
+
     /// Runs the round. Returns the next prefix, which nobody reads yet. `start_offset` is the
     /// round's [`trim_offset`]. Blocks.
     ///
@@ -98,7 +130,8 @@ impl<R: RaftLog> Job<'_, R> {
 
     /// Notes the newest offset of each key in the dirty part.
     fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
-        let dirty = self.dirty()?;
+        let mut dirty = self.dirty()?;
+        dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
         let records = (dirty.end.base_offset - dirty.start.base_offset).max(0);
         let mut keys = KeyMap::new(records as usize, &self.secret);
         dirty.visit(|batch| {

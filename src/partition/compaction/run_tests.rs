@@ -48,6 +48,7 @@ fn order(replica: &mut Replica, round: u64) -> Option<Reply> {
         end: replica.end_position(),
         now_ms: 5_000,
         delete_horizon: 6_000,
+        keys_end: None,
     };
     replica.push(Command::Clean(order).encode())
 }

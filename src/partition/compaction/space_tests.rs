@@ -1,16 +1,23 @@
 //! Rounds on a disk that is nearly full.
 
+use std::sync::Arc;
+
 use drave_raft::Command as _;
 
 use super::copy_check::is_only_trimmed;
 use super::order::check_space;
-use super::run::trim_offset;
-use super::run_tests::{PLAIN, append, confirm, distinct_keys, ordered, run_round, stored};
+use super::pace::Pace;
+use super::round::Round;
+use super::run::{Job, trim_offset};
+use super::run_tests::{PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored};
 use super::space::on_disk;
 use super::space::tests::TestSpace;
 use crate::partition::command::Command;
 use crate::partition::log::ReadError;
+use crate::partition::log::position::Offset;
+use crate::partition::log::prefix::PrefixPoint;
 use crate::partition::log::tests::replica::Replica;
+use crate::partition::machine::Reply;
 
 #[test]
 fn a_round_that_does_not_fit_writes_nothing_and_runs_when_there_is_space() {
@@ -54,6 +61,82 @@ fn a_log_with_few_keys_is_cleaned_while_producers_are_refused() {
     let positions = stored(&replica, 1).into_iter().map(|it| it.position);
     assert!(positions.eq(1_900..2_000));
     assert!(check_space(&space, log_bytes, next.bytes).is_ok());
+}
+
+#[test]
+fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would() {
+    // Ten keys are written once, at offsets 0 to 9. The newest of the other 200 are at 1,810 on.
+    let log = || {
+        let mut replica = Replica::new();
+        for number in 0..2_010 {
+            let key = if number < 10 {
+                200 + number
+            } else {
+                number % 200
+            };
+            append(&mut replica, PLAIN, &[(Some(key as u8), Some(1))]);
+        }
+        replica
+    };
+    let positions = |replica: &Replica, run| -> Vec<u64> {
+        stored(replica, run).iter().map(|it| it.position).collect()
+    };
+    let (mut replica, mut whole) = (log(), log());
+    let round = ordered(&mut whole);
+    let mut estimate =
+        run_round(&whole, &round, &TestSpace::unlimited(), &mut None).expect("a round");
+    // A point at every batch, as a prefix of large batches has.
+    let mut bytes_before = 0;
+    estimate.points.clear();
+    for record in stored(&whole, 1) {
+        let base_offset = Offset(record.position as i64);
+        estimate.points.push(PrefixPoint {
+            base_offset,
+            bytes_before,
+            timestamp_before: -1,
+        });
+        bytes_before += record.bytes.len() as u64;
+    }
+    let partial_order = |free_bytes| {
+        let job = Job {
+            log: &replica.log,
+            prefix: &replica.log.prefix(),
+            round: &round,
+            secret: [7; 16],
+            pace: &Pace::new(f64::MAX, TestSpace::full(free_bytes)),
+        };
+        job.partial_order(&estimate).expect("readable")
+    };
+    let free_bytes = estimate.bytes / 4;
+    let order = partial_order(free_bytes).expect("the oldest part fits");
+    let end = order.end.base_offset.0 as u64;
+    assert!((1_811..1_900).contains(&end), "{order:?}");
+    assert_eq!(
+        replica.push(Command::Clean(order).encode()),
+        Some(Reply::Cleaning(true))
+    );
+    let input = replica
+        .log
+        .ordered_round(1)
+        .expect("readable")
+        .expect("stored");
+    let input = Round::decode(&input).expect("our own");
+    let next =
+        run_round(&replica, &input, &TestSpace::full(free_bytes), &mut None).expect("it fits");
+    assert!(
+        positions(&replica, 1)
+            .into_iter()
+            .eq((0..10).chain(1_810..end))
+    );
+
+    replica.log.store_next_prefix(&next).expect("stored");
+    confirm(&mut replica, 1, next.digest);
+    replica
+        .log
+        .replace_prefix(Arc::new(next))
+        .expect("replaced");
+    clean(&mut replica);
+    assert_eq!(positions(&replica, 2), positions(&whole, 1));
 }
 
 #[test]

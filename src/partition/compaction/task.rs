@@ -248,10 +248,10 @@ async fn order(
     let (dirt, due) = due.await?;
     replica.compaction.set_dirt(dirt);
     if let Some(due) = due {
-        if let Fit::Unknown = check_fit(partitions, replica, due, has_turn).await? {
+        let Fit::Fits(due) = check_fit(partitions, replica, due, has_turn).await? else {
             wants_dry_run.store(true, Ordering::Relaxed);
             return Ok(());
-        }
+        };
         let Some(due) = confirm_order(partitions, replica, due, configs).await else {
             return Ok(());
         };

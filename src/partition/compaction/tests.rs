@@ -225,6 +225,7 @@ impl Log {
                 end: end(end_offset),
                 now_ms: NOW + self.now,
                 delete_horizon: NOW + self.now + DELETE_RETENTION_MS,
+                keys_end: None,
             },
             start_offset: 0,
             producer_offsets,

@@ -67,10 +67,10 @@ fn cleaning_frees_a_disk_that_a_topic_with_100_keys_has_filled() {
     check_cleaning_frees_a_full_disk(20_000);
 }
 
-/// 10 MB are live, and the reserve is 12.8 MiB.
+/// 30 MB are live, and the reserve is 12.8 MiB.
 #[test]
-fn cleaning_frees_a_disk_whose_live_keys_are_nearly_as_large_as_the_reserve() {
-    check_cleaning_frees_a_full_disk(100_000);
+fn cleaning_frees_a_disk_whose_live_keys_are_larger_than_the_reserve() {
+    check_cleaning_frees_a_full_disk(300_000);
 }
 
 /// Fills the disk with updates of 100 keys, whose values have this size.
