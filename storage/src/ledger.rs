@@ -28,7 +28,7 @@ const MARGIN_FRACTION: u64 = 4;
 pub enum Priority {
     /// Records from another broker. Leaves a quarter of the reserve.
     Replication,
-    /// The log cleaner, which writes in order to free space. Leaves an eighth.
+    /// Writes that let space be freed, such as those of the log cleaner. Leaves an eighth.
     Cleaning,
     /// Small entries from another broker, which may be deletions. Leaves a sixteenth, at most 4 MiB.
     Control,

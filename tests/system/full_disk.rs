@@ -6,6 +6,7 @@
 
 mod cleaner;
 mod deletion;
+mod followers;
 mod reserve;
 
 use std::process::Command;

@@ -194,7 +194,7 @@ async fn open(
         raft,
         leadership: LeadershipCell::new(record),
         is_sole_voter_here: false.into(),
-        refused_index: u64::MAX.into(),
+        refused: None.into(),
         floor,
         learners,
         pace: inner.learner_pace.clone(),

@@ -5,7 +5,7 @@
 
 use std::any::TypeId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_storage::{GroupId, SharedLog, abort};
@@ -40,8 +40,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) leadership: LeadershipCell,
     /// Whether it votes, and no other replica of its broker does; as of the last step.
     pub(crate) is_sole_voter_here: AtomicBool,
-    /// Index of the last uncommitted entry that was refused for lack of disk space.
-    pub(crate) refused_index: AtomicU64,
+    /// Index of the last uncommitted entry that was refused for lack of disk space, and since when.
+    pub(crate) refused: std::sync::Mutex<Option<(u64, tokio::time::Instant)>>,
     /// Entry that a leader must have; see `crate::recovery::restoration`.
     pub(crate) floor: Option<EntryId>,
     /// Replicas that catch up, while this one leads; none of a group whose learners are there to stay.

@@ -4,7 +4,6 @@
 //! peer stay in order: each such stream has a feed, a task that lives while appends arrive.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -15,6 +14,7 @@ use openraft::StoredMembership;
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
 use openraft::storage::{Snapshot, SnapshotMeta};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use crate::codec;
@@ -32,6 +32,9 @@ use crate::replication::past_requests::is_shared;
 use crate::replication::snapshot_pieces::Transfers;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
 use crate::types::ReplicaId;
+
+/// By this time the leader knows that a follower's disk is full, and refuses producers.
+const AWAITED_AFTER: Duration = Duration::from_secs(3);
 
 /// A feed ends when no append has arrived for this long.
 const FEED_IDLE: Duration = Duration::from_secs(10);
@@ -401,7 +404,7 @@ impl Inbound for Receiver {
 /// Entries that the replica already has need no space. A new leader sends such entries to find out
 /// where the logs match, and could not commit anything if a full replica refused them.
 ///
-/// An append that was refused before and is still not committed may use more of the reserve. The
+/// An append that is still not committed after [`AWAITED_AFTER`] may use more of the reserve. The
 /// group has no majority without this replica, and no deletion can be committed behind that append.
 fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
     let entries = || append.entries.iter().map(LogEntry::stored);
@@ -419,8 +422,15 @@ fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append
     );
     let is_awaited = entries().any(|entry| entry.index == next)
         && (append.leader_commit.as_ref()).is_none_or(|commit| commit.index < next)
-        && group.refused_index.swap(next, Ordering::Relaxed) == next;
+        && refused_for(group, next) >= AWAITED_AFTER;
     take_space(node, new_bytes, is_awaited)
+}
+
+/// Notes that the entry at `index` is refused, and returns the time since its first refusal.
+fn refused_for(group: &ReplicaInner, index: u64) -> Duration {
+    let mut refused = group.refused.lock().unpoisoned();
+    refused.take_if(|(known, _)| *known != index);
+    refused.get_or_insert((index, Instant::now())).1.elapsed()
 }
 
 /// Takes the disk space for new entries with so many payload bytes. Smaller appends may use more
@@ -429,7 +439,7 @@ fn take_space(node: &NodeInner, bytes: u64, is_awaited: bool) -> bool {
     let priority = match bytes {
         ..RECORDS_APPEND_BYTES_MIN => return true,
         RECORDS_APPEND_BYTES_MIN..BULK_APPEND_BYTES_MIN => Priority::Control,
-        _ if is_awaited => Priority::Control,
+        _ if is_awaited => Priority::Cleaning,
         _ => Priority::Replication,
     };
     // Small entries are written to the journal and to a table, each time with a key.

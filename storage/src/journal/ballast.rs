@@ -39,7 +39,13 @@ impl Ballast {
         bytes: u64,
         is_wanted: bool,
     ) -> io::Result<Ballast> {
-        let size = device.open(&path).and_then(|file| file.size());
+        let size = device.open(&path).and_then(|file| {
+            // The data directory may come from a larger disk.
+            if file.size()?.length > bytes {
+                file.truncate(bytes)?;
+            }
+            file.size()
+        });
         let state = match size {
             _ if !is_wanted => State::Unwanted,
             Ok(size) if size.allocated >= bytes => State::Allocated,
