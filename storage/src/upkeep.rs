@@ -55,9 +55,10 @@ impl Shared {
         if complete + current <= worth && !index.has_much_unflushed(&self.sizes) {
             return Ok(false);
         }
-        // A flush that runs out of space would end the process.
-        let needed = index.unflushed_changes() + self.sizes.ballast_bytes / 8;
-        if (self.ballast.make_room(needed)).map_err(io("measuring the disk"))? < needed {
+        if !self
+            .has_space_to_flush()
+            .map_err(io("measuring the disk"))?
+        {
             return Ok(false);
         }
         if current > worth / 2 {
@@ -65,6 +66,12 @@ impl Shared {
         }
         (index.flush()).map_err(|error| io_error(index.db.path(), "writing tables", error))?;
         Ok(true)
+    }
+
+    /// A flush that runs out of space would end the process. Deletes the ballast if necessary.
+    fn has_space_to_flush(&self) -> io::Result<bool> {
+        let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
+        Ok(self.ballast.make_room(needed)? >= needed)
     }
 
     /// Frees the segments that have no live payload. Returns whether there were any.
@@ -104,6 +111,7 @@ pub(crate) fn run(shared: &Shared) {
             index.occupancy().unpin_all();
         }
         if idle.has_begun(now, synced_bytes)
+            && shared.has_space_to_flush().unwrap_or(false)
             && let Err(error) = index.flush()
         {
             tracing::warn!(%error, "the next start has more to replay");

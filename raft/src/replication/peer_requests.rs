@@ -416,13 +416,13 @@ fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append
     let new = entries().filter(|entry| {
         entry.index >= log.first_index() && log.term_at(entry.index) != Some(entry.term)
     });
-    let (new_bytes, next) = (
-        new.map(|entry| entry.payload.len() as u64).sum(),
-        log.next_index(),
-    );
-    let is_awaited = entries().any(|entry| entry.index == next)
-        && (append.leader_commit.as_ref()).is_none_or(|commit| commit.index < next)
-        && refused_for(group, next) >= AWAITED_AFTER;
+    let new_bytes = new.clone().map(|entry| entry.payload.len() as u64).sum();
+    let first_new = new.map(|entry| entry.index).next();
+    let is_awaited = first_new.is_some_and(|index| {
+        index <= log.next_index()
+            && (append.leader_commit.as_ref()).is_none_or(|commit| commit.index < index)
+            && refused_for(group, index) >= AWAITED_AFTER
+    });
     take_space(node, new_bytes, is_awaited)
 }
 

@@ -26,9 +26,9 @@ const ABSENT_SOURCE_WAIT: Duration = Duration::from_secs(600);
 /// this replica's, and at least of `round_min`. `preferred` is asked first. Returns whether the next
 /// prefix is complete. The caller holds [`super::progress::Progress::busy`].
 ///
-/// A corrupt prefix is accepted only if no other replica has an intact one, and each has responded
-/// or had [`ABSENT_SOURCE_WAIT`] to do so. Its missing records are lost then, and the remaining ones
-/// still need their replicas.
+/// A corrupt prefix is accepted only if no other replica has an intact one. Its missing records are
+/// lost then, and the remaining ones still need their replicas. An absent replica may have the only
+/// intact one, so it is given up only in a reassignment, after [`ABSENT_SOURCE_WAIT`].
 pub(super) async fn copy_from_others(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
@@ -36,7 +36,7 @@ pub(super) async fn copy_from_others(
     round_min: u64,
 ) -> Result<bool, ReadError> {
     let round_min = round_min.max(replica.log.prefix().round + 1);
-    let (mut corrupt, mut all_responded) = (None, true);
+    let (mut corrupt, mut all_responded, mut is_interrupted) = (None, true, false);
     for broker in sources(partitions, replica, preferred) {
         let Some(theirs) = peers::prefix(partitions, replica, broker).await else {
             all_responded = false;
@@ -54,15 +54,24 @@ pub(super) async fn copy_from_others(
         };
         match copy.run_verified().await? {
             Outcome::Complete => return Ok(true),
-            Outcome::Interrupted => all_responded = false,
+            Outcome::Interrupted => is_interrupted = true,
             Outcome::Corrupt => corrupt = corrupt.or(Some(copy)),
         }
     }
-    let has_waited = || replica.compaction.corrupt_for(Instant::now()) >= ABSENT_SOURCE_WAIT;
-    match corrupt.filter(|_| all_responded || has_waited()) {
+    let has_waited = || {
+        replica.compaction.corrupt_for(Instant::now()) >= ABSENT_SOURCE_WAIT
+            && is_reassigned(partitions, replica)
+    };
+    match corrupt.filter(|_| !is_interrupted && (all_responded || has_waited())) {
         Some(copy) => copy.run_unverified().await,
         None => Ok(false),
     }
+}
+
+fn is_reassigned(partitions: &Partitions, replica: &Partition) -> bool {
+    let registry = partitions.registry();
+    let topic = registry.by_name(&replica.topic);
+    (topic.and_then(|topic| topic.partition(replica.index))).is_some_and(|slot| slot.is_moving)
 }
 
 /// Other brokers with a replica of the partition. A replica without a log knows no voters, so the

@@ -22,7 +22,7 @@
 //! nothing of what it has until then.
 //!
 //! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
-//! blocks purging, so the leader orders only rounds that fit on its own disk.
+//! blocks purging, so the leader orders only rounds that fit on its own disk and on a majority.
 
 mod background;
 pub(crate) mod cleaner;

@@ -15,11 +15,14 @@ use super::space::on_disk;
 use crate::metadata::state::feature_level::PARTIAL_ROUNDS;
 use crate::partition::log::ReadError;
 use crate::partition::{Partition, Partitions};
+use crate::placement::Disk;
 
 /// A log that keeps growing gets another dry run after this time at the earliest …
 const ESTIMATE_LIFETIME_MIN: Duration = Duration::from_secs(10);
 /// … and after this multiple of the time that the last one took.
 const ESTIMATE_LIFETIME_RATIO: u32 = 10;
+/// A log that does not grow gets another dry run after this time, since its tombstones expire.
+const ESTIMATE_AGE_MS_MAX: i64 = 600_000;
 
 /// Reports that a round or a copy waits for `needed_bytes` of disk space.
 pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_bytes: u64) {
@@ -38,7 +41,7 @@ pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_byte
     }
 }
 
-/// Whether the leader may order a round, as far as its disk is concerned.
+/// Whether the leader may order a round, as far as disk space is concerned.
 pub(super) enum Fit {
     /// The round, or a partial one in its place.
     Fits(Order),
@@ -46,7 +49,26 @@ pub(super) enum Fit {
     Unknown,
 }
 
-/// Checks a round that is due against the leader's disk. Fails with [`ReadError::NoRoom`] if the
+/// The space that enough followers for a majority have for a round. Their reports are a second old
+/// and include a part of the reserve that a round may not use, so half of it counts.
+fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
+    let (voters, disks) = (
+        replica.group.voters(),
+        partitions.metadata.capacity.disks.load(),
+    );
+    let followers = voters
+        .iter()
+        .filter(|voter| voter.broker != partitions.broker());
+    let room = |disk: &Disk| disk.total.saturating_sub(disk.used) / 2;
+    let mut rooms: Vec<u64> = followers
+        .map(|voter| disks.get(&voter.broker).map_or(u64::MAX, room))
+        .collect();
+    rooms.sort_unstable();
+    let needed = rooms.into_iter().rev().take(voters.len() / 2);
+    needed.min().unwrap_or(u64::MAX)
+}
+
+/// Checks a round that is due against the disks. Fails with [`ReadError::NoRoom`] if the
 /// round has to wait. A dry run takes as much memory as a round, so it needs `may_dry_run`.
 pub(super) async fn check_fit(
     partitions: &Partitions,
@@ -54,6 +76,7 @@ pub(super) async fn check_fit(
     order: Order,
     may_dry_run: bool,
 ) -> Result<Fit, ReadError> {
+    let room = followers_room(partitions, replica);
     let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
     let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
@@ -71,14 +94,18 @@ pub(super) async fn check_fit(
             pace: &pace,
         };
         let (space, input_bytes) = (pace.space(), job.input_bytes()?);
-        if space.can_spare(on_disk(input_bytes)) {
+        if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= room {
             return Ok(Fit::Fits(order));
         }
         let check = |estimate: &Estimate| {
             let left_bytes = estimate.prefix.retained_bytes(start_offset);
-            match check_space(space, input_bytes, left_bytes) {
+            let fit = match on_disk(left_bytes) {
+                bytes if bytes > room => Err(ReadError::NoRoom { bytes }),
+                _ => check_space(space, input_bytes, left_bytes),
+            };
+            match fit {
                 Err(error) if may_be_partial && estimate.prefix.end <= order.end => {
-                    (job.partial_order(&estimate.prefix)?.map(Fit::Fits)).ok_or(error)
+                    (job.partial_order(&estimate.prefix, room)?.map(Fit::Fits)).ok_or(error)
                 }
                 fit => fit.map(|()| Fit::Fits(order)),
             }
@@ -86,9 +113,9 @@ pub(super) async fn check_fit(
         let began = Instant::now();
         if let Some(known) = replica.compaction.estimate(order.round) {
             let fit = check(&known);
-            if known.prefix.end.base_offset == order.end.base_offset
-                || (fit.is_err() && began < known.stale_at)
-            {
+            let is_same = known.prefix.end.base_offset == order.end.base_offset;
+            let is_recent = order.now_ms - known.prefix.ordered_at < ESTIMATE_AGE_MS_MAX;
+            if (is_same && (fit.is_ok() || is_recent)) || (fit.is_err() && began < known.stale_at) {
                 return fit;
             }
         }

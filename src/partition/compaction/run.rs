@@ -58,8 +58,13 @@ impl<R: RaftLog> Job<'_, R> {
     }
 
     /// Returns a partial round for a round that does not fit on the disk, of which `estimate` is the
-    /// dry run. It rewrites only the oldest part of the log, where few records remain. Blocks.
-    pub(super) fn partial_order(&self, estimate: &Prefix) -> Result<Option<Order>, ReadError> {
+    /// dry run. It rewrites only the oldest part of the log, where few records remain, and
+    /// writes at most `room` bytes. Blocks.
+    pub(super) fn partial_order(
+        &self,
+        estimate: &Prefix,
+        room: u64,
+    ) -> Result<Option<Order>, ReadError> {
         let (start, start_offset) = (self.dirty()?.start, self.round.start_offset);
         let compacted = self.prefix.retained_bytes(start_offset);
         let trimmed = estimate.bytes - estimate.retained_bytes(start_offset);
@@ -76,6 +81,7 @@ impl<R: RaftLog> Job<'_, R> {
             let left = point.bytes_before.saturating_sub(trimmed);
             if end.base_offset > start.base_offset
                 && 2 * left <= compacted + self.log.bytes_between(start, end)?
+                && on_disk(left) <= room
                 && Allowance::reserve(self.pace.space(), left).is_ok()
             {
                 let keys_end = Some(estimate.end);

@@ -97,7 +97,7 @@ fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would(
         });
         bytes_before += record.bytes.len() as u64;
     }
-    let partial_order = |free_bytes| {
+    let partial_order = |free_bytes, room| {
         let job = Job {
             log: &replica.log,
             prefix: &replica.log.prefix(),
@@ -105,10 +105,11 @@ fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would(
             secret: [7; 16],
             pace: &Pace::new(f64::MAX, TestSpace::full(free_bytes)),
         };
-        job.partial_order(&estimate).expect("readable")
+        job.partial_order(&estimate, room).expect("readable")
     };
     let free_bytes = estimate.bytes / 4;
-    let order = partial_order(free_bytes).expect("the oldest part fits");
+    let order = partial_order(free_bytes, u64::MAX).expect("the oldest part fits");
+    assert_eq!(partial_order(u64::MAX, free_bytes), Some(order));
     let end = order.end.base_offset.0 as u64;
     assert!((1_811..1_900).contains(&end), "{order:?}");
     assert_eq!(
