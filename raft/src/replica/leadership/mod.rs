@@ -135,7 +135,10 @@ impl Record {
             Event::PreVote(candidate) => {
                 // The heartbeats of its node are the best evidence that a leader at rest is alive.
                 let live = self.live_leader(view);
-                let live = live.filter(|live| live.leader != candidate);
+                // A leader that transfers its leadership sends nothing, so it would never learn that
+                // the candidate has voted in a later term.
+                let live =
+                    live.filter(|live| live.leader != candidate && self.handing_over.is_none());
                 live.map(Action::DenyPreVote).into_iter().collect()
             }
             Event::VoteGranted => {
