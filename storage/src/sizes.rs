@@ -56,9 +56,15 @@ impl Sizes {
     }
 
     /// Bytes of index changes after which the index is flushed. A replay writes them again, so the
-    /// ballast must cover them.
+    /// ballast must cover them, and those that arrive until the flush ends. On a small disk, one
+    /// write batch is a good part of the ballast.
     pub(crate) fn unflushed_changes_max(&self) -> u64 {
-        (3 * self.memtable_bytes).min(self.ballast_bytes / 4 * 3)
+        let quarters = if self.ballast_bytes < BALLAST_BYTES_MAX {
+            1
+        } else {
+            3
+        };
+        (3 * self.memtable_bytes).min(self.ballast_bytes / 4 * quarters)
     }
 }
 
