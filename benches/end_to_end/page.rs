@@ -40,21 +40,21 @@ struct Line {
 const LINES: [Line; 12] = [
     Line {
         load: "1KiB × 6",
-        title: "1 KiB records, 6 partitions",
+        title: "Produce 1 KiB records, 6 partitions",
         shown: |it| format!("{:.0} MB/s", it.mb_a_second),
         compared: |it| it.mb_a_second,
         more_is_better: true,
     },
     Line {
         load: "1KiB × 6",
-        title: "… processor time for it",
+        title: "… CPU time",
         shown: |it| format!("{:.1} CPU-s/GB", it.cpu_seconds_a_gb),
         compared: |it| it.cpu_seconds_a_gb,
         more_is_better: false,
     },
     Line {
         load: "1KiB × 6",
-        title: "… written by three brokers for each byte",
+        title: "… disk writes of three brokers per byte produced",
         shown: |it| format!("{:.1} bytes", it.written_a_byte),
         compared: |it| it.written_a_byte,
         more_is_better: false,
@@ -68,7 +68,7 @@ const LINES: [Line; 12] = [
     },
     Line {
         load: "read back",
-        title: "reading that back",
+        title: "Consume those records",
         shown: |it| {
             format!(
                 "{:.0} MB/s, {:.1} CPU-s/GB",
@@ -80,49 +80,49 @@ const LINES: [Line; 12] = [
     },
     Line {
         load: "1KiB × 1",
-        title: "1 KiB records, 1 partition",
+        title: "Produce 1 KiB records, 1 partition",
         shown: |it| format!("{:.0} MB/s", it.mb_a_second),
         compared: |it| it.mb_a_second,
         more_is_better: true,
     },
     Line {
         load: "100B × 6",
-        title: "100-byte records, 6 partitions",
-        shown: |it| format!("{:.0},000/s", it.records_a_second / 1e3),
+        title: "Produce 100-byte records, 6 partitions",
+        shown: |it| format!("{:.0} thousand/s", it.records_a_second / 1e3),
         compared: |it| it.records_a_second,
         more_is_better: true,
     },
     Line {
         load: "1KiB × 600",
-        title: "1 KiB records, 600 partitions",
+        title: "Produce 1 KiB records, 600 partitions",
         shown: |it| format!("{:.1} thousand/s", it.records_a_second / 1e3),
         compared: |it| it.records_a_second,
         more_is_better: true,
     },
     Line {
         load: "2000 a second",
-        title: "2,000 single records a second, acknowledged after p50 / p99",
+        title: "Produce latency (p50 / p99) at 2,000 single records/s",
         shown: latencies,
         compared: |it| it.p50_ms.unwrap_or(f64::NAN),
         more_is_better: false,
     },
     Line {
         load: "200 a second",
-        title: "200 single records a second, the same",
+        title: "Produce latency (p50 / p99) at 200 single records/s",
         shown: latencies,
         compared: |it| it.p50_ms.unwrap_or(f64::NAN),
         more_is_better: false,
     },
     Line {
         load: "1000 partitions",
-        title: "1,000 new partitions, until all have leaders",
+        title: "Create 1,000 partitions, until all have leaders",
         shown: |it| format!("{:.1} s", it.p50_ms.unwrap_or(f64::NAN) / 1e3),
         compared: |it| it.p50_ms.unwrap_or(f64::NAN),
         more_is_better: false,
     },
     Line {
         load: "1000 partitions",
-        title: "… memory of three brokers then",
+        title: "… memory of three brokers afterwards",
         shown: |it| format!("{:.2} GB", it.resident_mb / 1e3),
         compared: |it| it.resident_mb,
         more_is_better: false,
@@ -141,14 +141,14 @@ pub(crate) fn write(path: &Path, results: &Results) -> anyhow::Result<()> {
     fs::create_dir_all(&folder).context("the plots' folder")?;
     let p99 = |figures: &Figures| figures.p99_ms;
     let axes = Axes {
-        title: "p99 of acknowledgements while the load rises (1 KiB, 6 partitions)",
+        title: "p99 produce latency by load (1 KiB, 6 partitions)",
         x: "MB/s",
         y: "ms",
     };
     plot(&folder.join("load.svg"), &axes, &results.rising_load, p99)?;
     let cost = |figures: &Figures| Some(figures.cpu_seconds_a_gb);
     let axes = Axes {
-        title: "Processor time for a gigabyte, by number of partitions",
+        title: "CPU time per GB by number of partitions",
         x: "partitions",
         y: "CPU-s/GB",
     };
@@ -164,21 +164,23 @@ fn text(results: &Results) -> String {
         mb_a_second,
     } = results.disk;
     let mut text = format!(
-        "# How fast drave is\n\n\
-        Written by `make bench`, which measures drave and Apache Kafka 4.4.0 in turn on one machine. Three brokers and the load generator share it, so only the \
-        ratios mean something elsewhere. Three replicas, acks=all, idempotent, uncompressed random bytes. drave has each record on a majority's disks before it \
-        acknowledges it; Kafka does so in the last column (`log.flush.interval.messages=1`), and by default leaves it to the operating system.\n\n\
-        | measured on | |\n| --- | --- |\n\
+        "# Performance\n\n\
+        `make bench` generates this page. It measures drave and Apache Kafka 4.4.0 in turn on one machine.\n\
+        The three brokers and the load generator share that machine, so only the ratios apply elsewhere.\n\n\
+        All loads use three replicas, `acks=all`, idempotent producers and uncompressed random bytes, after\n\
+        20 s of warm-up at full load. drave syncs each record on a majority before it acknowledges it. Kafka\n\
+        does not sync by default; the column \"Kafka, fsync\" uses `log.flush.interval.messages=1`.\n\n\
+        | Environment | |\n| --- | --- |\n\
         | {} | {} |\n\
-        | its disk, without any broker | fdatasync of 4 KiB {sync_p50_ms:.2} ms (p99 {sync_p99_ms:.1}), {mb_a_second:.0} MB/s in sequence |\n\n\
-        | load |",
+        | Disk, without a broker | fdatasync of 4 KiB {sync_p50_ms:.2} ms (p99 {sync_p99_ms:.1}), {mb_a_second:.0} MB/s sequential writes |\n\n\
+        | Load |",
         results.version,
         machine::description(),
     );
     for (_, title) in TARGETS {
         write!(text, " {title} |").expect("a string takes it");
     }
-    text += " drave against Kafka |\n| --- | --- | --- | --- | --- |\n";
+    text += " drave / Kafka |\n| --- | --- | --- | --- | --- |\n";
     for line in &LINES {
         let of = |target: &str| {
             let row = |row: &&Row| row.target == target && row.scenario == line.load;
@@ -191,26 +193,42 @@ fn text(results: &Results) -> String {
         cells.push(match ratio.filter(|ratio| ratio.is_finite()) {
             None => "-".to_owned(),
             Some(ratio) if line.more_is_better => format!("**{ratio:.1}×**"),
-            Some(ratio) => format!("{ratio:.2} of it"),
+            Some(ratio) => format!("{ratio:.2}×"),
         });
         writeln!(text, "| {} |", cells.join(" | ")).expect("a string takes it");
     }
-    text += "\nA dash: the brokers did not get there, or took no load any more. Each target had 20 s of full load before. \
-        Each byte of records is written three times to one disk, so no more than a third of what that takes in sequence can be reached for long. \
-        Where Kafka is faster with fsync than without, the machine has changed between the two: so far a ratio can be off. \
-        What was written and synced may have left the system's memory before it is read back. Virtual machines that give memory to their host take it first \
-        from files that nobody has read: drave's followers get records from memory, Kafka's from the files.\n\n\
-        ![p99 while the load rises](performance/load.svg)\n\n\
-        ![Processor time by number of partitions](performance/partitions.svg)\n\n\
-        ## Where the processor time goes\n\n\
-        The brokers under two of these loads, by `make bench BENCH='--scenario latency --scenario throughput --flame-graphs docs/performance'`. At full speed \
-        it is the copy into the system's memory for files, and the disk is the limit; with single records it is spread over syncs, sockets and openraft's \
-        tasks.\n\n\
-        ![Processor time for 2,000 single records a second](performance/2000-a-second.svg)\n\n\
-        ![Processor time for 1 KiB records at full speed](performance/1KiB-x-6.svg)\n\n\
-        ## An hour later\n\n\
-        10 MB/s with retention that deletes as fast, drawn by `make bench BENCH='--steady 60'`. The last curve also has what else the machine did.\n\n\
-        ![Memory, descriptors, disk use and p99 of an hour](performance/steady.svg)\n";
+    text += "\n\
+        The last column compares drave with Kafka's default configuration. Higher is better for the bold\n\
+        ratios, and lower is better for the others. Latency ratios compare only the medians. A dash marks a\n\
+        load that the target did not complete.\n\n\
+        - All three replicas share one disk, so sustained throughput is at most 1/3 of its sequential rate.\n\
+        - The targets run at different times. Where Kafka is faster with fsync than without, the difference\n  \
+        shows the noise of the machine.\n\
+        - The page cache is not controlled, so the read-back may come from disk for one target and from\n  \
+        memory for another.\n\n\
+        ![p99 produce latency by load](performance/load.svg)\n\n\
+        ![CPU time by number of partitions](performance/partitions.svg)\n\n\
+        ## CPU profiles\n\n\
+        ```sh\n\
+        make bench BENCH='--scenario latency --scenario throughput --flame-graphs docs/performance'\n\
+        ```\n\n\
+        At full throughput, most CPU time goes to copying into the page cache, and the disk is the limit.\n\
+        With single records, CPU time is spread over syncs, sockets and openraft's tasks.\n\n\
+        ![CPU profile at 2,000 single records/s](performance/2000-a-second.svg)\n\n\
+        ![CPU profile with 1 KiB records at full throughput](performance/1KiB-x-6.svg)\n\n\
+        ## Steady state\n\n\
+        `make bench BENCH='--steady 60'` writes 10 MB/s for an hour, while retention deletes at the same\n\
+        rate. The latency chart includes the effects of other work on the machine.\n\n\
+        ![Memory, file descriptors, disk usage and p99 latency over an hour](performance/steady.svg)\n\n\
+        ## Other measurements\n\n\
+        `make bench` does not refresh these figures. Each is a single run with three brokers on one machine.\n\n\
+        | Load | drave | Kafka 4.4.0 | Commit and method |\n\
+        | --- | --- | --- | --- |\n\
+        | Replay of small batches from disk, 1 of 100 partitions | 45 MB/s | 171 MB/s | 5ac9468; franz-go consumer, empty page cache, 2 cores (AMD EPYC) |\n\
+        | Replay of small batches from disk, all 100 partitions | 104 MB/s | 671 MB/s | As above |\n\
+        | The same replay, on one broker limited to 3,000 reads/s and 125 MB/s | 9.9 MB/s | 109 MB/s | As above, on a busy machine |\n\
+        | Transactions of 10 producers | 280/s | 22/s with fsync | Recorded in ca29feb; `make bench BENCH='--scenario transactions'` |\n\
+        | 1,000 partitions: time until writable, idle CPU, failover after `kill -9` | 1.3 s, 0.02 cores, 0.25 s | Not run | Recorded in 356daae; `cargo test --release --test load scale -- --nocapture` |\n";
     text
 }
 
