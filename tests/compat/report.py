@@ -64,7 +64,7 @@ def sections():
             found[-1][1].append((name, title.lstrip("!"), title.startswith("!")))
     commands = [line.split(": ", 1) for line in (HERE / "tools").read_text().splitlines() if not line.startswith("#")]
     tools = [(name, "`" + re.sub(r"^[a-z.]+\.", "", command).split(" <<")[0] + "`", False) for name, command in commands]
-    return [*found, ("Kafka's console tools: the same output, but for ids, times and words of errors", tools)]
+    return [*found, ("Kafka's console tools: identical output, except for ids, times and error wording", tools)]
 
 
 def differences():
