@@ -178,7 +178,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         // Returns an exit code of its own.
         Command::Cluster(command) => return client(cluster::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
-        Command::Server(args) => server::run(args),
+        Command::Server(args) => return server::run(args),
         Command::Up(args) => client(up::up(args)),
         Command::Down(args) => client(up::down(args)),
         Command::Recover(args) => recover::run(args),

@@ -2,6 +2,7 @@
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -10,7 +11,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-use crate::config::{Config, Overrides, unknown_variables};
+use super::output::{causes, print_message};
+use crate::config::{Config, ConfigError, Overrides, unknown_variables};
 use crate::log_levels;
 use crate::log_tail::Log;
 use crate::security::files;
@@ -29,6 +31,16 @@ pub(super) struct ServerArgs {
     /// Listen on all addresses unless told otherwise, and understand the KAFKA_* variables of the image apache/kafka
     #[arg(long)]
     in_container: bool,
+    /// Exit status for invalid settings, so that a service manager can tell them from failures that
+    /// a restart may fix
+    #[arg(
+        long,
+        env = "DRAVE_CONFIG_ERROR_STATUS",
+        default_value_t = 1,
+        value_name = "STATUS",
+        value_parser = clap::value_parser!(u8).range(1..)
+    )]
+    config_error_status: u8,
     /// Stop when standard input ends: a local cluster's brokers end with their supervisor
     #[arg(long, hide = true)]
     stop_on_stdin_end: bool,
@@ -37,7 +49,18 @@ pub(super) struct ServerArgs {
     new_session: bool,
 }
 
-pub(super) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
+pub(super) fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
+    let config_error_status = args.config_error_status;
+    match serve(args) {
+        Err(error) if error.is::<ConfigError>() => {
+            print_message("error", &causes(&error));
+            Ok(ExitCode::from(config_error_status))
+        }
+        outcome => outcome.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     let mut of_kafka = Vec::new();
     if args.in_container {
         of_kafka = args.overrides.for_container()?;
@@ -45,7 +68,7 @@ pub(super) fn run(mut args: ServerArgs) -> anyhow::Result<()> {
     let config = Config::load(args.config.as_deref(), &args.overrides)?;
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let log = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(&config.log)?)
+        .with_env_filter(log_filter(&config.log).map_err(|it| ConfigError::Invalid(causes(&it)))?)
         .with_writer(|| Log)
         .with_ansi(std::io::stderr().is_terminal() && !plain)
         .with_filter_reloading();

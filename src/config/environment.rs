@@ -7,6 +7,7 @@ pub(crate) const DAMAGE_FOUND: &str = "DRAVE_DAMAGE_FOUND";
 /// Variables that drave reads besides the settings.
 const OTHERS: &[&str] = &[
     "DRAVE_CONFIG",
+    "DRAVE_CONFIG_ERROR_STATUS",
     "DRAVE_BOOTSTRAP",
     "DRAVE_COMMAND_CONFIG",
     "DRAVE_PROFILE",

@@ -89,6 +89,41 @@ fn alone(dir: &Path) -> Vec<String> {
 }
 
 #[test]
+fn systemd_retries_a_port_in_use_but_not_an_invalid_setting() {
+    let unit = include_str!("../../packages/system/drave.service");
+    let directive = |name: &str| {
+        let value = unit.lines().find_map(|line| line.strip_prefix(name));
+        value.expect("a directive of the unit")
+    };
+    let variable = directive("Environment=").split_once('=');
+    let is_retried = |status: i32| {
+        let mut final_statuses = directive("RestartPreventExitStatus=").split(' ');
+        !final_statuses.any(|it| it == status.to_string())
+    };
+    let dir = tempfile::tempdir().expect("a folder");
+    let status = |flag: &str, variable: Option<(&str, &str)>| {
+        let mut flags = alone(dir.path());
+        let name = flag.split_inclusive('=').next().expect("a name");
+        flags.retain(|it| !it.starts_with(name));
+        let mut server = Command::new(cluster::drave());
+        server.arg("server").args(flags).arg(flag).envs(variable);
+        let output = server.output().expect("the built binary starts");
+        output.status.code().expect("an exit status")
+    };
+    let garbled = dir.path().join("node.toml");
+    fs::write(&garbled, "node_id = = 1\n").expect("written");
+    let garbled = format!("--config={}", garbled.display());
+    for invalid in [&*garbled, "--num-partitions=many", "--log=verbose"] {
+        assert!(!is_retried(status(invalid, variable)), "{invalid}");
+        assert_eq!(status(invalid, None), 1, "{invalid}");
+    }
+    assert!(!is_retried(status("--no-such-flag=1", variable)));
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let in_use = format!("--listen={}", taken.local_addr().expect("its address"));
+    assert!(is_retried(status(&in_use, variable)));
+}
+
+#[test]
 fn a_config_that_is_wrong_is_refused_in_one_line_and_nothing_is_made() {
     let dir = tempfile::tempdir().expect("a folder");
     let data = dir.path().join("data");
