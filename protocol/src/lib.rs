@@ -16,6 +16,7 @@ pub mod fetch;
 mod fields;
 pub mod filter;
 pub mod header;
+pub mod hidden_topics;
 pub mod inspect;
 pub mod internal_groups;
 pub mod keys;

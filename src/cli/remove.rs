@@ -11,7 +11,8 @@ use super::members::{self, MemberArgs};
 use super::output::{count, print_done, print_message};
 use super::unsafe_change::UnsafeChange;
 use super::{drain, waiting};
-use crate::inspect::overview::{Overview, State, overview};
+use crate::inspect::overview::{Overview, State, visible_overview};
+use crate::inspect::visibility::Hidden;
 use crate::metadata::name_brokers;
 
 const POLL: Duration = Duration::from_millis(500);
@@ -21,7 +22,12 @@ const POLL: Duration = Duration::from_millis(500);
 pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     let broker = args.broker;
     let begun = args.connect.run(async |cluster| {
-        check_majority(&overview(cluster).await?, broker)?;
+        let overview = visible_overview(cluster).await?;
+        // Hidden topics do not matter: the brokers plan the drain, and list all its reassignments.
+        if overview.hidden == Some(Hidden::Cluster) {
+            return Err(Hidden::Cluster.into());
+        }
+        check_majority(&overview, broker)?;
         drain::begin(cluster, broker).await
     });
     begun.await?;
@@ -75,7 +81,7 @@ fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> 
 
 /// Whether the controller takes the broker to be alive.
 async fn is_up(cluster: &Cluster, broker: i32) -> anyhow::Result<bool> {
-    let overview = overview(cluster).await?;
+    let overview = visible_overview(cluster).await?;
     let mut brokers = overview.brokers.iter();
     Ok(brokers.any(|it| it.id == broker && it.state != State::Down))
 }

@@ -16,7 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use super::local_cluster::{Directory, Partial, Plan, Process, Running, last_line, stop};
 use super::output::{count, print_line, table};
 use super::secrets::Secrets;
-use crate::inspect::overview::{BrokerLine, overview};
+use crate::inspect::overview::{BrokerLine, visible_overview};
 
 /// Time limit for the brokers to form the cluster.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -228,7 +228,7 @@ async fn run(
     let mut ticks = 0u64;
     loop {
         if (live || ticks == 0)
-            && let Ok(overview) = overview(&cluster).await
+            && let Ok(overview) = visible_overview(&cluster).await
         {
             let shown = brokers_table(&overview.brokers);
             if lines_shown > 0 {
@@ -253,7 +253,7 @@ async fn run(
 
 async fn print_detached(plan: &Plan, data: &Path, cluster: &Cluster) -> anyhow::Result<()> {
     print_welcome(plan, data)?;
-    print_line(&brokers_table(&overview(cluster).await?.brokers))?;
+    print_line(&brokers_table(&visible_overview(cluster).await?.brokers))?;
     print_line(&format!(
         "\nstop it with: drave down --data {}",
         data.display()

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::Connect;
 use super::output::{Output, OutputArgs, print_done, print_json, print_line, table};
 use crate::inspect::controller::ASK_TIMEOUT;
-use crate::inspect::overview::overview;
+use crate::inspect::overview::visible_overview;
 use crate::metadata::state::feature_level::FEATURE;
 
 const TIMEOUT_MS: i32 = 10_000;
@@ -106,7 +106,7 @@ struct Status {
 
 impl Status {
     async fn of(cluster: &Cluster) -> anyhow::Result<Status> {
-        let brokers = overview(cluster).await?.brokers;
+        let brokers = visible_overview(cluster).await?.brokers;
         let answers = join_all(brokers.iter().map(|broker| async move {
             let answer = ask(cluster, &broker.address).await;
             (broker.id, answer)

@@ -12,6 +12,7 @@ use super::output::{
     Output, OutputArgs, causes, commas, count, print_json, print_line, print_message,
 };
 use super::{Connect, waiting};
+use crate::inspect::visibility;
 use crate::metadata::state::internal_topic::OFFSETS_TOPIC;
 use crate::verify::check::{Checked, check};
 use crate::verify::client::{Assignment, Client};
@@ -112,6 +113,9 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
 async fn assignments(cluster: &Cluster, topic: Option<&str>) -> anyhow::Result<Vec<Assignment>> {
     let names = topic.map(|topic| [topic]);
     let metadata = (cluster.metadata_with_retry(names.as_ref().map(|it| &it[..]))).await?;
+    if topic.is_none() {
+        visibility::require_complete(cluster).await?;
+    }
     let mut assignments = Vec::new();
     for listed in &metadata.topics {
         let name = listed.name.as_ref().map_or("", |name| name.as_str());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use drave_protocol::stalled_replicas;
 use drave_protocol::{
-    cleaning_status, internal_groups, machine, metadata_state, placement_state, readers, refusals,
-    replica_progress, report,
+    cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
+    readers, refusals, replica_progress, report,
 };
 use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
@@ -106,6 +106,11 @@ pub(crate) async fn describe_cluster(
         fields.insert(machine::TAG, machine.encode());
         let placement = disk_reports::placement_state(&broker);
         fields.insert(placement_state::TAG, placement.encode());
+        let is_hidden =
+            |name: &&String| !(context.rights).have(Operation::Describe, Resource::Topic(name));
+        let hidden = view.image.topics.keys().filter(is_hidden).count();
+        let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
+        fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
     }
     if request.unknown_tagged_fields.contains_key(&report::TAG)
         && (context.rights).may(Operation::DescribeConfigs, Resource::Cluster)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drave_client::{Cluster, Connection};
+use drave_client::{ClientError, Cluster, Connection, check};
 use drave_protocol::metadata_state::{self, MetadataState};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -13,17 +13,23 @@ pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// First version of DescribeCluster whose response includes fenced brokers.
 const DESCRIBES_DEAD_BROKERS: i16 = 2;
 
-/// Asks a broker to describe the cluster, including fenced brokers.
-pub(crate) async fn describe(connection: &Connection) -> Option<DescribeClusterResponse> {
+/// Asks a broker to describe the cluster, including fenced brokers and the client's permissions.
+/// `None` if the broker does not support that.
+pub(super) async fn try_describe(
+    connection: &Connection,
+) -> Result<Option<DescribeClusterResponse>, ClientError> {
     let version = connection.version::<DescribeClusterRequest>();
-    if version.is_ok_and(|version| version >= DESCRIBES_DEAD_BROKERS) {
-        let request = DescribeClusterRequest::default()
-            .with_endpoint_type(1)
-            .with_include_fenced_brokers(true);
-        let answer = connection.call(&request, ASK_TIMEOUT).await.ok();
-        return answer.filter(|answer| answer.error_code == 0);
+    if !version.is_ok_and(|version| version >= DESCRIBES_DEAD_BROKERS) {
+        return Ok(None);
     }
-    None
+    let request = DescribeClusterRequest::default()
+        .with_endpoint_type(1)
+        .with_include_cluster_authorized_operations(true)
+        .with_include_fenced_brokers(true);
+    let answer = connection.call(&request, ASK_TIMEOUT).await?;
+    let message = answer.error_message.as_deref();
+    check(answer.error_code, || "the cluster".to_owned(), message)?;
+    Ok(Some(answer))
 }
 
 /// Reads the state of the metadata group, which drave adds to DescribeCluster as a tagged field.
@@ -47,7 +53,7 @@ pub(crate) async fn outage(cluster: &Cluster, within: Duration) -> Option<String
     let cluster = &cluster.with_own_connections();
     let ask = |address: String| async move {
         let connection = cluster.connection(&address).await.ok()?;
-        describe(&connection).await
+        try_describe(&connection).await.ok()?
     };
     let mut explanation = None;
     let asked = async {

@@ -15,4 +15,5 @@ pub(crate) mod sizes;
 pub(crate) mod start_position;
 pub(crate) mod times;
 pub(crate) mod topics;
+pub(crate) mod visibility;
 pub(crate) mod words;

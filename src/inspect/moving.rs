@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use serde::Serialize;
 
 use super::controller::ASK_TIMEOUT;
-use super::overview::{BrokerLine, Overview, State, overview};
+use super::overview::{BrokerLine, Overview, State, visible_overview};
 
 /// A partition that is being moved.
 #[derive(Debug, Default, Serialize)]
@@ -93,7 +93,7 @@ pub(crate) async fn of_first(
     if topics.is_empty() {
         return Ok((0, moving));
     }
-    let overview = overview(cluster).await?;
+    let overview = visible_overview(cluster).await?;
     for topic in topics.iter().take(topics_max) {
         let name = topic.name.to_string();
         let mut partitions = of(topic);
@@ -127,7 +127,7 @@ pub(crate) async fn add_progress(
     moving: &mut [Moving],
 ) -> anyhow::Result<()> {
     if !moving.is_empty() {
-        add_sizes(cluster, &overview(cluster).await?, topic, moving).await;
+        add_sizes(cluster, &visible_overview(cluster).await?, topic, moving).await;
     }
     Ok(())
 }

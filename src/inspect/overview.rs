@@ -24,7 +24,8 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{DescribeClusterResponse, DescribeLogDirsRequest, MetadataResponse};
 use serde::Serialize;
 
-use super::controller::{ASK_TIMEOUT, describe, sentence, state};
+use super::controller::{ASK_TIMEOUT, sentence, state, try_describe};
+use super::visibility::Hidden;
 use super::words::count;
 use crate::metadata::state::internal_topic::OFFSETS_TOPIC;
 use crate::utc;
@@ -72,6 +73,9 @@ pub(crate) struct Overview {
     /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
     pub(crate) not_enough_capacity: Vec<String>,
     pub(crate) brokers: Vec<BrokerLine>,
+    /// What authorization has removed from this overview.
+    #[serde(skip)]
+    pub(crate) hidden: Option<Hidden>,
 }
 
 /// State of a broker.
@@ -233,7 +237,7 @@ impl Answer {
             .with_topics(None)
             .with_allow_auto_topic_creation(false);
         let began_ms = utc::now_ms();
-        let described = describe(connection).await;
+        let described = try_describe(connection).await?;
         let described_at_ms = began_ms.midpoint(utc::now_ms());
         let metadata = connection.call(&request, ASK_TIMEOUT).await?;
         if metadata.brokers.is_empty() {
@@ -257,6 +261,10 @@ impl Answer {
     fn state(&self) -> MetadataState {
         let described = self.described.as_ref();
         described.and_then(state).unwrap_or_default()
+    }
+
+    fn hidden(&self) -> Option<Hidden> {
+        Hidden::of(self.described.as_ref()?)
     }
 
     fn progress(&self) -> Option<ReplicaProgress> {
@@ -318,8 +326,19 @@ impl Answer {
     }
 }
 
-/// Asks all reachable brokers and combines their responses.
+/// Asks all reachable brokers and combines their responses. Fails if the principal may not describe
+/// the cluster and all its topics.
 pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
+    let overview = visible_overview(cluster).await?;
+    match overview.hidden {
+        Some(hidden) => Err(hidden.into()),
+        None => Ok(overview),
+    }
+}
+
+/// The part of [`overview`] that the principal may describe. Counts can be too low and problems can
+/// be missing: check [`Overview::hidden`] before drawing a conclusion from their absence.
+pub(crate) async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
     let ask = |address: String| async move {
         let connection = cluster.connection(&address).await?;
         Answer::of(&connection).await
@@ -401,6 +420,7 @@ pub(crate) async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
             .flat_map(|answer| answer.stalled_replicas())
             .collect(),
         not_enough_capacity,
+        hidden: (answers.values().chain([best])).find_map(|answer| answer.hidden()),
         ..Overview::default()
     };
     // Without a controller, nobody knows more about them than about the partitions.

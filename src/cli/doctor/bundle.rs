@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tar::{Builder, Header};
 
 use super::anonymous::anonymize;
-use crate::inspect::overview::{BrokerLine, State, load_free_disk_space, overview};
+use crate::inspect::overview::{BrokerLine, State, load_free_disk_space, visible_overview};
 use crate::inspect::{groups, topics};
 use crate::utc;
 
@@ -53,10 +53,15 @@ pub(super) async fn write(
     add("doctor.json", examined)?;
     let mut missing = Vec::new();
     let mut brokers = Vec::new();
-    match overview(cluster).await {
+    match visible_overview(cluster).await {
         Ok(mut overview) => {
             load_free_disk_space(cluster, &mut overview.brokers).await;
             add("cluster.json", &json!(overview))?;
+            missing.extend(
+                overview
+                    .hidden
+                    .map(|why| format!("part of the cluster: {why}")),
+            );
             brokers = overview.brokers;
         }
         Err(error) => missing.push(format!("the cluster: {error:#}")),

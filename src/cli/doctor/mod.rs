@@ -29,7 +29,7 @@ use super::output::{
 use crate::inspect::controller::ASK_TIMEOUT;
 use crate::inspect::health::health_of;
 use crate::inspect::next_steps;
-use crate::inspect::overview::{Overview, State, load_free_disk_space, overview};
+use crate::inspect::overview::{Overview, State, load_free_disk_space, visible_overview};
 use crate::security::login::ANY_MECHANISM;
 
 /// Time for a hint to a command that has failed.
@@ -145,7 +145,7 @@ async fn examine(cluster: &Cluster) -> Examination {
     }
     // One address is enough to begin with.
     found.advice = None;
-    let overview = match overview(cluster).await {
+    let overview = match visible_overview(cluster).await {
         Ok(overview) => overview,
         Err(error) => {
             let why = causes(&error);
@@ -299,7 +299,7 @@ async fn who_answers(connection: &Connection, ids: &[u32]) -> Option<u32> {
 
 /// What a client that has connected would still miss.
 async fn examine_health(cluster: &Cluster, found: &mut Examination) {
-    let Ok(mut overview) = overview(cluster).await else {
+    let Ok(mut overview) = visible_overview(cluster).await else {
         return;
     };
     load_free_disk_space(cluster, &mut overview.brokers).await;
@@ -327,10 +327,10 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) {
         Some(step) => format!("{reason}. {}", step.trim_end_matches('.')),
         None => reason.clone(),
     });
-    let said = if reasons.is_empty() {
-        "healthy".to_owned()
-    } else {
-        reasons.join("; ")
+    let said = match (&reasons[..], overview.hidden) {
+        ([], None) => "healthy".to_owned(),
+        ([], Some(hidden)) => format!("unknown: {hidden}"),
+        _ => reasons.join("; "),
     };
     found.note("health", said, worst);
 }

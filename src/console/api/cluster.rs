@@ -15,7 +15,9 @@ use crate::console::{Console, history};
 use crate::http::Visitor;
 use crate::inspect::configs::{self, Owner, Source};
 use crate::inspect::health::health_of;
-use crate::inspect::overview::{BrokerLine, State as BrokerState, load_free_disk_space, overview};
+use crate::inspect::overview::{
+    BrokerLine, State as BrokerState, load_free_disk_space, visible_overview,
+};
 use crate::inspect::{moving, next_steps};
 use crate::metadata::state::acls::Operation;
 use crate::security::authorizer::Resource;
@@ -37,12 +39,15 @@ pub(super) async fn state(
 
 async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failure> {
     let cluster = console.cluster(visitor);
-    let mut overview = overview(&cluster).await?;
+    let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
     // A broker that is still to be upgraded serves clients, and can't answer here.
     let older = console.older.lock().unpoisoned().clone();
     let is_older = |it: &&mut BrokerLine| u32::try_from(it.id).is_ok_and(|id| older.contains(&id));
     let mut notes = Vec::new();
+    if overview.hidden.is_some() {
+        notes.push("this status covers only what you are authorized to describe".to_owned());
+    }
     for broker in overview.brokers.iter_mut().filter(is_older) {
         if broker.state == BrokerState::NoAnswer {
             broker.state = BrokerState::Up;
