@@ -8,6 +8,7 @@ mod audit;
 mod bad_batches;
 mod bad_input;
 mod balance;
+mod chart;
 mod client_certificates;
 mod clients;
 mod commands;

@@ -1,17 +1,18 @@
-# Brokers. Their ids are those of the pods, from 0. Before there are fewer, the last ones have to be emptied:
-# see "Fewer brokers" in docs/KUBERNETES.md.
+# Number of brokers. A broker's id is the ordinal of its pod, starting at 0. Drain the brokers with
+# the highest ids before you lower this value: see "Scaling down" in docs/KUBERNETES.md.
 replicas: 3
 
 image:
   repository: drave
-  # The chart's appVersion unless set.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# The persistent volume of each broker. Cannot be changed in an existing release.
 storage:
   size: 100Gi
-  # The cluster's default unless set.
+  # Defaults to the cluster's default StorageClass.
   className: ""
 
 resources:
@@ -21,41 +22,72 @@ resources:
   limits:
     memory: 2Gi
 
-# Settings as in node.toml, for all brokers. Addresses and ids are the chart's.
+# Broker settings in node.toml format; see docs/CONFIGURATION.md. The chart sets ids, addresses and
+# the data directory. A change triggers a rolling restart.
 config: |
   log.retention.hours = 168
 
-# What clients speak: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
+# Security protocol of the internal listener: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
 protocol: PLAINTEXT
-# A secret with ca.pem and broker-0.pem, broker-1.pem, … as `drave cert` makes them, and admin.password where clients log in.
-# With it brokers speak TLS with each other, too.
+# Name of a Secret with ca.pem and broker-0.pem, broker-1.pem, … as `drave cert` creates them, and
+# with admin.password if a listener uses SASL. It also enables mTLS between brokers.
 brokerSecret: ""
-# A secret with client.properties, for drave's commands in the pods; needed unless `protocol` is PLAINTEXT. Its files are in /etc/drave/client.
+# Name of a Secret with client.properties, mounted at /etc/drave/client. The drave commands in the
+# pods and the scale-down check authenticate with it. Required unless `protocol` is PLAINTEXT.
 clientSecret: ""
-# What /health speaks, HTTP or HTTPS. Unless set it follows `protocol`; set HTTPS where clients need certificates.
+# Applies if only the external listener uses SASL, so that internal clients are ANONYMOUS. Adds a
+# SASL listener on port 9095, on which the drave commands in the pods and the scale-down check
+# authenticate as admin. Requires `brokerSecret`.
+adminListener: true
+# Scheme of the probes: HTTP or HTTPS. By default it follows `protocol`. Set HTTPS if clients
+# authenticate with certificates (mTLS).
 healthScheme: ""
 
-# Whether there is a console on port 9644 although nobody logs in. It shows what any client can read.
+# Serve the console on port 9644 although clients do not authenticate. It shows all records to
+# anyone who can reach the port.
 console: true
+# DNS domain of the Kubernetes cluster, for the Service names that the console accepts.
+clusterDomain: cluster.local
 
-# A listener for clients outside of Kubernetes, with a service for each broker.
+# A listener for clients outside Kubernetes, with one Service per broker.
 outside:
   enabled: false
+  # Independent of the top-level `protocol`.
   protocol: PLAINTEXT
-  # LoadBalancer or NodePort
+  # LoadBalancer or NodePort.
   type: LoadBalancer
-  # What clients are told to connect to; {id} is the broker's. With NodePort it can be empty: the address of the broker's node.
+  # Advertised host; {id} is replaced by the broker id. With NodePort it defaults to the IP address
+  # of the broker's node.
   host: ""
   port: 9094
-  # With NodePort: the port of broker 0. Broker 1 has the next one, and so on.
+  # With NodePort: the port of broker 0. Broker N uses this port plus N.
   firstNodePort: 30092
-  # Of each service; {id} is the broker's, as in external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.com
+  # Annotations of each Service; {id} is replaced by the broker id. For example:
+  #   external-dns.alpha.kubernetes.io/hostname: kafka-{id}.example.com
   annotations: {}
 
-# For tools that render the chart without a cluster: how many brokers there are before an upgrade to fewer.
+# Rack awareness: sets each broker's `rack` to a label of its node, and spreads the pods over the
+# values of that label.
+rack:
+  enabled: false
+  nodeLabel: topology.kubernetes.io/zone
+  # Create a ClusterRole that lets the service account get nodes, and its ClusterRoleBinding.
+  createClusterRole: true
+
+# An existing ServiceAccount for the brokers and the scale-down check. By default the pods use the
+# namespace's default account; with `rack.enabled` the chart creates one for the brokers.
+serviceAccountName: ""
+
+# IP families of all Services, for example PreferDualStack and [IPv6, IPv4]. By default they follow
+# the Kubernetes cluster, so an IPv6-only cluster needs neither value.
+ipFamilyPolicy: ""
+ipFamilies: []
+
+# Number of brokers before this upgrade. Tools that render the chart without access to the cluster
+# must set it to get the scale-down check.
 replicasBefore: 0
 
-# More for the brokers' pods.
+# Additional volumes, mounts and environment variables of the broker pods.
 volumes: []
 volumeMounts: []
 env: []

@@ -2,7 +2,7 @@
 {{- if contains "drave" .Release.Name }}{{ .Release.Name | trunc 40 | trimSuffix "-" }}{{ else }}{{ printf "%s-drave" .Release.Name | trunc 40 | trimSuffix "-" }}{{ end }}
 {{- end }}
 
-{{/* What selects pods and volume claims can never change: nothing of a version is in it. */}}
+{{/* Selectors are immutable, so they contain no version. */}}
 {{- define "drave.selector" -}}
 app.kubernetes.io/name: drave
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -36,8 +36,69 @@ capabilities:
   drop: [ALL]
 {{- end }}
 
-{{/* A broker refuses keys that everybody can read. */}}
+{{/* A broker refuses world-readable keys. */}}
 {{- define "drave.secret" -}}
 secretName: {{ . }}
 defaultMode: 0440
+{{- end }}
+
+{{/*
+`helm upgrade --reuse-values` does not apply the defaults of a newer chart, so templates must accept
+that a value is absent.
+*/}}
+{{- define "drave.rackLabel" -}}
+{{- $rack := .Values.rack | default dict }}
+{{- if $rack.enabled }}{{ $rack.nodeLabel | default "topology.kubernetes.io/zone" }}{{ end }}
+{{- end }}
+
+{{- define "drave.serviceAccount" -}}
+{{- if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}
+{{- else if include "drave.rackLabel" . }}{{ include "drave.name" . }}
+{{- end }}
+{{- end }}
+
+{{/*
+The protocol of the admin listener; empty if there is none. SASL on any listener enables the
+authorizer on all of them, and a client of an internal listener without SASL has no permissions.
+*/}}
+{{- define "drave.adminProtocol" -}}
+{{- $outside := .Values.outside }}
+{{- $onlyOutside := and $outside.enabled (hasPrefix "SASL_" $outside.protocol) (not (hasPrefix "SASL_" .Values.protocol)) }}
+{{- if and $onlyOutside .Values.brokerSecret (ne (toString .Values.adminListener) "false") }}SASL_{{ .Values.protocol }}{{ end }}
+{{- end }}
+
+{{/* Variables that connect drave commands to `.host`. `.root` is the chart's context. */}}
+{{- define "drave.commandEnv" -}}
+{{- $admin := include "drave.adminProtocol" .root -}}
+- name: DRAVE_BOOTSTRAP
+  value: {{ .host }}:{{ if $admin }}9095{{ else }}9092{{ end }}
+{{- if $admin }}
+- name: DRAVE_PROFILE
+  value: /tmp/admin.toml
+- name: ADMIN_PROTOCOL
+  value: {{ $admin }}
+- name: KEYS
+  value: /etc/drave/keys
+{{- else if .root.Values.clientSecret }}
+- name: DRAVE_COMMAND_CONFIG
+  value: /etc/drave/client/client.properties
+{{- end }}
+{{- end }}
+
+{{/* Fields that the specs of all Services share. */}}
+{{- define "drave.ipFamilies" -}}
+{{- with .Values.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+{{- end }}
+{{- with .Values.ipFamilies }}
+  ipFamilies: {{- toYaml . | nindent 4 }}
+{{- end }}
+{{- end }}
+
+{{- define "drave.adminPort" -}}
+{{- if include "drave.adminProtocol" . }}
+    - name: admin
+      port: 9095
+      targetPort: admin
+{{- end }}
 {{- end }}

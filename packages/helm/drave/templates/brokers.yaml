@@ -1,15 +1,18 @@
 {{- $name := include "drave.name" . }}
 {{- $outside := .Values.outside }}
 {{- if and $outside.enabled (not $outside.host) (ne $outside.type "NodePort") }}
-{{- fail "outside.host is missing: clients have to be told what to connect to, such as kafka-{id}.example.com" }}
+{{- fail "outside.host is missing: set the host that brokers advertise to external clients, such as kafka-{id}.example.com" }}
 {{- end }}
 {{- if and (ne .Values.protocol "PLAINTEXT") (not .Values.clientSecret) }}
-{{- fail "clientSecret is missing: without it the chart can't ask a secured cluster whether a broker has caught up" }}
+{{- fail "clientSecret is missing: the scale-down check and the drave commands in the pods need it to connect to a secured listener" }}
 {{- end }}
 {{- $protocols := list .Values.protocol }}
 {{- if $outside.enabled }}{{ $protocols = append $protocols $outside.protocol }}{{ end }}
 {{- $all := join " " $protocols }}
 {{- $httpHasTls := and (eq .Values.protocol "SASL_SSL") (hasPrefix "SASL_" (last $protocols)) }}
+{{- $healthScheme := .Values.healthScheme | default (ternary "HTTPS" "HTTP" $httpHasTls) }}
+{{- $admin := include "drave.adminProtocol" . }}
+{{- $rackLabel := include "drave.rackLabel" . }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,7 +21,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-brokers
   replicas: {{ .Values.replicas }}
-  # The first brokers form the cluster together: none is ready before the others are up.
+  # The initial voters form the cluster together: none is ready before all are up.
   podManagementPolicy: Parallel
   # Time for clients to find a restarted broker before the next one stops.
   minReadySeconds: 20
@@ -42,27 +45,60 @@ spec:
     metadata:
       labels: {{- include "drave.selector" . | nindent 8 }}
       annotations:
-        # A change of settings restarts the brokers, one after the other.
-        drave/config: {{ sha256sum .Values.config }}
+        # Each pod mounts its own copy, so it keeps its settings until the rolling restart replaces it.
+        {{- dict "drave/config" .Values.config | toYaml | nindent 8 }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       securityContext: {{- include "drave.podSecurity" . | nindent 8 }}
+      {{- with include "drave.serviceAccount" . }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       automountServiceAccountToken: false
-      # Variables for services can look like settings.
+      # Service variables can look like settings.
       enableServiceLinks: false
-      # Leadership is handed over before a broker ends.
+      # A broker transfers its leaderships before it exits.
       terminationGracePeriodSeconds: 65
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
+        {{- range list "kubernetes.io/hostname" $rackLabel | compact | uniq }}
         - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
+          topologyKey: {{ . }}
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {{- include "drave.selector" . | nindent 14 }}
+            matchLabels: {{- include "drave.selector" $ | nindent 14 }}
+        {{- end }}
+      {{- if $rackLabel }}
+      initContainers:
+        - name: rack
+          image: {{ include "drave.image" . }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          securityContext: {{- include "drave.containerSecurity" . | nindent 12 }}
+          command: [/bin/sh, -ec]
+          args:
+            - |
+              {{- .Files.Get "files/find-rack.sh" | trim | nindent 14 }}
+          env:
+            - name: LABEL
+              value: {{ $rackLabel }}
+            - name: NODE
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: RACK
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['{{ $rackLabel }}']
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: rack-api
+              mountPath: /var/run/drave/api
+      {{- end }}
       containers:
         - name: drave
           image: {{ include "drave.image" . }}
@@ -73,7 +109,7 @@ spec:
             - |
               id=${POD##*-}
               broker() { echo "{{ $name }}-$1.$NAMESPACE.svc"; }
-              # The first ones form the cluster; a later one finds it by them.
+              # The initial voters form the cluster, and later brokers join through them.
               first=$(cat /etc/drave/settings/first-brokers)
               peers=
               for other in $(seq 0 $((first - 1))); do
@@ -86,6 +122,7 @@ spec:
               {{- if $outside.enabled }}
               listeners=$listeners,OUTSIDE://:9094
               host=$(echo "$OUTSIDE_HOST" | sed "s/{id}/$id/g")
+              case $host in \[*) ;; *:*) host=[$host] ;; esac
               {{- if eq $outside.type "NodePort" }}
               port=$(({{ $outside.firstNodePort }} + id))
               {{- else }}
@@ -94,6 +131,26 @@ spec:
               advertised=$advertised,OUTSIDE://$host:$port
               protocols=$protocols,OUTSIDE:{{ $outside.protocol }}
               {{- end }}
+              {{- if $admin }}
+              listeners=$listeners,ADMIN://:9095
+              advertised=$advertised,ADMIN://$(broker "$id"):9095
+              protocols=$protocols,ADMIN:{{ $admin }}
+              {{- .Files.Get "files/admin-profile.sh" | trim | nindent 14 }}
+              {{- end }}
+              {{- if $rackLabel }}
+              DRAVE_RACK=$(cat /tmp/rack)
+              export DRAVE_RACK
+              {{- end }}
+              {{- /* The variable would override a list in `config`. */}}
+              {{- if not (regexMatch `(?m)^[^#\n]*hosts["']?\s*=` .Values.config) }}
+              for service in {{ $name }} "$POD"; do
+                for domain in "" ".$NAMESPACE" ".$NAMESPACE.svc" ".$NAMESPACE.svc.{{ .Values.clusterDomain | default "cluster.local" }}"; do
+                  export DRAVE_CONSOLE_HOSTS="${DRAVE_CONSOLE_HOSTS:+$DRAVE_CONSOLE_HOSTS,}$service$domain"
+                done
+              done
+              {{- end }}
+              # [::] accepts IPv4 connections too, but cannot be bound on a node without IPv6.
+              case $POD_IPS in *:*) any="[::]" ;; *) any=0.0.0.0 ;; esac
               {{- if .Values.brokerSecret }}
               keys=/etc/drave/keys
               export DRAVE_PEER_SSL_KEYSTORE_LOCATION="$keys/broker-$id.pem" DRAVE_PEER_SSL_TRUSTSTORE_LOCATION="$keys/ca.pem"
@@ -105,10 +162,10 @@ spec:
               {{- end }}
               {{- end }}
               drave server --in-container --config /etc/drave/settings/node.toml --node-id "$id" --peers "${peers%,}" \
-                --peer-listen 0.0.0.0:9093 --http-listen 0.0.0.0:9644 --data /var/lib/drave/data \
+                --peer-listen "$any:9093" --http-listen "$any:9644" --data /var/lib/drave/data \
                 --listeners "$listeners" --advertised-listeners "$advertised" --listener-security-protocol-map "$protocols" &
-              # The pod stays a little longer, and refuses the clients that try again at once. If it were gone they would get no
-              # answer, and still wait for one when the broker leads again.
+              # The pod outlives the broker by 5 s, so that clients that reconnect at once are refused. Without the
+              # pod their connection attempts would hang, even after the broker is a leader again.
               trap 'kill $!; wait $!; sleep 5; exit' TERM
               wait $!
           env:
@@ -120,13 +177,12 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # For commands in the pod: a name that the broker's certificate has.
-            - name: DRAVE_BOOTSTRAP
-              value: $(POD).$(NAMESPACE).svc:9092
-            {{- if .Values.clientSecret }}
-            - name: DRAVE_COMMAND_CONFIG
-              value: /etc/drave/client/client.properties
-            {{- end }}
+            - name: POD_IPS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIPs
+            # For commands in the pod. The broker's certificate contains this name.
+            {{- include "drave.commandEnv" (dict "root" . "host" "$(POD).$(NAMESPACE).svc") | nindent 12 }}
             {{- if and .Values.console (not (contains "SASL" $all)) }}
             - name: DRAVE_CONSOLE_ENABLE
               value: "true"
@@ -153,25 +209,27 @@ spec:
             - name: outside
               containerPort: 9094
             {{- end }}
+            {{- if $admin }}
+            - name: admin
+              containerPort: 9095
+            {{- end }}
             - name: http
               containerPort: 9644
-          # As /health?in-sync, but `kubectl describe pod` shows what it says. Until this has passed once the pod is not ready, so that updates and evictions
-          # leave the other brokers alone. Partitions without a leader don't count as behind.
+          # The pod is not ready until its replicas have caught up, which holds back rolling restarts and
+          # evictions. /health needs no authentication. Unlike httpGet, curl puts the reasons into the events.
           startupProbe:
             exec:
               command:
-                - /bin/sh
-                - -ec
-                - |
-                  drave cluster status --timeout 10 --output json | awk -v here="${POD##*-}" '
-                    /"id":/ { id = $2 + 0 }
-                    id == here && /"state": "up"/ { up = 1 }
-                    id == here && /"behind":/ { behind = $2 + 0 }
-                    END {
-                      if (!up) print "broker " here " is not up in the cluster"
-                      else if (behind) print "broker " here " catches up; replicas behind: " behind
-                      exit !up || behind
-                    }'
+                - curl
+                - --silent
+                - --show-error
+                - --fail-with-body
+                - --insecure
+                - --noproxy
+                - "*"
+                - --max-time
+                - "20"
+                - {{ lower $healthScheme }}://127.0.0.1:9644/health?in-sync
             periodSeconds: 3
             timeoutSeconds: 30
             # A restart would not help.
@@ -180,10 +238,10 @@ spec:
             httpGet:
               path: /health
               port: http
-              scheme: {{ .Values.healthScheme | default (ternary "HTTPS" "HTTP" $httpHasTls) }}
+              scheme: {{ $healthScheme }}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Not /health: a broker that waits for the others would not get well by a restart.
+          # Not /health: a restart does not help a broker that waits for other brokers.
           livenessProbe:
             tcpSocket:
               port: http
@@ -211,10 +269,30 @@ spec:
             {{- end }}
       volumes:
         - name: settings
-          configMap:
-            name: {{ $name }}
+          projected:
+            sources:
+              - configMap:
+                  name: {{ $name }}
+                  items:
+                    - {key: first-brokers, path: first-brokers}
+              - downwardAPI:
+                  items:
+                    - path: node.toml
+                      fieldRef:
+                        fieldPath: metadata.annotations['drave/config']
         - name: tmp
           emptyDir: {}
+        {{- if $rackLabel }}
+        # Only the init container mounts the token.
+        - name: rack-api
+          projected:
+            sources:
+              - serviceAccountToken:
+                  path: token
+                  expirationSeconds: 600
+              - configMap:
+                  name: kube-root-ca.crt
+        {{- end }}
         {{- with .Values.brokerSecret }}
         - name: keys
           secret: {{- include "drave.secret" . | nindent 12 }}

@@ -4,7 +4,8 @@ metadata:
   name: {{ include "drave.name" . }}
   labels: {{- include "drave.labels" . | nindent 4 }}
 data:
-  # How many form the cluster. In the pods' template it would restart a single broker when others come.
+  # The number of initial voters. In the pod template, it would restart a single broker on a scale-up.
   first-brokers: {{ min 3 (int .Values.replicas) | quote }}
+  # Only pods from an earlier version of the chart read this copy, until the upgrade replaces them.
   node.toml: |
     {{- .Values.config | nindent 4 }}

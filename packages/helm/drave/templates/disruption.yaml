@@ -1,4 +1,4 @@
-# Nodes are emptied one broker at a time.
+# A node drain evicts one broker at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

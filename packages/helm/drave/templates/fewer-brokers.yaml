@@ -2,15 +2,23 @@
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $before := int .Values.replicasBefore }}
 {{- if $running }}{{ $before = int $running.spec.replicas }}{{ end }}
-# Refuses fewer brokers until those that go are drained. Any later rollback to this revision may be to fewer.
+{{- $admin := include "drave.adminProtocol" . }}
+{{- $service := printf "%s.%s.svc" $name .Release.Namespace }}
+{{- /* Any later rollback to this revision can be a scale-down, so that hook always exists. */}}
+{{- $jobs := dict "pre-rollback" "rollback" }}
+{{- if gt $before (int .Values.replicas) }}{{ $_ := set $jobs "pre-upgrade" "fewer-brokers" }}{{ end }}
+{{- range $hook, $job := $jobs }}
+{{- with $ }}
+---
+# Refuses a scale-down unless the brokers that it removes are drained.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-fewer-brokers
+  name: {{ $name }}-{{ $job }}
   labels: {{- include "drave.labels" . | nindent 4 }}
   annotations:
-    helm.sh/hook: pre-rollback{{ if gt $before (int .Values.replicas) }},pre-upgrade{{ end }}
-    # One that failed stays for an hour, with its reason in the log.
+    helm.sh/hook: {{ $hook }}
+    # A failed Job remains for an hour, with the reason in its log.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -24,6 +32,9 @@ spec:
     spec:
       restartPolicy: Never
       securityContext: {{- include "drave.podSecurity" . | nindent 8 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       {{- with .Values.imagePullSecrets }}
@@ -49,40 +60,42 @@ spec:
           command: [/bin/sh, -ec]
           args:
             - |
-              if ! status=$(drave cluster status --timeout 15 --output json); then
-                # A cluster that does not answer can be rolled back if no pod goes by that.
-                getent hosts {{ $name }}-{{ .Values.replicas }}.{{ $name }}-brokers.{{ .Release.Namespace }}.svc >/dev/null || exit 0
-                echo "the cluster does not say whether the brokers that would go are drained"
-                exit 1
-              fi
-              echo "$status" | awk -v first={{ .Values.replicas }} '
-                /": \[$/ { list = $1 }
-                list ~ /voters/ && /^ *[0-9]+,?$/ { if ($1 + 0 < first) stay++; else go++ }
-                /"id":/ { id = $2 + 0 }
-                /"replicas":/ && $2 + 0 > 0 { needed[id] = 1 }
-                # One of them is the metadata, which every broker has; others are those of consumer groups.
-                /"groups":/ && $2 + 0 > 1 { needed[id] = 1 }
-                END {
-                  for (id in needed) if (id + 0 >= first) {
-                    print "broker " id " is still in use: drave cluster drain " id
-                    failed = 1
-                  }
-                  if (!failed && go && go >= stay) {
-                    print "no majority of the voters would stay: drave cluster remove-voter"
-                    failed = 1
-                  }
-                  exit failed
-                }'
+              {{- if $admin }}
+              {{- .Files.Get "files/admin-profile.sh" | trim | nindent 14 }}
+              {{- end }}
+              {{- .Files.Get "files/check-drained.sh" | trim | nindent 14 }}
           env:
-            - name: DRAVE_BOOTSTRAP
-              value: {{ $name }}.{{ .Release.Namespace }}.svc:9092
-            {{- with .Values.clientSecret }}
-            - name: DRAVE_COMMAND_CONFIG
-              value: /etc/drave/client/client.properties
+            - name: REPLICAS
+              value: {{ int .Values.replicas | quote }}
+            {{- if eq $hook "pre-rollback" }}
+            - name: SERVICE
+              value: {{ $service }}
+            - name: FIRST_REMOVED_SERVICE
+              value: {{ $name }}-{{ int .Values.replicas }}.{{ .Release.Namespace }}.svc
+            {{- end }}
+            {{- include "drave.commandEnv" (dict "root" . "host" $service) | nindent 12 }}
+      {{- if $admin }}
+          volumeMounts:
+            - name: keys
+              mountPath: /etc/drave/keys
+            - name: tmp
+              mountPath: /tmp
+      volumes:
+        - name: keys
+          secret: {{- include "drave.secret" .Values.brokerSecret | nindent 12 }}
+            # Not the private keys of the brokers.
+            items:
+              - {key: admin.password, path: admin.password}
+              - {key: ca.pem, path: ca.pem}
+        - name: tmp
+          emptyDir: {}
+      {{- else if .Values.clientSecret }}
           volumeMounts:
             - name: client
               mountPath: /etc/drave/client
       volumes:
         - name: client
-          secret: {{- include "drave.secret" . | nindent 12 }}
-            {{- end }}
+          secret: {{- include "drave.secret" .Values.clientSecret | nindent 12 }}
+      {{- end }}
+{{- end }}
+{{- end }}

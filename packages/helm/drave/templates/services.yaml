@@ -1,27 +1,30 @@
 {{- $name := include "drave.name" . }}
-# Where clients begin.
+# The bootstrap address.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "drave.labels" . | nindent 4 }}
 spec:
+  {{- include "drave.ipFamilies" $ }}
   selector: {{- include "drave.selector" . | nindent 4 }}
   ports:
     - name: kafka
       port: 9092
       targetPort: kafka
+    {{- include "drave.adminPort" . }}
     - name: http
       port: 9644
       targetPort: http
 ---
-# Names the pods that there are, ready or not.
+# Lists all pods, ready or not.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-brokers
   labels: {{- include "drave.labels" . | nindent 4 }}
 spec:
+  {{- include "drave.ipFamilies" $ }}
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {{- include "drave.selector" . | nindent 4 }}
@@ -34,14 +37,15 @@ spec:
       targetPort: http
 {{- range $id := until (int .Values.replicas) }}
 ---
-# An address that stays. A pod gets another one at each restart, and caches of DNS would tell the old one for half a minute.
+# A stable address. A replaced pod has a new IP address, and DNS caches keep the old one for 30 s.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-{{ $id }}
   labels: {{- include "drave.labels" $ | nindent 4 }}
 spec:
-  # Brokers have to reach each other before any of them is ready.
+  {{- include "drave.ipFamilies" $ }}
+  # Brokers must reach each other before any of them is ready.
   publishNotReadyAddresses: true
   selector:
     {{- include "drave.selector" $ | nindent 4 }}
@@ -53,6 +57,7 @@ spec:
     - name: peers
       port: 9093
       targetPort: peers
+    {{- include "drave.adminPort" $ }}
 {{- if $.Values.outside.enabled }}
 ---
 apiVersion: v1
@@ -64,8 +69,9 @@ metadata:
   annotations: {{- toYaml . | replace "{id}" (toString $id) | nindent 4 }}
   {{- end }}
 spec:
+  {{- include "drave.ipFamilies" $ }}
   type: {{ $.Values.outside.type }}
-  # Otherwise the last node that a client passes would forward it to another one.
+  # Avoids an extra hop through another node.
   externalTrafficPolicy: Local
   publishNotReadyAddresses: true
   selector:
