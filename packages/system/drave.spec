@@ -5,6 +5,7 @@ Release: 1
 Summary: Replicated log service that speaks Kafka's protocol
 License: Apache-2.0
 Requires(post): shadow-utils
+Recommends: ca-certificates
 Recommends: bash-completion
 
 # The program is built and stripped already.
