@@ -1,6 +1,7 @@
 //! The rules of the house that a test can keep; docs/ARCHITECTURE.md has them all.
 
 mod circles;
+mod dashboard;
 
 use std::fs;
 use std::path::{Path, PathBuf};
