@@ -47,6 +47,7 @@ spec:
       annotations:
         # Each pod mounts its own copy, so it keeps its settings until the rolling restart replaces it.
         {{- dict "drave/config" .Values.config | toYaml | nindent 8 }}
+        kubectl.kubernetes.io/default-container: drave
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
