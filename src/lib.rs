@@ -30,6 +30,8 @@ mod groups;
 mod handlers;
 mod http;
 mod inspect;
+mod jaas;
+mod java_properties;
 mod lag;
 mod limits;
 mod log_levels;

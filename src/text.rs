@@ -32,15 +32,19 @@ impl NotUtf8 {
 
 /// Reads a text file. The error names a line that is no text.
 pub(crate) fn read_file(path: &Path) -> io::Result<String> {
-    let bytes = std::fs::read(path)?;
-    let mut decoder = Decoder::new(Marks::AndGuess);
-    let mut text = Vec::with_capacity(bytes.len());
-    decoder.push(&bytes, &mut text);
-    decoder.finish(&mut text);
-    String::from_utf8(text).map_err(|error| {
+    String::from_utf8(to_utf8(&std::fs::read(path)?)).map_err(|error| {
         let found = NotUtf8::find(error.as_bytes());
         found.map_or_else(|| io::ErrorKind::InvalidData.into(), io::Error::other)
     })
+}
+
+/// Removes a byte order mark and converts UTF-16. Other bytes are returned unchanged.
+pub(crate) fn to_utf8(bytes: &[u8]) -> Vec<u8> {
+    let mut decoder = Decoder::new(Marks::AndGuess);
+    let mut text = Vec::with_capacity(bytes.len());
+    decoder.push(bytes, &mut text);
+    decoder.finish(&mut text);
+    text
 }
 
 /// How an encoding is told.

@@ -19,6 +19,7 @@ mod group;
 mod group_admin;
 mod group_coordinator;
 mod group_member;
+mod hostname_check;
 mod login;
 mod offsets;
 mod producer;
@@ -41,6 +42,7 @@ pub use error::{ClientError, NO_SUCH_TOPIC, check};
 pub use group::{ByTopic, HEARTBEAT_INTERVAL, Member, MemberState};
 pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;
+pub use hostname_check::HostnameCheck;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
     leader_epochs, list_offsets, stable_offsets,

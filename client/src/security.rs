@@ -6,12 +6,13 @@ use std::sync::Arc;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::hostname_check::{AnyHostname, HostnameCheck};
 use super::scram::ScramHash;
 
 /// Whose certificates are trusted.
@@ -98,15 +99,22 @@ impl Security {
     /// with the certificates.
     pub fn new(
         trust: Option<Trust>,
+        hostname_check: HostnameCheck,
         own: Option<&[u8]>,
         account: Option<Account>,
     ) -> Result<Security, String> {
         let tls = trust.map(|trust| {
             let provider = Arc::new(aws_lc_rs::default_provider());
+            let (roots, algorithms) = (roots(trust)?, provider.signature_verification_algorithms);
             let config = ClientConfig::builder_with_provider(provider)
                 .with_safe_default_protocol_versions()
-                .map_err(|error| error.to_string())?
-                .with_root_certificates(roots(trust)?);
+                .map_err(|error| error.to_string())?;
+            let config = match hostname_check {
+                HostnameCheck::On => config.with_root_certificates(roots),
+                HostnameCheck::Off => config
+                    .dangerous()
+                    .with_custom_certificate_verifier(Arc::new(AnyHostname { roots, algorithms })),
+            };
             let config = match own {
                 None => config.with_no_client_auth(),
                 Some(pem) => {
@@ -161,8 +169,19 @@ impl Security {
             .trim_end_matches(']')
             .to_owned();
         let name = ServerName::try_from(host).map_err(std::io::Error::other)?;
-        tls.connect(name, socket).await.map(Ok)
+        tls.connect(name, socket).await.map(Ok).map_err(with_remedy)
     }
+}
+
+/// Adds the remedy to the most common handshake error.
+fn with_remedy(error: std::io::Error) -> std::io::Error {
+    let untrusted = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
+    if error.get_ref().and_then(|inner| inner.downcast_ref()) != Some(&untrusted) {
+        return error;
+    }
+    let remedy = "set ssl.truststore.location or ssl.ca.location to the broker's CA \
+                  (certificate verification cannot be turned off)";
+    std::io::Error::new(error.kind(), format!("{error}: {remedy}"))
 }
 
 fn roots(trust: Trust) -> Result<RootCertStore, String> {

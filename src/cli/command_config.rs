@@ -1,108 +1,204 @@
-//! `--command-config`: how to connect to a secured cluster, in the files that Kafka's tools and librdkafka's take.
+//! `--command-config`: the security settings of a client, from a properties file for Kafka's tools
+//! or a configuration file for librdkafka. Settings that do not concern security are ignored.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use drave_client::{Account, SaslMechanism, Security, Trust};
-use regex::Regex;
+use anyhow::{Context, anyhow, bail};
+use drave_client::{Account, HostnameCheck, SaslMechanism, Security, Trust};
 
-use crate::text;
+use super::config_providers;
+use crate::jaas;
+use crate::java_properties::{self, ParseError, Property};
+
+/// Settings that only librdkafka has. Its files have no escapes, so a backslash in them is literal.
+const LITERAL_KEYS: [&str; 5] = [
+    "sasl.username",
+    "sasl.password",
+    "ssl.ca.location",
+    "ssl.certificate.location",
+    "ssl.key.location",
+];
 
 /// Reads the file that `--command-config` names.
 pub(super) fn read(file: &str) -> Result<Security, String> {
-    let text = text::read_file(Path::new(file)).map_err(|error| error.to_string())?;
-    security(&properties(&text))
+    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
+    security(&parse(&bytes).map_err(|error| error.to_string())?)
 }
 
-/// What such settings say.
+/// Builds the connection security from client settings, under Kafka's or librdkafka's names.
 pub(super) fn security(settings: &BTreeMap<String, String>) -> Result<Security, String> {
-    let setting = |names: &[&str]| {
-        let mut found = names.iter().filter_map(|name| settings.get(*name));
-        found.next().map(String::as_str)
-    };
-    let protocol = setting(&["security.protocol"])
-        .unwrap_or("PLAINTEXT")
-        .to_uppercase();
-    let (has_tls, has_login) = match &*protocol {
-        "PLAINTEXT" => (false, false),
-        "SSL" => (true, false),
-        "SASL_PLAINTEXT" => (false, true),
-        "SASL_SSL" => (true, true),
-        _ => return Err(format!("there is no security.protocol {protocol}")),
-    };
-    let trust = match setting(&["ssl.truststore.location", "ssl.ca.location"]) {
-        _ if !has_tls => None,
-        None => Some(Trust::System),
-        Some(path) => {
-            let writes = format!("keytool -exportcert -rfc -keystore {path}");
-            Some(Trust::Certificates(pem(path, &writes)?))
-        }
-    };
-    // Java has the client's certificate and its key in one file, librdkafka also in two.
-    let mut own = vec![
-        setting(&["ssl.keystore.location", "ssl.certificate.location"]),
-        setting(&["ssl.key.location"]),
-    ];
-    own.dedup();
-    let own = own.into_iter().flatten().filter(|_| has_tls);
-    let own = own.map(|path| pem(path, &format!("openssl pkcs12 -nodes -in {path}")));
-    let own = own.collect::<Result<Vec<_>, _>>()?.concat();
-    let own = Some(&own[..]).filter(|own| !own.is_empty());
-    let account = has_login.then(|| account(&setting)).transpose()?;
-    Security::new(trust, own, account)
+    (Settings(settings).security()).map_err(|error| format!("{error:#}"))
 }
 
-/// Reads a file. `writes` is the command that makes one of a file of Java's.
-fn pem(path: &str, writes: &str) -> Result<Vec<u8>, String> {
-    let pem = std::fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
+    let (mut properties, mut java) = (Vec::new(), String::new());
+    for (index, line) in java_properties::decode(bytes)?.lines().enumerate() {
+        match line.split_once('=') {
+            Some((key, value)) if LITERAL_KEYS.contains(&key.trim()) => properties.push(Property {
+                key: key.trim().to_owned(),
+                value: value.to_owned(),
+                line: index + 1,
+            }),
+            _ => java.push_str(line),
+        }
+        java.push('\n');
+    }
+    properties.extend(java_properties::parse(java.as_bytes())?);
+    properties.sort_by_key(|property| property.line);
+    let pair = |it: Property| (it.key, it.value.trim().to_owned());
+    Ok(properties.into_iter().map(pair).collect())
+}
+
+struct Settings<'a>(&'a BTreeMap<String, String>);
+
+impl Settings<'_> {
+    /// Returns the first of these settings that is not empty, with its placeholders resolved.
+    fn get(&self, names: &[&str]) -> anyhow::Result<Option<String>> {
+        for name in names {
+            let value = config_providers::resolve(self.0, name, &|it| std::env::var(it).ok());
+            let value = value.with_context(|| name.to_string())?;
+            if !value.is_empty() {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
+    fn security(&self) -> anyhow::Result<Security> {
+        let protocol = self.get(&["security.protocol"])?;
+        // An empty value may be an unset template variable, and must not turn TLS off.
+        let default = (!self.0.contains_key("security.protocol")).then_some("PLAINTEXT");
+        let protocol = protocol.as_deref().or(default).unwrap_or_default();
+        let (has_tls, has_sasl) = match &*protocol.trim().to_uppercase() {
+            "PLAINTEXT" => (false, false),
+            "SSL" => (true, false),
+            "SASL_PLAINTEXT" => (false, true),
+            "SASL_SSL" => (true, true),
+            _ => bail!(
+                "security.protocol is `{protocol}`: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
+            ),
+        };
+        let trust = has_tls.then(|| self.trust()).transpose()?;
+        let identity = has_tls.then(|| self.identity()).transpose()?;
+        let identity = identity.as_deref().filter(|pem| !pem.is_empty());
+        let account = has_sasl.then(|| self.account()).transpose()?;
+        Security::new(trust, self.hostname_check(), identity, account).map_err(|why| anyhow!(why))
+    }
+
+    /// Java turns the check off with an empty value, librdkafka with `none`.
+    fn hostname_check(&self) -> HostnameCheck {
+        match self.0.get("ssl.endpoint.identification.algorithm") {
+            Some(it) if it.is_empty() || it.eq_ignore_ascii_case("none") => HostnameCheck::Off,
+            _ => HostnameCheck::On,
+        }
+    }
+
+    fn trust(&self) -> anyhow::Result<Trust> {
+        if let Some(inline) = self.get(&["ssl.truststore.certificates", "ssl.ca.pem"])? {
+            return Ok(Trust::Certificates(inline_pem(&inline)));
+        }
+        let location = self.get(&["ssl.truststore.location", "ssl.ca.location"])?;
+        Ok(match location.as_deref() {
+            // `probe` is librdkafka's word for the system's CAs.
+            None | Some("probe") => Trust::System,
+            Some(path) => {
+                let converter = format!("keytool -list -rfc -keystore {path}");
+                Trust::Certificates(pem_file(path, &converter)?)
+            }
+        })
+    }
+
+    /// Returns the client's private key and certificate chain as PEM, or nothing without mTLS.
+    fn identity(&self) -> anyhow::Result<Vec<u8>> {
+        let inline = [
+            self.get(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"])?,
+            self.get(&["ssl.keystore.key", "ssl.key.pem"])?,
+        ];
+        let mut parts: Vec<_> = inline.iter().flatten().map(|it| inline_pem(it)).collect();
+        // Java keeps the certificates and the key in one file, librdkafka in one or two.
+        let mut files = vec![
+            self.get(&["ssl.keystore.location", "ssl.certificate.location"])?,
+            self.get(&["ssl.key.location"])?,
+        ];
+        files.dedup();
+        for path in files.iter().flatten() {
+            parts.push(pem_file(
+                path,
+                &format!("openssl pkcs12 -nodes -in {path}"),
+            )?);
+        }
+        Ok(parts.join(&b'\n'))
+    }
+
+    fn account(&self) -> anyhow::Result<Account> {
+        let name = self.get(&["sasl.mechanism", "sasl.mechanisms"])?;
+        let name = name.context("sasl.mechanism is missing")?;
+        let mechanism = SaslMechanism::by_name(name.trim()).with_context(|| {
+            format!("sasl.mechanism is {name}: use SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN")
+        })?;
+        let mut options = self.jaas_options()?;
+        let is_token = (options.get("tokenauth")).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        let mut credential = |name: &str| {
+            let value = self.get(&[&format!("sasl.{name}")])?;
+            let missing = || format!("set sasl.{name}, or {name} in sasl.jaas.config");
+            value.or_else(|| options.remove(name)).with_context(missing)
+        };
+        Ok(Account {
+            user: credential("username")?,
+            password: credential("password")?,
+            mechanism: if is_token {
+                mechanism.by_token()
+            } else {
+                mechanism
+            },
+        })
+    }
+
+    fn jaas_options(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        let Some(text) = self.get(&["sasl.jaas.config"])? else {
+            return Ok(BTreeMap::new());
+        };
+        match &jaas::parse(&text).context("sasl.jaas.config")?[..] {
+            [module] => Ok(module.options.clone()),
+            _ => bail!("sasl.jaas.config has several login modules: a client needs exactly one"),
+        }
+    }
+}
+
+/// Restores the line breaks of PEM text, which a properties file has joined into one line.
+fn inline_pem(text: &str) -> Vec<u8> {
+    let mut pem = String::new();
+    for (index, part) in text.split("-----").enumerate() {
+        // Labels and contents alternate.
+        if index % 2 == 1 {
+            pem += &format!("\n-----{part}-----\n");
+        } else {
+            pem.extend(part.split_whitespace());
+        }
+    }
+    pem.into_bytes()
+}
+
+/// Reads a PEM file. `converter` is the command that converts a Java store to PEM.
+fn pem_file(path: &str, converter: &str) -> anyhow::Result<Vec<u8>> {
+    let pem = std::fs::read(path).with_context(|| path.to_owned())?;
     if !pem.windows(5).any(|word| word == b"-----") {
-        return Err(format!("{path} is no PEM file: `{writes}` writes one"));
+        bail!("{path} is not a PEM file: convert it with `{converter}`");
     }
     Ok(pem)
 }
 
-fn account<'a>(setting: &impl Fn(&[&str]) -> Option<&'a str>) -> Result<Account, String> {
-    let name =
-        setting(&["sasl.mechanism", "sasl.mechanisms"]).ok_or("sasl.mechanism is missing")?;
-    let mechanism = SaslMechanism::by_name(name).ok_or_else(|| {
-        format!("sasl.mechanism is {name}, and not SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN")
-    })?;
-    // As in `ScramLoginModule required username="…" password="…";`.
-    let login = setting(&["sasl.jaas.config"]).unwrap_or_default();
-    let option = |name: &str| {
-        let pattern = format!(r#"\b{name}\s*=\s*"((?:[^"\\]|\\.)*)""#);
-        let option = Regex::new(&pattern).ok()?.captures(login)?;
-        Some(option[1].replace("\\\"", "\"").replace("\\\\", "\\"))
-    };
-    let plain = |name: &str| setting(&[name]).map(str::to_owned);
-    let by_token = option("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true"));
-    Ok(Account {
-        user: (plain("sasl.username").or_else(|| option("username")))
-            .ok_or("sasl.username is missing, or username in sasl.jaas.config")?,
-        password: (plain("sasl.password").or_else(|| option("password")))
-            .ok_or("sasl.password is missing, or password in sasl.jaas.config")?,
-        mechanism: if by_token {
-            mechanism.by_token()
-        } else {
-            mechanism
-        },
-    })
-}
-
-/// Lines like `key=value`. A line that ends with a backslash goes on in the next one.
-fn properties(text: &str) -> BTreeMap<String, String> {
-    let text = text.replace("\r\n", "\n").replace("\\\n", "");
-    let lines = text.lines().map(str::trim_start);
-    let lines = lines.filter(|line| !line.starts_with(['#', '!']));
-    let pairs = lines.filter_map(|line| line.split_once('='));
-    pairs
-        .map(|(key, value)| (key.trim().to_owned(), value.trim().to_owned()))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use drave_client::Client;
+    use rcgen::{CertifiedKey, KeyPair};
+
     use super::*;
+
+    const SCRAM: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-512\n";
 
     fn connects(text: &str) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -111,16 +207,37 @@ mod tests {
     }
 
     #[test]
-    fn the_files_of_java_and_librdkafka_are_understood() {
-        let java = "# Kafka\r\nsecurity.protocol = SASL_PLAINTEXT\r\nsasl.mechanism=SCRAM-SHA-512\r\n\
-                    sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \\\r\n  \
-                    username=\"a\\\"b\" password=\"c=d\";\r\n";
-        assert_eq!(
-            connects(java).unwrap(),
-            r#"Security(TLS: false, user: Some("a\"b"))"#
-        );
-        let librdkafka = "bootstrap.servers=x:1\nsecurity.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\n\
-                          sasl.username=alice\nsasl.password=secret\n";
+    fn credentials_are_read_as_java_and_librdkafka_read_them() {
+        let jaas =
+            |options: &str| format!("sasl.jaas.config=a.ScramLoginModule required {options}");
+        for (text, password) in [
+            (
+                jaas("\\\r\n  username=\"al\" \\\r\n  password=\"c=d\";"),
+                "c=d",
+            ),
+            (jaas("username='al' password='c d';"), "c d"),
+            (jaas("username=al password=secret;"), "secret"),
+            (
+                jaas(r#"username\="al" password\="a\\"b\\\\c";"#),
+                r#"a"b\c"#,
+            ),
+            (jaas(r#"username="al" password="p\u00e4ss";"#), "päss"),
+            (jaas("username=al password=${env:X};"), "${env:X}"),
+            (
+                r"sasl.password = a\user\".to_owned() + "\nsasl.username=al",
+                r"a\user\",
+            ),
+        ] {
+            let settings = parse(format!("# C:\\kafka\\\n{SCRAM}{text}").as_bytes()).unwrap();
+            let account = Settings(&settings).account().unwrap();
+            assert_eq!((&*account.user, &*account.password), ("al", password));
+        }
+    }
+
+    #[test]
+    fn the_protocol_selects_tls_and_sasl() {
+        let librdkafka = "bootstrap.servers=x:1\nsecurity.protocol: sasl_plaintext\n\
+                          sasl.mechanisms=PLAIN\nsasl.username=alice\nsasl.password=secret\n";
         assert_eq!(
             connects(librdkafka).unwrap(),
             r#"Security(TLS: false, user: Some("alice"))"#
@@ -129,14 +246,81 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn certificates_and_keys_can_be_inline() {
+        let own = rcgen::generate_simple_self_signed(["alice".to_owned()]).unwrap();
+        let inline = |pem: String| pem.trim().replace('\n', " \\\n  ");
+        let (certificate, key) = (
+            inline(own.cert.pem()),
+            inline(own.signing_key.serialize_pem()),
+        );
+        let text = format!(
+            "security.protocol=SSL\nssl.truststore.certificates={certificate}\n\
+             ssl.keystore.certificate.chain={certificate}\n"
+        );
+        assert!(connects(&text).unwrap_err().contains("private key"));
+        let complete = connects(&format!("{text}ssl.keystore.key={key}"));
+        assert_eq!(complete.unwrap(), "Security(TLS: true, user: None)");
+    }
+
+    #[test]
+    fn only_an_explicit_setting_turns_the_hostname_check_off() {
+        let key = "ssl.endpoint.identification.algorithm";
+        for (text, expected) in [
+            (String::new(), HostnameCheck::On),
+            (format!("{key}=https"), HostnameCheck::On),
+            (format!("{key}="), HostnameCheck::Off),
+            (format!("{key}=none"), HostnameCheck::Off),
+        ] {
+            let settings = parse(text.as_bytes()).unwrap();
+            assert_eq!(Settings(&settings).hostname_check(), expected, "{text}");
+        }
+    }
+
+    /// Returns whether a client completes the handshake with a server at 127.0.0.1.
+    async fn completes_handshake(server: &CertifiedKey<KeyPair>, settings: &str) -> bool {
+        let key = server.signing_key.serialize_der().try_into().unwrap();
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let config = rustls::ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![server.cert.der().clone()], key);
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let security = security(&parse(settings.as_bytes()).unwrap()).unwrap();
+        let client = Client::secured(&address, "test", Duration::from_secs(600), security);
+        let connecting = tokio::spawn(async move { client.metadata(None, false).await.is_ok() });
+        let accepted = acceptor.accept(listener.accept().await.unwrap().0).await;
+        connecting.abort();
+        accepted.is_ok()
+    }
+
+    #[tokio::test]
+    async fn without_the_hostname_check_the_ca_is_still_verified() {
+        let generate = || rcgen::generate_simple_self_signed(["kafka.example".to_owned()]).unwrap();
+        let (trusted, other) = (generate(), generate());
+        let pem = java_properties::escape(&trusted.cert.pem());
+        let on = format!("security.protocol=SSL\nssl.truststore.certificates={pem}\n");
+        let off = format!("{on}ssl.endpoint.identification.algorithm=");
+        assert!(!completes_handshake(&trusted, &on).await);
+        assert!(completes_handshake(&trusted, &off).await);
+        assert!(!completes_handshake(&other, &off).await);
+    }
+
+    #[test]
+    fn an_error_names_the_setting_and_not_the_password() {
         let refused = |text: &str| connects(text).unwrap_err();
         assert!(refused("security.protocol=TLS").contains("TLS"));
+        assert!(refused("security.protocol=").contains("security.protocol"));
         assert!(refused("security.protocol=SASL_PLAINTEXT").contains("sasl.mechanism"));
         let kerberos = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI";
         assert!(refused(kerberos).contains("GSSAPI"));
-        let nameless = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN";
-        assert!(refused(nameless).contains("sasl.username"));
+        assert!(refused(SCRAM).contains("sasl.username"));
+        let unquoted = refused(&format!(
+            "{SCRAM}sasl.jaas.config=a.B required password=top secret;"
+        ));
+        assert!(unquoted.starts_with("sasl.jaas.config: option 2") && !unquoted.contains("secret"));
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, [0xfe, 0xed, 0xfe, 0xed]).unwrap();
         let java = format!(

@@ -11,6 +11,7 @@ mod bench;
 mod cert;
 mod cluster;
 mod command_config;
+mod config_providers;
 mod configs;
 mod connect;
 mod consume;

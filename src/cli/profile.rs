@@ -16,8 +16,9 @@ use crate::text;
 /// Where the brokers are, by our name and by Kafka's.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
 /// What else a profile can have. Another word may be a slip that has passwords sent in the clear.
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
     "security.protocol",
+    "ssl.endpoint.identification.algorithm",
     "ssl.truststore.type",
     "ssl.truststore.location",
     "ssl.ca.location",

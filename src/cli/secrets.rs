@@ -13,6 +13,7 @@ use drave_client::{Security, random_text};
 use super::command_config;
 use crate::security::authority::Authority;
 use crate::security::peers;
+use crate::{jaas, java_properties};
 
 /// Under which clients on this machine connect.
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -130,8 +131,10 @@ impl Secrets {
         let (password, authority) = (password.trim_end(), self.authority());
         let trusted = authority.display();
         let java = format!(
-            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={trusted}\nsasl.mechanism=SCRAM-SHA-512\n\
-             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"{password}\";\n"
+            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-512\n\
+             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password={};\n",
+            java_properties::escape(&trusted.to_string()),
+            java_properties::escape(&jaas::quote(password)),
         );
         write(&self.java(), &java)?;
         let librdkafka = format!(

@@ -31,7 +31,8 @@ fn client(site: &Site, authorities: &[&str]) -> Client {
         password: PASSWORD.to_owned(),
         mechanism: SaslMechanism::Scram(ScramHash::Sha512),
     };
-    let security = Security::new(Some(Trust::Certificates(trusted)), None, Some(account));
+    let trust = Some(Trust::Certificates(trusted));
+    let security = Security::new(trust, drave_client::HostnameCheck::On, None, Some(account));
     let patience = Duration::from_secs(30);
     Client::secured(&site.tls.join(","), "trials", patience, security.unwrap())
 }
