@@ -88,9 +88,18 @@ fn access(
     let file = listener.keystore.as_ref();
     let certificates = &listener.client_certificates;
     let tls = file.map(|file| Tls::load(Path::new(file), certificates.clone(), &advertised.host));
+    let is_private = protocol.has_tls() || bound.ip().is_loopback();
+    for mechanism in (listener.mechanisms.iter()).filter(|it| !is_private && it.shows_secret()) {
+        warn!(
+            listener = listener.name,
+            mechanism = mechanism.name(),
+            "clients send their credentials unencrypted: use SASL_SSL or SCRAM"
+        );
+    }
     let login = match protocol.has_login() {
         false => Rule::Nobody,
-        true if protocol.has_tls() || bound.ip().is_loopback() => Rule::Private,
+        true if !listener.mechanisms.is_empty() => Rule::only(&listener.mechanisms),
+        true if is_private => Rule::Private,
         true => Rule::Readable,
     };
     Ok(Access {

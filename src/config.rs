@@ -1,15 +1,30 @@
 //! Configuration of a broker. Configs of topics are in `metadata::state::topic_configs`.
 //!
 //! Each setting has one row in `settings!` below. It defines the field of [`Config`], the key in
-//! the file, the `DRAVE_*` variable, the flag and its help. File < environment < flag; an unknown
-//! key in the file is an error. `.`, `-` and `_` are the same in keys, so that Kafka's spelling
-//! (`num.partitions`) works in the file too.
+//! the file, the `DRAVE_*` variable, the flag and its help. `.`, `-` and `_` are the same in keys,
+//! so that Kafka's spelling (`num.partitions`) works in the file too.
+//!
+//! `load` assembles a configuration: `sources` reads the entries, `classify` and `kafka_settings`
+//! decide what each means, and `validate` checks the result. No entry is dropped silently, and all
+//! problems are reported together.
 
+mod classify;
 mod container;
-mod environment;
+mod convert;
+mod draft;
 mod group_ranges;
+mod kafka_defaults;
+mod kafka_settings;
+#[cfg(test)]
+mod kafka_tests;
 pub(crate) mod listeners;
+mod load;
+mod membership;
 mod overrides;
+#[cfg(test)]
+mod published_tests;
+mod report;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod topic_defaults;
@@ -17,14 +32,15 @@ mod validate;
 mod value;
 mod value_type;
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-pub(crate) use self::environment::DAMAGE_FOUND;
-pub(crate) use self::environment::unknown_variables;
+pub(crate) use self::convert::convert;
 pub(crate) use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
+pub use self::kafka_settings::{Class, KAFKA_SETTINGS, KafkaSettings, USERS_REMEDY};
 use self::listeners::{Addresses, Names, OfListeners, Protocols};
 pub(crate) use self::overrides::Overrides;
+pub(crate) use self::report::ConfigError;
+pub(crate) use self::sources::DAMAGE_FOUND;
 pub use self::topic_defaults::TopicDefaults;
 use self::value::Value;
 pub use self::value::{
@@ -34,7 +50,6 @@ pub use self::value::{
 pub use self::value_type::ValueType;
 use crate::limits::PRODUCERS_MAX_DEFAULT;
 use crate::security::protocol::SecurityProtocol;
-use crate::{spelling, text};
 
 /// A row of the table of settings.
 pub struct Setting {
@@ -120,7 +135,7 @@ macro_rules! settings {
 
 settings! {
     /// Id of this broker, unique in the cluster.
-    "node_id" node_id: u32 = 1;
+    "node_id" node_id: u32 = 1, min 0, max 2_147_483_647;
     /// Where Kafka clients connect (HOST:PORT). Loopback unless set.
     "listen" listen: HostPort = loopback(9092);
     /// What clients are told to connect to (HOST:PORT); default: the listen address.
@@ -149,6 +164,9 @@ settings! {
     /// What ACLs call a client, by the subject of its certificate: RULE:PATTERN/REPLACEMENT/ (then L or U for small or capital
     /// letters) or DEFAULT (the subject), separated by commas. The first that matches counts; without any the client is refused.
     "ssl.principal.mapping.rules" ssl_principal_mapping_rules: String = "DEFAULT".to_owned();
+    /// SASL mechanisms that clients can use, separated by commas: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER. Default: all,
+    /// but PLAIN and OAUTHBEARER only over TLS or loopback. For one listener: listener.name.NAME.sasl.enabled.mechanisms.
+    "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Names = Names::default();
     /// File with the password of the user admin, who can always log in and adds the others; the same on all brokers.
     "sasl.admin.password.file" sasl_admin_password_file: Option<String> = None;
     /// Where the public keys are (JWKS) that tokens of clients are signed with: https://HOST/PATH, read every hour, or file:///PATH,
@@ -226,20 +244,22 @@ settings! {
     "rack" rack: Option<String> = None;
     /// Whether a topic is created when a client first uses it.
     "auto.create.topics.enable" auto_create_topics_enable: bool = true;
+    /// Whether topics can be deleted. Set the same value on all brokers.
+    "delete.topic.enable" delete_topic_enable: bool = true;
     /// Partitions of a topic that is created without saying how many.
     "num.partitions" num_partitions: u32 = 1, min 1;
     /// Replicas of a topic that is created without saying how many; 0: three, or as many as there are brokers.
     "default.replication.factor" default_replication_factor: u16 = 0;
     /// Partitions of the whole cluster, beyond which no more are created: each costs memory on every broker that has a replica.
     "partitions_max" partitions_max: u32 = 20_000, min 1;
-    /// Largest record batch accepted, unless the topic's max.message.bytes says otherwise.
-    "message.max.bytes" message_max_bytes: u32 = 1_048_588, min 1024;
+    /// Largest record batch accepted, unless the topic sets max.message.bytes. At most 57671680 (55 MiB).
+    "message.max.bytes" message_max_bytes: u32 = 1_048_588;
     /// Whether compressed batches are unpacked before they are accepted, to refuse what no consumer could read.
     "record.validation.enable" record_validation_enable: bool = true;
     /// Coordinator groups that a new cluster is formed with; they hold consumer groups and their offsets.
-    "coordinator_groups" coordinator_groups: u32 = 8, min 1;
+    "coordinator_groups" coordinator_groups: u32 = 8, min 1, max 1_000;
     /// Largest request accepted from a client.
-    "socket.request.max.bytes" socket_request_max_bytes: u32 = 104_857_600;
+    "socket.request.max.bytes" socket_request_max_bytes: u32 = 104_857_600, min 0, max 2_147_483_647;
     /// Client connections accepted at the same time.
     "max.connections" max_connections: u32 = 10_000, min 1;
     /// Client connections accepted at the same time from one address.
@@ -292,6 +312,10 @@ settings! {
     "log.cleaner.backoff.ms" log_cleaner_backoff_ms: u64 = 15_000 => alterable;
     /// How long an empty consumer group waits for more members before its first rebalance.
     "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u32 = 3_000;
+    /// Minimum session timeout that a member of a classic group can request.
+    "group.min.session.timeout.ms" group_min_session_timeout_ms: u32 = 6_000, min 0, max 2_147_483_647;
+    /// Maximum session timeout that a member of a classic group can request.
+    "group.max.session.timeout.ms" group_max_session_timeout_ms: u32 = 1_800_000, min 1, max 2_147_483_647;
     /// A member of a group with `group.protocol=consumer` that is silent for this long is removed.
     "group.consumer.session.timeout.ms" group_consumer_session_timeout_ms: u32 = 45_000, min 1;
     /// The least that a group with `group.protocol=consumer` may have as `consumer.session.timeout.ms`.
@@ -377,64 +401,7 @@ settings! {
     "log" log: String = "info,openraft=error".to_owned();
 }
 
-/// Why a configuration is refused. It is shown to the user in one line.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConfigError {
-    #[error("config file {}: {source}", path.display())]
-    Unreadable {
-        path: PathBuf,
-        source: std::io::Error,
-    },
-    #[error("config file {}: line {line}: {message}", path.display())]
-    Malformed {
-        path: PathBuf,
-        line: usize,
-        message: String,
-    },
-    #[error("config file {}: unknown key `{key}`{hint}", path.display())]
-    UnknownKey {
-        path: PathBuf,
-        key: String,
-        hint: String,
-    },
-    #[error("{origin}: `{text}` is no value of {key}: {reason}")]
-    BadValue {
-        origin: String,
-        key: &'static str,
-        text: String,
-        reason: String,
-    },
-    #[error("configuration: {0}")]
-    Invalid(String),
-}
-
 impl Config {
-    /// Reads the file, applies environment and flags over it, and validates the result.
-    pub(crate) fn load(file: Option<&Path>, overrides: &Overrides) -> Result<Config, ConfigError> {
-        let mut config = Config::default();
-        let mut given = BTreeSet::new();
-        if let Some(path) = file {
-            given = config.apply_file(path)?;
-        }
-        for (setting, text, origin) in &overrides.settings {
-            config.apply(setting, text, origin)?;
-            given.insert(setting.key);
-        }
-        if overrides.in_container {
-            config.complete_for_container(&given);
-        }
-        if let Some(contradiction) = listeners::contradiction(&given) {
-            return Err(ConfigError::Invalid(contradiction));
-        }
-        let of_listeners = config.of_listeners.set_variables(&overrides.variables);
-        of_listeners.map_err(ConfigError::Invalid)?;
-        let variables = overrides.variables.iter().cloned();
-        let defaults = TopicDefaults::of_variables(variables)?;
-        config.topic_defaults.override_by(defaults);
-        config.validate()?;
-        Ok(config)
-    }
-
     /// Ids and peer addresses of the brokers in `peers` and of this one.
     pub(crate) fn brokers(&self) -> Vec<(u32, HostPort)> {
         let mut brokers = self.peers.0.clone();
@@ -449,77 +416,6 @@ impl Config {
         let here = peers.find(|(id, _)| *id == self.node_id);
         let here = here.map_or(&self.peer_listen, |(_, address)| address);
         self.peer_advertise.as_ref().unwrap_or(here)
-    }
-
-    fn apply(
-        &mut self,
-        setting: &'static Setting,
-        text: &str,
-        origin: &str,
-    ) -> Result<(), ConfigError> {
-        setting
-            .set(self, text.trim())
-            .map_err(|reason| ConfigError::BadValue {
-                origin: origin.to_owned(),
-                key: setting.key,
-                text: text.to_owned(),
-                reason,
-            })
-    }
-
-    /// Returns the keys that the file has.
-    fn apply_file(&mut self, path: &Path) -> Result<BTreeSet<&'static str>, ConfigError> {
-        let text = text::read_file(path).map_err(|source| ConfigError::Unreadable {
-            path: path.to_owned(),
-            source,
-        })?;
-        let table: toml::Table = toml::from_str(&text).map_err(|error| ConfigError::Malformed {
-            path: path.to_owned(),
-            line: error
-                .span()
-                .map_or(1, |span| text[..span.start].matches('\n').count() + 1),
-            message: error.message().lines().collect::<Vec<_>>().join(" "),
-        })?;
-        let origin = format!("config file {}", path.display());
-        let mut seen = BTreeSet::new();
-        for (key, value) in flatten(&table) {
-            let text = match value {
-                toml::Value::String(text) => text.clone(),
-                toml::Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(","),
-                other => plain(other),
-            };
-            let Some(setting) = find(&key) else {
-                if WITHOUT_MEANING
-                    .iter()
-                    .any(|name| canonical(name) == canonical(&key))
-                {
-                    continue;
-                }
-                let of_listener = self.of_listeners.set(&key, &text);
-                if let Some(set) = of_listener.or_else(|| self.topic_defaults.set(&key, &text)) {
-                    set.map_err(|reason| {
-                        ConfigError::Invalid(format!(
-                            "{origin}: `{text}` is no value of {key}: {reason}"
-                        ))
-                    })?;
-                    continue;
-                }
-                let hint = hint(&key);
-                return Err(ConfigError::UnknownKey {
-                    path: path.to_owned(),
-                    key,
-                    hint,
-                });
-            };
-            if !seen.insert(setting.key) {
-                return Err(ConfigError::Invalid(format!(
-                    "{origin}: {} is given twice",
-                    setting.key
-                )));
-            }
-            self.apply(setting, &text, &origin)?;
-        }
-        Ok(seen)
     }
 }
 
@@ -543,76 +439,4 @@ fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS
         .iter()
         .find(|setting| canonical(setting.key) == canonical(key))
-}
-
-/// Settings of Kafka's server.properties that have another name here.
-const NAMES_IN_KAFKA: [(&str, &str); 6] = [
-    ("broker.id", "node_id"),
-    ("broker.rack", "rack"),
-    ("log.dir", "data"),
-    ("log.dirs", "data"),
-    ("controller.quorum.voters", "peers"),
-    ("offsets.topic.num.partitions", "coordinator_groups"),
-];
-
-/// Settings of Kafka's server.properties that change nothing: every broker can be the controller, `peer_listen` is for the
-/// other brokers, delegation tokens have secrets of their own, and go when they end.
-const WITHOUT_MEANING: [&str; 4] = [
-    "process.roles",
-    "inter.broker.listener.name",
-    "delegation.token.secret.key",
-    "delegation.token.expiry.check.interval.ms",
-];
-
-/// What an unknown key may mean.
-fn hint(key: &str) -> String {
-    let mut names = NAMES_IN_KAFKA.iter();
-    match names.find(|(name, _)| canonical(name) == canonical(key)) {
-        Some((_, here)) => format!(" (it is `{here}` here)"),
-        None => nearest(key).map_or_else(String::new, |near| format!(" (did you mean `{near}`?)")),
-    }
-}
-
-/// Key that a few slips have turned into this one, or else that shares the longest prefix with it.
-fn nearest(key: &str) -> Option<&'static str> {
-    let keys = SETTINGS.iter().map(|setting| setting.key);
-    if let Some(near) = spelling::nearest(key, keys.chain(TopicDefaults::keys())) {
-        return Some(near);
-    }
-    let key = canonical(key);
-    let shared = |setting: &&Setting| {
-        let pairs = canonical(setting.key)
-            .into_bytes()
-            .into_iter()
-            .zip(key.bytes());
-        pairs.take_while(|(a, b)| a == b).count()
-    };
-    SETTINGS
-        .iter()
-        .max_by_key(shared)
-        .filter(|setting| shared(setting) >= 3)
-        .map(|setting| setting.key)
-}
-
-/// TOML parses `num.partitions` as a key of a nested table: joins such keys again.
-fn flatten(table: &toml::Table) -> Vec<(String, &toml::Value)> {
-    let mut flat = Vec::new();
-    for (key, value) in table {
-        match value {
-            toml::Value::Table(inner) => flat.extend(
-                flatten(inner)
-                    .into_iter()
-                    .map(|(rest, value)| (format!("{key}.{rest}"), value)),
-            ),
-            value => flat.push((key.clone(), value)),
-        }
-    }
-    flat
-}
-
-fn plain(value: &toml::Value) -> String {
-    match value {
-        toml::Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
 }

@@ -9,7 +9,9 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("server", &[
         "drave server --data /var/lib/drave",
         "drave server --config /etc/drave.toml --log debug",
+        "drave server --config config/server.properties",
     ]),
+    ("config convert", &["drave config convert server.properties > drave.toml"]),
     ("up", &[
         "drave up --nodes 3", "drave up --nodes 3 --secure",
         "drave up --nodes 3 --data /tmp/try --base-port 19092 --detach",

@@ -11,6 +11,7 @@ mod bench;
 mod cert;
 mod cluster;
 mod command_config;
+mod config;
 mod config_providers;
 mod configs;
 mod connect;
@@ -84,6 +85,9 @@ struct Cli {
 enum Command {
     /// Run one broker
     Server(server::ServerArgs),
+    /// Convert a Kafka configuration file
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Start a local cluster of real brokers, for development
     Up(up::UpArgs),
     /// Stop a local cluster
@@ -154,7 +158,10 @@ pub fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            output::print_message("error", &output::causes(&error));
+            match error.downcast_ref() {
+                Some(error) => config::print_error(error),
+                None => output::print_message("error", &output::causes(&error)),
+            }
             if error.is::<unsafe_change::UnsafeChange>() {
                 ExitCode::from(unsafe_change::EXIT_CODE)
             } else {
@@ -180,6 +187,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => return client(cluster::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
         Command::Server(args) => return server::run(args),
+        Command::Config(command) => config::run(command),
         Command::Up(args) => client(up::up(args)),
         Command::Down(args) => client(up::down(args)),
         Command::Recover(args) => recover::run(args),

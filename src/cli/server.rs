@@ -11,8 +11,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
-use super::output::{causes, print_message};
-use crate::config::{Config, ConfigError, Overrides, unknown_variables};
+use super::config::print_error;
+use super::output::{causes, printable};
+use crate::config::{Config, ConfigError, Overrides};
 use crate::log_levels;
 use crate::log_tail::Log;
 use crate::security::files;
@@ -23,12 +24,12 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Arguments of `drave server`.
 #[derive(Args)]
 pub(super) struct ServerArgs {
-    /// Settings as TOML; variables and flags win over it
+    /// Config file: TOML, or Kafka's format if the name ends in .properties. Variables and flags override it
     #[arg(long, env = "DRAVE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     overrides: Overrides,
-    /// Listen on all addresses unless told otherwise, and understand the KAFKA_* variables of the image apache/kafka
+    /// Listen on all addresses by default, and read the KAFKA_* variables, config files and volumes of Kafka's images
     #[arg(long)]
     in_container: bool,
     /// Exit status for invalid settings, so that a service manager can tell them from failures that
@@ -51,24 +52,21 @@ pub(super) struct ServerArgs {
 
 pub(super) fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let config_error_status = args.config_error_status;
-    match serve(args) {
-        Err(error) if error.is::<ConfigError>() => {
-            print_message("error", &causes(&error));
-            Ok(ExitCode::from(config_error_status))
-        }
-        outcome => outcome.map(|()| ExitCode::SUCCESS),
-    }
+    let Err(error) = serve(args) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    print_error(&error.downcast::<ConfigError>()?);
+    Ok(ExitCode::from(config_error_status))
 }
 
 fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
-    let mut of_kafka = Vec::new();
     if args.in_container {
-        of_kafka = args.overrides.for_container()?;
+        args.overrides.for_container();
     }
-    let config = Config::load(args.config.as_deref(), &args.overrides)?;
+    let (config, report) = Config::load(args.config.as_deref(), &args.overrides)?;
     let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let log = tracing_subscriber::fmt()
-        .with_env_filter(log_filter(&config.log).map_err(|it| ConfigError::Invalid(causes(&it)))?)
+        .with_env_filter(log_filter(&config.log).map_err(|it| ConfigError::new(causes(&it)))?)
         .with_writer(|| Log)
         .with_ansi(std::io::stderr().is_terminal() && !plain)
         .with_filter_reloading();
@@ -76,14 +74,12 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     log.init();
     let reload = move |new| filter.reload(new).expect("the log is there until the end");
     log_levels::start(&config.log, Box::new(reload));
-    let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    for (variable, nearest) in unknown_variables(variables) {
-        let nearest = nearest.as_deref().unwrap_or("none");
-        tracing::warn!(variable, nearest, "unknown variable ignored");
+    for warning in &report.warnings {
+        tracing::warn!("{}", printable(warning));
     }
-    if !of_kafka.is_empty() {
-        let variables = of_kafka.join(", ");
-        tracing::info!(variables, "variables for Kafka that mean nothing here");
+    if !report.irrelevant.is_empty() {
+        let settings = report.irrelevant.join(", ");
+        tracing::info!(settings, "these Kafka settings have no effect in drave");
     }
     // A broker that restarts itself leads its session already.
     if args.new_session && rustix::process::getsid(None)? != rustix::process::getpid() {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::value::Value;
 use super::{ClientAuth, Config, HostPort, canonical};
+use crate::security::login::Mechanism;
 use crate::security::principal_rules::PrincipalRules;
 use crate::security::protocol::SecurityProtocol;
 use crate::security::tls::ClientCertificates;
@@ -18,8 +19,16 @@ const TRUSTSTORE: &str = "ssl.truststore.location";
 const REVOKED: &str = "ssl.crl.location";
 const RULES: &str = "ssl.principal.mapping.rules";
 const PASSWORD: &str = "sasl.admin.password.file";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
 /// Settings of one listener only: `listener.name.NAME.KEY`.
-const KEYS_OF_ONE: [&str; 5] = [KEYSTORE, CLIENT_AUTH, TRUSTSTORE, REVOKED, RULES];
+const KEYS_OF_ONE: [&str; 6] = [
+    KEYSTORE,
+    CLIENT_AUTH,
+    TRUSTSTORE,
+    REVOKED,
+    RULES,
+    MECHANISMS,
+];
 
 /// A listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +42,8 @@ pub(crate) struct Listener {
     /// PEM file with the key and the certificates.
     pub keystore: Option<String>,
     pub client_certificates: Option<ClientCertificates>,
+    /// `sasl.enabled.mechanisms`; empty for the default.
+    pub mechanisms: Vec<Mechanism>,
 }
 
 impl Listener {
@@ -59,6 +70,13 @@ impl Listener {
 
 /// The listeners for clients. Brokers that know only one of each other know the first.
 pub(crate) fn of(config: &Config) -> Result<Vec<Listener>, String> {
+    let mut problems = Vec::new();
+    let listeners = collect(config, &mut problems);
+    problems.into_iter().next().map_or(Ok(listeners), Err)
+}
+
+/// As [`of`], but reports all problems. If there are any, the listeners are incomplete.
+pub(super) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
     let mut listeners = if config.listeners.0.is_empty() {
         vec![Listener {
             name: config.listener_security_protocol.name().to_owned(),
@@ -67,42 +85,113 @@ pub(crate) fn of(config: &Config) -> Result<Vec<Listener>, String> {
             advertised: config.advertise.clone(),
             keystore: None,
             client_certificates: None,
+            mechanisms: Vec::new(),
         }]
     } else {
-        named(config)?
+        named(config, problems)
     };
+    if listeners.is_empty() {
+        return listeners;
+    }
+    let mut check = |outcome: Result<(), String>| problems.extend(outcome.err());
     let default = config.ssl_keystore_location.as_ref();
     for listener in &mut listeners {
         let default = default.filter(|_| listener.protocol.has_tls());
         let own = config.of_listeners.get(&listener.name, KEYSTORE);
         listener.keystore = own.or(default).cloned();
         let is_given = listener.keystore.is_some();
-        check_use(
+        check(check_use(
             from_ref(listener),
             SecurityProtocol::has_tls,
             KEYSTORE,
             is_given,
-        )?;
-        listener.client_certificates = client_certificates(config, listener)?;
+        ));
+        check(client_certificates(config, listener).map(|it| listener.client_certificates = it));
+        check(mechanisms(config, listener).map(|it| listener.mechanisms = it));
     }
     if config.ssl_client_auth != ClientAuth::None {
         let is_ssl = |protocol| protocol == SecurityProtocol::Ssl;
-        check_use(&listeners, is_ssl, CLIENT_AUTH, true)?;
+        check(check_use(&listeners, is_ssl, CLIENT_AUTH, true));
     }
     if default.is_some() {
-        check_use(&listeners, SecurityProtocol::has_tls, KEYSTORE, true)?;
+        check(check_use(
+            &listeners,
+            SecurityProtocol::has_tls,
+            KEYSTORE,
+            true,
+        ));
     }
     let has_password = config.sasl_admin_password_file.is_some();
-    check_use(
+    check(check_use(
         &listeners,
         SecurityProtocol::has_login,
         PASSWORD,
         has_password,
-    )?;
-    if let Some(name) = (config.of_listeners.names()).find(|name| !has(&listeners, name)) {
-        return Err(format!("listener.name.{name}: listeners has no {name}"));
+    ));
+    let names: BTreeSet<_> = config.of_listeners.names().collect();
+    for name in names.into_iter().filter(|name| !has(&listeners, name)) {
+        problems.push(format!(
+            "listener.name.{name}: listeners has no {name} for clients. Remove its settings; \
+             peer.ssl.* secures the connections between brokers"
+        ));
     }
-    Ok(listeners)
+    listeners
+}
+
+/// The SASL mechanisms that are configured for a listener.
+fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, String> {
+    if !listener.protocol.has_login() {
+        return Ok(Vec::new());
+    }
+    let fault = |why: String| format!("listener {}: {MECHANISMS}: {why}", listener.name);
+    let own = config.of_listeners.get(&listener.name, MECHANISMS);
+    let own = own
+        .map(|text| Names::parse(text))
+        .transpose()
+        .map_err(fault)?;
+    let names = own.as_ref().unwrap_or(&config.sasl_enabled_mechanisms);
+    let has_keys = config.sasl_oauthbearer_jwks_endpoint_url.is_some();
+    let mechanisms = names.0.iter().map(|name| match Mechanism::by_name(name) {
+        Some(Mechanism::OAuthBearer) if !has_keys => {
+            Err(format!("{name} needs sasl.oauthbearer.jwks.endpoint.url"))
+        }
+        Some(mechanism) => Ok(mechanism),
+        None => Err(format!(
+            "{name} is not supported: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
+        )),
+    });
+    mechanisms.collect::<Result<_, _>>().map_err(fault)
+}
+
+/// The protocols of the listeners for clients, as far as they are known.
+pub(super) fn protocols(config: &Config) -> impl Iterator<Item = SecurityProtocol> {
+    let listeners = collect(config, &mut Vec::new());
+    listeners.into_iter().map(|listener| listener.protocol)
+}
+
+/// All addresses that are listened on or advertised, including those of Kafka's controller.
+pub(super) fn addresses(config: &Config) -> impl Iterator<Item = &HostPort> {
+    let named = config
+        .listeners
+        .0
+        .iter()
+        .chain(&config.advertised_listeners.0);
+    named.map(|(_, address)| address).chain([&config.listen])
+}
+
+/// The address of Kafka's controller listener.
+pub(super) fn of_controller(config: &Config) -> Option<&HostPort> {
+    let name = config.controller_listener_names.0.first()?;
+    let found = config.listeners.0.iter().find(|(it, _)| it == name);
+    found.map(|(_, address)| address)
+}
+
+/// A controller listener whose protocol is not PLAINTEXT.
+pub(super) fn secured_controller(config: &Config) -> Option<(&str, SecurityProtocol)> {
+    config.controller_listener_names.0.iter().find_map(|name| {
+        let protocol = config.listener_security_protocol_map.of(name).ok()?;
+        (protocol != SecurityProtocol::Plaintext).then_some((name.as_str(), protocol))
+    })
 }
 
 /// What the clients of a listener have to show, if anything.
@@ -142,8 +231,8 @@ fn client_certificates(
     }))
 }
 
-/// Those of `listeners`, without those of Kafka's controllers.
-fn named(config: &Config) -> Result<Vec<Listener>, String> {
+/// Those of `listeners`, without those of Kafka's controllers. None if any of them has a problem.
+fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
     let is_controller = |name: &String| config.controller_listener_names.0.contains(name);
     let own = |addresses: &Addresses| -> Vec<(String, HostPort)> {
         let all = addresses.0.iter();
@@ -153,8 +242,8 @@ fn named(config: &Config) -> Result<Vec<Listener>, String> {
     };
     let mut advertised: BTreeMap<_, _> = own(&config.advertised_listeners).into_iter().collect();
     let listener = |(name, address): (String, HostPort)| {
-        let protocol = config.listener_security_protocol_map.of(&name)?;
         let advertised = advertised.remove(&name);
+        let protocol = config.listener_security_protocol_map.of(&name)?;
         if advertised.is_none() && address.is_unspecified() {
             return Err(format!(
                 "advertised.listeners must have {name}, which listens on {address}: clients can't connect to that"
@@ -172,21 +261,18 @@ fn named(config: &Config) -> Result<Vec<Listener>, String> {
             advertised,
             keystore: None,
             client_certificates: None,
+            mechanisms: Vec::new(),
         })
     };
-    let listeners: Vec<_> = own(&config.listeners)
-        .into_iter()
-        .map(listener)
-        .collect::<Result<_, _>>()?;
-    if let Some(name) = advertised.keys().next() {
-        return Err(format!(
-            "advertised.listeners has {name}, which listeners has not"
-        ));
+    let outcomes: Vec<_> = own(&config.listeners).into_iter().map(listener).collect();
+    if outcomes.is_empty() {
+        problems.push("listeners has none for clients".to_owned());
     }
-    if listeners.is_empty() {
-        return Err("listeners has none for clients".to_owned());
-    }
-    Ok(listeners)
+    problems.extend(outcomes.iter().filter_map(|it| it.clone().err()));
+    let unknown = |name| format!("advertised.listeners has {name}, which listeners has not");
+    problems.extend(advertised.keys().map(unknown));
+    let listeners: Result<_, String> = outcomes.into_iter().collect();
+    listeners.unwrap_or_default()
 }
 
 fn has(listeners: &[Listener], name: &str) -> bool {
@@ -203,13 +289,13 @@ fn check_use(
     is_given: bool,
 ) -> Result<(), String> {
     let needing = listeners.iter().find(|it| needs(it.protocol));
-    let (listener, verb) = match (needing, is_given) {
-        (Some(listener), false) => (listener, "needs"),
-        (None, true) => (&listeners[0], "has no use for"),
+    let (listener, verb, remedy) = match (needing, is_given) {
+        (Some(listener), false) => (listener, "needs", ""),
+        (None, true) => (&listeners[0], "has no use for", ": remove the setting"),
         _ => return Ok(()),
     };
     Err(format!(
-        "listener {}: {} {verb} {key}",
+        "listener {}: {} {verb} {key}{remedy}",
         listener.name,
         listener.protocol.name()
     ))
@@ -226,8 +312,8 @@ pub(super) fn clash(a: &HostPort, b: &HostPort) -> bool {
 }
 
 /// Says which of the settings that were given can't be given together.
-pub(super) fn contradiction(given: &BTreeSet<&'static str>) -> Option<String> {
-    let first = |keys: [&'static str; 3]| keys.into_iter().find(|key| given.contains(key));
+pub(super) fn contradiction(is_given: impl Fn(&str) -> bool) -> Option<String> {
+    let first = |keys: [&'static str; 3]| keys.into_iter().find(|key| is_given(key));
     let one = first(["listen", "advertise", "listener.security.protocol"]);
     let several = first([
         "listeners",
@@ -238,7 +324,7 @@ pub(super) fn contradiction(given: &BTreeSet<&'static str>) -> Option<String> {
         Some(one) => Some(format!(
             "{one} is for a broker with one listener: leave it out, or {several}"
         )),
-        None if !given.contains("listeners") => Some(format!("{several} needs listeners")),
+        None if !is_given("listeners") => Some(format!("{several} needs listeners")),
         None => None,
     }
 }
@@ -286,7 +372,7 @@ pub struct Protocols(Vec<(String, SecurityProtocol)>);
 
 impl Protocols {
     /// A listener that is called like a protocol has it without being here.
-    fn of(&self, name: &str) -> Result<SecurityProtocol, String> {
+    pub(super) fn of(&self, name: &str) -> Result<SecurityProtocol, String> {
         let known = self.0.iter().find(|(known, _)| known == name);
         let known = known.map(|(_, protocol)| *protocol);
         let missing = |_| format!("listener.security.protocol.map has no protocol for {name}");
@@ -309,7 +395,7 @@ impl Value for Protocols {
     }
 }
 
-/// Setting `controller.listener.names`.
+/// A list of names, in upper case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names(Vec<String>);
 
@@ -374,17 +460,6 @@ impl OfListeners {
         }))
     }
 
-    /// Reads them from environment variables, as `DRAVE_LISTENER_NAME_EXTERNAL_SSL_KEYSTORE_LOCATION`.
-    pub(super) fn set_variables(&mut self, variables: &[(String, String)]) -> Result<(), String> {
-        for (name, text) in variables {
-            let key = name.strip_prefix("DRAVE_").unwrap_or_default();
-            if let Some(set) = self.set(key, text) {
-                set.map_err(|reason| format!("{name}: {reason}"))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Whether there is such a key.
     pub(super) fn has(key: &str) -> bool {
         matches!(OfListeners::default().set(key, ""), Some(Ok(())))
@@ -401,7 +476,7 @@ impl OfListeners {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::load;
+    use super::super::tests::{Setup, load};
     use super::*;
 
     fn listeners(file: &str) -> Vec<Listener> {
@@ -531,8 +606,8 @@ mod tests {
                 "has no use for",
             ),
             (
-                one("listener.name.plaintext.ssl.protocol = \"x\""),
-                "can only have ssl.keystore",
+                one("listener.name.plaintext.ssl.protokoll = \"x\""),
+                "unknown key",
             ),
         ] {
             assert!(error.contains(cause), "{error}");
@@ -598,10 +673,13 @@ mod tests {
 
     #[test]
     fn a_listener_has_variables_of_its_own() {
-        let mut own = OfListeners::default();
-        let variable = "DRAVE_LISTENER_NAME_SASL_SSL_SSL_KEYSTORE_LOCATION";
-        own.set_variables(&[(variable.to_owned(), "x.pem".to_owned())])
-            .unwrap();
+        let own = Setup::toml("listeners = \"SASL_SSL://:1\"\nsasl.admin.password.file = \"p\"")
+            .env(&[(
+                "DRAVE_LISTENER_NAME_SASL_SSL_SSL_KEYSTORE_LOCATION",
+                "x.pem",
+            )])
+            .config()
+            .of_listeners;
         assert_eq!(own.get("SASL_SSL", KEYSTORE).unwrap(), "x.pem");
         assert!(OfListeners::has("listener_name_a_ssl_keystore_location"));
         assert!(!OfListeners::has("listener_name_a_ssl") && !OfListeners::has("listeners"));

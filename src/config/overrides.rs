@@ -1,16 +1,25 @@
 //! Environment variables and command line flags of all settings.
 
-use super::{Config, SETTINGS, Setting};
+use clap::parser::ValueSource;
+
+use super::container::Container;
+use super::sources::{Entry, Source};
+use super::{Config, SETTINGS};
 
 /// Settings from the environment and from flags; a flag overrides the variable.
 #[derive(Default)]
 pub(crate) struct Overrides {
-    /// Setting, value, and the flag or variable that it comes from.
-    pub(super) settings: Vec<(&'static Setting, String, String)>,
-    /// The environment, for defaults of topic configs.
+    pub(super) flags: Vec<Entry>,
+    /// The whole environment, sorted by name.
     pub(super) variables: Vec<(String, String)>,
-    /// Whether to take the defaults of a container.
-    pub(super) in_container: bool,
+    pub(super) container: Option<Container>,
+}
+
+impl Overrides {
+    /// Also reads the variables, files and volumes of Kafka's container images.
+    pub(crate) fn for_container(&mut self) {
+        self.container = Some(Container::current());
+    }
 }
 
 impl clap::Args for Overrides {
@@ -41,24 +50,28 @@ impl clap::Args for Overrides {
 
 impl clap::FromArgMatches for Overrides {
     fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
-        let mut overrides = Vec::new();
-        for setting in SETTINGS {
-            let Some(text) = matches.get_one::<String>(setting.key) else {
-                continue;
-            };
-            let origin = match matches.value_source(setting.key) {
-                Some(clap::parser::ValueSource::EnvVariable) => setting.variable(),
-                _ => format!("--{}", setting.flag()),
-            };
-            overrides.push((setting, text.clone(), origin));
-        }
-        let variables = std::env::vars_os();
-        let variables = variables
-            .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
+        let flags = SETTINGS.iter().filter_map(|setting| {
+            let value = matches.get_one::<String>(setting.key)?;
+            let is_flag = matches.value_source(setting.key) == Some(ValueSource::CommandLine);
+            is_flag.then(|| Entry {
+                key: setting.key.to_owned(),
+                value: value.trim().to_owned(),
+                source: Source::Flag,
+                origin: format!("--{}", setting.flag()),
+            })
+        });
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((
+                name.into_string().ok()?,
+                value.to_string_lossy().into_owned(),
+            ))
+        });
+        let mut variables: Vec<_> = variables.collect();
+        variables.sort();
         Ok(Overrides {
-            settings: overrides,
-            variables: variables.collect(),
-            in_container: false,
+            flags: flags.collect(),
+            variables,
+            container: None,
         })
     }
 

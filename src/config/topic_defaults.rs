@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::ConfigError;
 use crate::metadata::state::topic_configs::table::{Kind, Support, TOPIC_CONFIGS, TopicConfig};
 
 /// Kafka's coarser names of a time: each is the second name, in so many milliseconds. A finer one wins.
@@ -24,27 +23,6 @@ impl TopicDefaults {
     /// The value of a config, by its broker's name.
     pub fn get(&self, broker_name: &str) -> Option<&str> {
         self.values.get(broker_name).map(|(_, value)| &**value)
-    }
-
-    /// Reads them from environment variables, as `DRAVE_MIN_INSYNC_REPLICAS`.
-    pub(super) fn of_variables(
-        variables: impl Iterator<Item = (String, String)>,
-    ) -> Result<TopicDefaults, ConfigError> {
-        let mut defaults = TopicDefaults::default();
-        for (name, text) in variables {
-            let key = name
-                .strip_prefix("DRAVE_")
-                .unwrap_or_default()
-                .to_lowercase();
-            // A setting of the broker has its own rules.
-            if !super::is_setting(&key)
-                && let Some(Err(reason)) = defaults.set(&key, &text)
-            {
-                let error = format!("{name}: `{text}` is no value of it: {reason}");
-                return Err(ConfigError::Invalid(error));
-            }
-        }
-        Ok(defaults)
     }
 
     pub(super) fn keys() -> impl Iterator<Item = &'static str> {
@@ -105,7 +83,7 @@ impl TopicDefaults {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::load;
+    use super::super::tests::{Setup, load};
     use super::TopicDefaults;
 
     #[test]
@@ -124,19 +102,12 @@ mod tests {
 
     #[test]
     fn a_variable_wins_over_the_file() {
-        let variables = [
-            ("PATH", "x"),
-            ("DRAVE_LOG_RETENTION_HOURS", "1"),
-            ("DRAVE_XYZ", "1"),
-            // No default of topics, though one is named like it.
-            ("DRAVE_MESSAGE_MAX_BYTES", "99999999"),
-        ];
-        let variables = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
-        let mut defaults = load(Some("log.retention.ms = 5"), &[])
-            .unwrap()
-            .topic_defaults;
-        defaults.override_by(TopicDefaults::of_variables(variables.into_iter()).unwrap());
-        assert_eq!(defaults.get("log.retention.ms"), Some("3600000"));
+        let variables = [("DRAVE_LOG_RETENTION_HOURS", "1")];
+        let config = Setup::toml("log.retention.ms = 5").env(&variables).config();
+        assert_eq!(
+            config.topic_defaults.get("log.retention.ms"),
+            Some("3600000")
+        );
         assert!(TopicDefaults::has("log_retention_hours") && !TopicDefaults::has("xyz"));
     }
 
@@ -162,7 +133,7 @@ mod tests {
         assert!(
             error
                 .to_string()
-                .ends_with("unknown key `log.dirs` (it is `data` here)"),
+                .ends_with("unknown key `log.dirs` (use `data`)"),
             "{error}"
         );
     }

@@ -2,29 +2,38 @@
 
 use std::collections::BTreeSet;
 
-use super::{Config, ConfigError, HostPort, SETTINGS, listeners};
+use super::{Config, HostPort, SETTINGS, listeners};
 use crate::memory::BYTES_MIN;
+use crate::metadata::state::topic_configs::by_broker_name;
 
 impl Config {
-    /// Checks all settings; the error says which one to change.
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        let invalid = |reason: String| Err(ConfigError::Invalid(reason));
-        if self.node_id > i32::MAX as u32 {
-            return invalid(format!("node_id must be at most {}", i32::MAX));
+    /// Checks all settings; each problem names the setting to change. Skips the checks that depend on
+    /// a setting in `invalid`, whose value was already refused.
+    pub(super) fn problems(&self, invalid: &BTreeSet<&str>) -> Vec<String> {
+        let are_valid = |prefixes: &[&str]| {
+            let mut invalid = invalid.iter();
+            !invalid.any(|key| prefixes.iter().any(|prefix| key.starts_with(prefix)))
+        };
+        let mut problems = Vec::new();
+        self.check_security(&mut problems);
+        if are_valid(&["node_id", "peer"]) {
+            self.check_peers(&mut problems);
         }
-        if self.listen.is_unspecified() && self.advertise.is_none() {
-            return invalid(format!(
-                "advertise must be set when listen is {}: clients can't connect to that",
-                self.listen
-            ));
+        if are_valid(&["listen", "advertise", "controller.", "ssl."]) {
+            self.check_listeners(&mut problems);
         }
+        self.check_limits(&mut problems);
+        problems
+    }
+
+    fn check_security(&self, problems: &mut Vec<String>) {
         let (key, trusted) = (
             self.peer_ssl_keystore_location.is_some(),
             self.peer_ssl_truststore_location.is_some(),
         );
         let has_more = self.peer_ssl_optional || self.peer_ssl_crl_location.is_some();
         if key != trusted || (has_more && !key) {
-            return invalid(
+            problems.push(
                 "TLS between brokers needs peer.ssl.keystore.location and peer.ssl.truststore.location"
                     .to_owned(),
             );
@@ -36,55 +45,63 @@ impl Config {
         ];
         let given = for_tokens.iter().filter(|it| it.is_some()).count();
         if given != 0 && given != for_tokens.len() {
-            return invalid(
+            problems.push(
                 "OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and \
                  sasl.oauthbearer.expected.audience"
                     .to_owned(),
             );
         }
-        let advertised = [
-            ("advertise", &self.advertise),
-            ("peer_advertise", &self.peer_advertise),
-        ];
-        for (name, address) in advertised {
-            if let Some((address, fault)) = address.as_ref().and_then(|a| Some((a, a.fault()?))) {
-                return invalid(format!("{name} can't be {address}: {fault}"));
-            }
-        }
+    }
+
+    fn check_peers(&self, problems: &mut Vec<String>) {
+        problems.extend(advertised_fault("peer_advertise", &self.peer_advertise));
         let mut ids = BTreeSet::new();
         let mut addresses = BTreeSet::new();
         for (id, address) in &self.peers.0 {
             if !ids.insert(*id) {
-                return invalid(format!("peers names broker {id} twice"));
+                problems.push(format!("peers names broker {id} twice"));
             }
             if !addresses.insert(address) {
-                return invalid(format!("peers names {address} twice"));
+                problems.push(format!("peers names {address} twice"));
             }
             if let Some(fault) = address.fault() {
-                return invalid(format!("peers names {id}@{address}: {fault}"));
+                problems.push(format!("peers names {id}@{address}: {fault}"));
             }
         }
         if !self.peers.0.is_empty() && !ids.contains(&self.node_id) {
-            return invalid(format!(
+            problems.push(format!(
                 "peers must name this broker, {}, too",
                 self.node_id
             ));
         }
         if let Some((advertised, listener)) = self.unreachable_peer_listener() {
-            return invalid(format!(
+            problems.push(format!(
                 "peer_listen is {listener}, which only this machine reaches, but the other brokers are told {advertised}: \
                  set peer_listen to that, or to 0.0.0.0:{}",
                 listener.port
             ));
         }
-        if self.peer_advertised().is_unspecified() {
-            return invalid(format!(
+        if self.peer_advertised().is_unspecified()
+            && self.peer_advertise.is_none()
+            && ids.is_empty()
+        {
+            problems.push(format!(
                 "peer_advertise or peers must be set when peer_listen is {}: \
                  other brokers can't connect to that",
                 self.peer_listen
             ));
         }
-        let clients = listeners::of(self).map_err(ConfigError::Invalid)?;
+    }
+
+    fn check_listeners(&self, problems: &mut Vec<String>) {
+        if self.listen.is_unspecified() && self.advertise.is_none() {
+            problems.push(format!(
+                "advertise must be set when listen is {}: clients can't connect to that",
+                self.listen
+            ));
+        }
+        problems.extend(advertised_fault("advertise", &self.advertise));
+        let clients = listeners::collect(self, problems);
         let clients = clients.iter().map(|listener| &listener.address);
         let listeners: Vec<_> = clients
             .chain([&self.peer_listen, &self.http_listen])
@@ -94,14 +111,17 @@ impl Config {
                 .iter()
                 .any(|other| listeners::clash(other, address))
             {
-                return invalid(format!("{address} is given to two listeners"));
+                problems.push(format!("{address} is given to two listeners"));
             }
         }
+    }
+
+    fn check_limits(&self, problems: &mut Vec<String>) {
         for setting in SETTINGS {
             let text = setting.value(self);
             // Settings are shown to clients, and are in the doctor's bundle.
             if setting.key.ends_with(".url") && has_user(&text) {
-                return invalid(format!(
+                problems.push(format!(
                     "{} can't have a user or password in it: they belong into a file",
                     setting.key
                 ));
@@ -110,41 +130,39 @@ impl Config {
             if let (Some(max), Some(value)) = (setting.max, value)
                 && value > max as f64
             {
-                return invalid(format!("{} must be at most {max}", setting.key));
-            }
-            if let (Some(min), Some(value)) = (setting.min, value)
+                problems.push(format!("{} must be at most {max}", setting.key));
+            } else if let (Some(min), Some(value)) = (setting.min, value)
                 && (value.is_nan() || value < min as f64)
             {
-                return invalid(format!("{} must be at least {min}", setting.key));
+                problems.push(format!("{} must be at least {min}", setting.key));
+            } else if let Some(fault) =
+                by_broker_name(setting.key).and_then(|it| it.kind.fault(&text))
+            {
+                // A running broker skips a value that fails this validator, and uses the default.
+                problems.push(format!("{} {fault}", setting.key));
             }
         }
-        if let Some(fault) = self.group_fault() {
-            return invalid(fault);
-        }
-        if self.socket_request_max_bytes > i32::MAX as u32 {
-            return invalid(format!(
-                "socket.request.max.bytes must be at most {}",
-                i32::MAX
-            ));
+        problems.extend(self.group_fault());
+        if self.group_min_session_timeout_ms > self.group_max_session_timeout_ms {
+            problems.push(
+                "group.min.session.timeout.ms is larger than group.max.session.timeout.ms"
+                    .to_owned(),
+            );
         }
         if self.message_max_bytes > self.socket_request_max_bytes {
-            return invalid("message.max.bytes is larger than socket.request.max.bytes".to_owned());
+            problems.push("message.max.bytes is larger than socket.request.max.bytes".to_owned());
         }
         if (self.memory_max_bytes).is_some_and(|bytes| bytes < BYTES_MIN) {
-            return invalid(format!("memory.max.bytes must be at least {BYTES_MIN}"));
+            problems.push(format!("memory.max.bytes must be at least {BYTES_MIN}"));
         }
         let largest = u64::from(self.socket_request_max_bytes);
         if (self.request_bytes_in_flight_max).is_some_and(|bytes| largest > bytes) {
-            return invalid(
+            problems.push(
                 "request_bytes_in_flight_max is smaller than socket.request.max.bytes: \
                  the largest request could never be read"
                     .to_owned(),
             );
         }
-        if self.coordinator_groups > 1_000 {
-            return invalid("coordinator_groups must be at most 1000".to_owned());
-        }
-        Ok(())
     }
 
     /// Whether this broker advertises a loopback address to clients while other brokers run on other
@@ -164,6 +182,11 @@ impl Config {
         (is_unreachable && self.peer_advertise.is_none() && !advertised.is_unspecified())
             .then_some((advertised, listener))
     }
+}
+
+fn advertised_fault(key: &str, address: &Option<HostPort>) -> Option<String> {
+    let address = address.as_ref()?;
+    Some(format!("{key} can't be {address}: {}", address.fault()?))
 }
 
 /// Whether an address is like `https://NAME:PASSWORD@HOST`.
@@ -202,7 +225,7 @@ mod tests {
         assert!(refused("1@127.0.0.1:1,1@127.0.0.1:2").contains("broker 1 twice"));
         assert!(refused("1@127.0.0.1:1,2@127.0.0.1:1").contains("127.0.0.1:1 twice"));
         assert!(refused("localhost:1").contains("ID@HOST:PORT"));
-        assert!(refused("1@0.0.0.0:1").contains("not one to connect to"));
+        assert!(refused("1@0.0.0.0:1,2@b:1").contains("not one to connect to"));
         assert!(refused("1@::1:1").contains("brackets"));
         let config = load(None, &["--peers", "1@one.example:1,2@[::1]:1"]).unwrap();
         assert_eq!(config.peers.0[1].1.to_string(), "[::1]:1");
@@ -213,10 +236,10 @@ mod tests {
     fn half_of_what_security_needs_is_refused() {
         let refused = |flags: &[&str]| load(None, flags).unwrap_err().to_string();
         let secure = ["--listener-security-protocol", "SASL_SSL"];
-        assert!(refused(&secure).ends_with("SASL_SSL needs ssl.keystore.location"));
+        assert!(refused(&secure).contains("SASL_SSL needs ssl.keystore.location"));
         let key = ["--ssl-keystore-location", "key.pem"];
-        assert!(refused(&[secure, key].concat()).ends_with("needs sasl.admin.password.file"));
-        assert!(refused(&key).ends_with("PLAINTEXT has no use for ssl.keystore.location"));
+        assert!(refused(&[secure, key].concat()).contains("needs sasl.admin.password.file"));
+        assert!(refused(&key).contains("PLAINTEXT has no use for ssl.keystore.location"));
         assert!(refused(&["--listener-security-protocol", "TLS"]).contains("SASL_SSL is expected"));
         let password = ["--sasl-admin-password-file", "password"];
         load(None, &[secure, key, password].concat()).unwrap();

@@ -276,7 +276,17 @@ value_by_from_str! {
     u16: "a number from 0 to 65535",
     u32: "a number from 0 to 4294967295",
     u64: "a number",
-    bool: "true or false",
+}
+
+impl Value for bool {
+    /// Kafka accepts any case.
+    fn parse(text: &str) -> Result<Self, String> {
+        let value = text.to_ascii_lowercase().parse();
+        value.map_err(|_| "true or false is expected".to_owned())
+    }
+    fn show(&self) -> String {
+        self.to_string()
+    }
 }
 
 impl Value for f64 {

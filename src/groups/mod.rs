@@ -93,8 +93,8 @@ impl GroupsConfig {
     pub(crate) fn of(config: &Config) -> GroupsConfig {
         GroupsConfig {
             initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms.into(),
-            session_timeout_ms_min: 6_000,
-            session_timeout_ms_max: 1_800_000,
+            session_timeout_ms_min: config.group_min_session_timeout_ms as i32,
+            session_timeout_ms_max: config.group_max_session_timeout_ms as i32,
             migration_policy: config.group_consumer_migration_policy,
             members_max: GROUP_MEMBERS_MAX,
             share_members_max: config.group_share_max_size as usize,

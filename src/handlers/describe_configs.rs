@@ -250,7 +250,7 @@ impl Describer<'_> {
         let assignors: Vec<&str> = ASSIGNORS.iter().map(|(name, _)| *name).collect();
         let id = || config.node_id.to_string();
         let directory = config.data.display().to_string();
-        use ValueType::{Boolean, Int, List, String as Text};
+        use ValueType::{Int, List, String as Text};
         vec![
             of(
                 "advertised.listeners",
@@ -269,13 +269,6 @@ impl Describer<'_> {
                 doc: "Rack of this broker.",
             },
             of(
-                "delete.topic.enable",
-                Boolean,
-                true.to_string(),
-                true,
-                "Whether topics can be deleted.",
-            ),
-            of(
                 "fetch.max.bytes",
                 Int,
                 FETCH_BYTES_MAX.to_string(),
@@ -288,20 +281,6 @@ impl Describer<'_> {
                 assignors.join(","),
                 true,
                 "Assignors of groups with the consumer protocol, the default first.",
-            ),
-            of(
-                "group.max.session.timeout.ms",
-                Int,
-                groups.session_timeout_ms_max.to_string(),
-                true,
-                "Longest session timeout that a member of a consumer group may ask for.",
-            ),
-            of(
-                "group.min.session.timeout.ms",
-                Int,
-                groups.session_timeout_ms_min.to_string(),
-                true,
-                "Shortest session timeout that a member of a consumer group may ask for.",
             ),
             of(
                 "group.max.size",

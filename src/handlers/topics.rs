@@ -311,6 +311,15 @@ async fn delete_by_name_or_id(
     if name.is_some() && !id.is_nil() {
         return Err(invalid("You may not specify both topic name and topic id."));
     }
+    if !broker.config.delete_topic_enable {
+        // Versions before 3 do not have the specific error code.
+        let code = match context.version {
+            0..3 => ResponseError::InvalidRequest,
+            _ => ResponseError::TopicDeletionDisabled,
+        };
+        let message = "Topic deletion is disabled by delete.topic.enable.";
+        return Err(Refusal::new(code, message));
+    }
     let mut is_current = false;
     loop {
         let image = broker.metadata.image();

@@ -51,8 +51,12 @@ impl Mechanism {
         }
     }
 
+    pub(crate) fn by_name(name: &str) -> Option<Mechanism> {
+        Mechanism::ALL.into_iter().find(|it| it.name() == name)
+    }
+
     /// Whether others who read it could log in too.
-    fn shows_secret(self) -> bool {
+    pub(crate) fn shows_secret(self) -> bool {
         matches!(self, Mechanism::Plain | Mechanism::OAuthBearer)
     }
 }
@@ -66,6 +70,14 @@ pub(crate) enum Rule {
     Private,
     /// The connection can be read by others: by any that does not show a secret.
     Readable,
+    /// By the mechanisms of `sasl.enabled.mechanisms`, whether or not the connection is private.
+    Only([Option<Mechanism>; Mechanism::ALL.len()]),
+}
+
+impl Rule {
+    pub(crate) fn only(enabled: &[Mechanism]) -> Rule {
+        Rule::Only(Mechanism::ALL.map(|it| enabled.contains(&it).then_some(it)))
+    }
 }
 
 /// How far a client has come.
@@ -193,6 +205,7 @@ impl Login {
             Rule::Nobody => false,
             Rule::Private => true,
             Rule::Readable => !mechanism.shows_secret(),
+            Rule::Only(enabled) => enabled.contains(&Some(*mechanism)),
         };
         Mechanism::ALL.into_iter().filter(allowed)
     }

@@ -14,6 +14,7 @@ mod clients;
 mod commands;
 mod compaction;
 mod compression;
+mod configuration;
 mod console;
 mod consumer_groups;
 mod coordinators;

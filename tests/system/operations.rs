@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use drave::SERIES;
-use drave::config::{Config, SETTINGS};
+use drave::config::{Class, Config, KAFKA_SETTINGS, SETTINGS, USERS_REMEDY};
 use drave::topic_configs::{Support, TOPIC_CONFIGS};
 use drave_client::{
     Cluster, Consumer, ConsumerConfig, EARLIEST, Producer, ProducerConfig, list_offsets, records,
@@ -201,6 +201,7 @@ fn a_broker_that_can_not_start_says_why_in_one_line_and_touches_nothing() {
 fn the_manual_lists_every_setting_topic_config_and_series() {
     let tables = [
         ("CONFIGURATION", "settings", settings_table()),
+        ("CONFIGURATION", "Kafka's settings", kafka_settings_table()),
         ("CONFIGURATION", "topic configs", topic_configs_table()),
         ("MONITORING", "series", series_table()),
     ];
@@ -238,6 +239,27 @@ fn settings_table() -> String {
         };
         let help = setting.help.trim();
         table += &format!("| `{}` | {default} | {help} |\n", setting.key);
+    }
+    table
+}
+
+fn kafka_settings_table() -> String {
+    let mut table = "| class | settings | notes |\n| --- | --- | --- |\n".to_owned();
+    for row in KAFKA_SETTINGS {
+        let (class, notes) = match row.class {
+            Class::Renamed(key) => ("honoured", format!("as `{key}`")),
+            Class::Checked(notes) => ("honoured", notes.to_owned()),
+            Class::Irrelevant(notes) => ("irrelevant", notes.to_owned()),
+            Class::Ignored(notes) => ("unsupported: warning", notes.to_owned()),
+            Class::Refused(notes) => ("unsupported: error", notes.to_owned()),
+            Class::Users => ("unsupported: error", USERS_REMEDY.to_owned()),
+        };
+        let names = row.patterns.split_whitespace().map(|pattern| {
+            let name = pattern.split_once('=').map_or(pattern, |(name, _)| name);
+            format!("`{name}`")
+        });
+        let names = names.collect::<Vec<_>>().join(", ");
+        table += &format!("| {class} | {names} | {notes} |\n");
     }
     table
 }

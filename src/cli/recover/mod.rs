@@ -43,7 +43,7 @@ enum Way {
 #[derive(Args)]
 #[command(mut_args(hide_unused))]
 struct BrokerArgs {
-    /// Settings as TOML; variables and flags win over it
+    /// Config file: TOML, or Kafka's format if the name ends in .properties. Variables and flags override it
     #[arg(long, env = "DRAVE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -60,7 +60,7 @@ fn hide_unused(arg: clap::Arg) -> clap::Arg {
 
 impl BrokerArgs {
     fn config(&self) -> anyhow::Result<Config> {
-        Ok(Config::load(self.config.as_deref(), &self.overrides)?)
+        Ok(Config::load(self.config.as_deref(), &self.overrides)?.0)
     }
 }
 
