@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -85,9 +84,10 @@ fn access(
     through: ClientListener,
 ) -> anyhow::Result<Access> {
     let protocol = listener.protocol;
-    let file = listener.keystore.as_ref();
-    let certificates = &listener.client_certificates;
-    let tls = file.map(|file| Tls::load(Path::new(file), certificates.clone(), &advertised.host));
+    let tls = listener
+        .tls
+        .clone()
+        .map(|it| Tls::load(it, &advertised.host));
     let is_private = protocol.has_tls() || bound.ip().is_loopback();
     for mechanism in (listener.mechanisms.iter()).filter(|it| !is_private && it.shows_secret()) {
         warn!(

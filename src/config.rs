@@ -27,12 +27,15 @@ mod report;
 mod sources;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod topic_defaults;
 mod validate;
 mod value;
 mod value_type;
 
 use std::path::PathBuf;
+
+use drave_tls::Secret;
 
 pub(crate) use self::convert::convert;
 pub(crate) use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
@@ -151,18 +154,40 @@ settings! {
     "listener.security.protocol.map" listener_security_protocol_map: Protocols = Protocols::default();
     /// Listeners of Kafka's controllers, which are left out: the other brokers connect to peer_listen.
     "controller.listener.names" controller_listener_names: Names = Names::default();
-    /// PEM file with the key and the certificates for TLS; read again when it changes. For one listener:
-    /// listener.name.NAME.ssl.keystore.location.
+    /// Keystore with the broker's private key and certificate chain: PEM, PKCS#12 or JKS. Reloaded when it changes. A listener can
+    /// override each ssl setting as listener.name.NAME.ssl.keystore.location and so on.
     "ssl.keystore.location" ssl_keystore_location: Option<String> = None;
-    /// Whether clients prove who they are by a certificate on SSL listeners: none, requested (who has none is ANONYMOUS) or
-    /// required. For one listener, which can also be SASL_SSL: listener.name.NAME.ssl.client.auth, and so with the next three.
+    /// PEM, PKCS12 or JKS; other types are refused. The format is detected from the content.
+    "ssl.keystore.type" ssl_keystore_type: Option<String> = None;
+    /// Password of a PKCS#12 or JKS keystore.
+    "ssl.keystore.password" ssl_keystore_password: Option<Secret> = None;
+    /// Password of the private key; default: ssl.keystore.password.
+    "ssl.key.password" ssl_key_password: Option<Secret> = None;
+    /// The private key as PEM text, in place of ssl.keystore.location.
+    "ssl.keystore.key" ssl_keystore_key: Option<Secret> = None;
+    /// The certificate chain of ssl.keystore.key as PEM text.
+    "ssl.keystore.certificate.chain" ssl_keystore_certificate_chain: Option<Secret> = None;
+    /// TLS versions of client and HTTP listeners, separated by commas. Versions before TLSv1.2 are never offered.
+    "ssl.enabled.protocols" ssl_enabled_protocols: String = "TLSv1.2,TLSv1.3".to_owned();
+    /// Cipher suites of client and HTTP listeners by their IANA names, separated by commas, in order of preference; default: all
+    /// supported suites.
+    "ssl.cipher.suites" ssl_cipher_suites: String = String::new();
+    /// Client certificates (mTLS) on SSL listeners: none, requested (a client without one is ANONYMOUS) or required. A SASL_SSL
+    /// listener needs listener.name.NAME.ssl.client.auth.
     "ssl.client.auth" ssl_client_auth: ClientAuth = ClientAuth::None;
-    /// PEM file with the authorities that the certificates of clients are from; read again when it changes.
+    /// Truststore with the CAs of client certificates, or with single client certificates: PEM, PKCS#12 or JKS. Reloaded when it
+    /// changes.
     "ssl.truststore.location" ssl_truststore_location: Option<String> = None;
-    /// PEM file with the lists (CRL) of certificates of clients that their authorities have revoked; read again when it changes.
+    /// PEM, PKCS12 or JKS; other types are refused. The format is detected from the content.
+    "ssl.truststore.type" ssl_truststore_type: Option<String> = None;
+    /// Password of a PKCS#12 or JKS truststore.
+    "ssl.truststore.password" ssl_truststore_password: Option<Secret> = None;
+    /// The trusted certificates as PEM text, in place of ssl.truststore.location.
+    "ssl.truststore.certificates" ssl_truststore_certificates: Option<Secret> = None;
+    /// File with certificate revocation lists (CRLs) for client certificates, in PEM or DER. Reloaded when it changes.
     "ssl.crl.location" ssl_crl_location: Option<String> = None;
-    /// What ACLs call a client, by the subject of its certificate: RULE:PATTERN/REPLACEMENT/ (then L or U for small or capital
-    /// letters) or DEFAULT (the subject), separated by commas. The first that matches counts; without any the client is refused.
+    /// Maps the subject of a client certificate to a principal: RULE:PATTERN/REPLACEMENT/ (then L or U for lower or upper case) or
+    /// DEFAULT (the subject), separated by commas. The first matching rule applies; a client that matches none is refused.
     "ssl.principal.mapping.rules" ssl_principal_mapping_rules: String = "DEFAULT".to_owned();
     /// SASL mechanisms that clients can use, separated by commas: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER. Default: all,
     /// but PLAIN and OAUTHBEARER only over TLS or loopback. For one listener: listener.name.NAME.sasl.enabled.mechanisms.
@@ -196,14 +221,20 @@ settings! {
     "peer_listen" peer_listen: HostPort = loopback(9093);
     /// What the other brokers are told to connect to (HOST:PORT); default: this broker's address in peers, else peer_listen.
     "peer_advertise" peer_advertise: Option<HostPort> = None;
-    /// PEM file with this broker's key and certificates for connections between brokers, which are TLS then; read again when it
-    /// changes. `drave cert` makes one.
+    /// Keystore for inter-broker mTLS, which it enables: PEM, PKCS#12 or JKS. Reloaded when it changes. `drave cert broker` creates
+    /// one.
     "peer.ssl.keystore.location" peer_ssl_keystore_location: Option<String> = None;
-    /// PEM file with the authorities that the other brokers' certificates are from; read again when it changes.
+    /// Password of that keystore.
+    "peer.ssl.keystore.password" peer_ssl_keystore_password: Option<Secret> = None;
+    /// Password of its private key; default: peer.ssl.keystore.password.
+    "peer.ssl.key.password" peer_ssl_key_password: Option<Secret> = None;
+    /// Truststore with the CAs of the brokers' certificates: PEM, PKCS#12 or JKS. Reloaded when it changes.
     "peer.ssl.truststore.location" peer_ssl_truststore_location: Option<String> = None;
-    /// PEM file with the lists (CRL) of brokers' certificates that their authorities have revoked; read again when it changes.
+    /// Password of that truststore.
+    "peer.ssl.truststore.password" peer_ssl_truststore_password: Option<Secret> = None;
+    /// File with certificate revocation lists (CRLs) for the brokers' certificates, in PEM or DER. Reloaded when it changes.
     "peer.ssl.crl.location" peer_ssl_crl_location: Option<String> = None;
-    /// Whether plaintext is still spoken with brokers that have no such files yet: while a running cluster is secured.
+    /// Whether plaintext connections between brokers are still allowed, during a rolling restart that enables inter-broker TLS.
     "peer.ssl.optional" peer_ssl_optional: bool = false;
     /// Where /health, /metrics and the console are served (HOST:PORT). Loopback unless set.
     "http_listen" http_listen: HostPort = loopback(9644);

@@ -1,20 +1,16 @@
 //! Asks a web server that the broker's configuration names. Follows no redirects: they could lead anywhere.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use axum::body::{Body, to_bytes};
 use axum::http::header::{ACCEPT, AUTHORIZATION, HOST};
 use axum::http::{HeaderValue, Request, StatusCode, Uri};
+use drave_tls::{Connector, Trust};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 const BYTES_MAX: usize = 1 << 20;
 /// For the whole of an answer.
@@ -24,7 +20,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Site {
     uri: Uri,
     /// `None` without TLS.
-    tls: Option<TlsConnector>,
+    tls: Option<Connector>,
     /// What says who asks.
     pub(crate) authorization: Option<HeaderValue>,
 }
@@ -32,23 +28,14 @@ pub(crate) struct Site {
 impl Site {
     /// Whom the machine trusts is trusted.
     pub(crate) fn new(uri: Uri) -> anyhow::Result<Site> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        Site::trusting(uri, roots)
+        Site::trusting(uri, Trust::system())
     }
 
-    pub(crate) fn trusting(uri: Uri, roots: RootCertStore) -> anyhow::Result<Site> {
+    pub(crate) fn trusting(uri: Uri, trust: Trust) -> anyhow::Result<Site> {
         ensure!(uri.host().is_some(), "no host in {uri}");
         let tls = match uri.scheme_str() {
             Some("http") => None,
-            Some("https") => {
-                let provider = Arc::new(aws_lc_rs::default_provider());
-                let config = ClientConfig::builder_with_provider(provider)
-                    .with_safe_default_protocol_versions()?
-                    .with_root_certificates(roots)
-                    .with_no_client_auth();
-                Some(Arc::new(config).into())
-            }
+            Some("https") => Some(Connector::trusting(trust)),
             _ => bail!("http://HOST or https://HOST is expected, not {uri}"),
         };
         Ok(Site {
@@ -89,10 +76,7 @@ impl Site {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
         match &self.tls {
-            Some(tls) => {
-                let name = ServerName::try_from(host.to_owned())?;
-                send(tls.connect(name, stream).await?, request).await
-            }
+            Some(tls) => send(tls.connect(host, stream).await?, request).await,
             None => send(stream, request).await,
         }
     }
@@ -117,8 +101,12 @@ async fn send(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use drave_tls::{Secret, Source, Truststore};
     use rcgen::{CertifiedKey, generate_simple_self_signed};
     use rustls::ServerConfig;
+    use rustls::crypto::aws_lc_rs;
     use rustls::pki_types::PrivateKeyDer;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
@@ -153,8 +141,11 @@ mod tests {
             drop(stream.write_all(answer.as_bytes()).await);
             drop(stream.shutdown().await);
         });
-        let mut roots = RootCertStore::empty();
-        roots.add(cert.der().clone()).unwrap();
+        let truststore = Truststore {
+            source: Source::Inline("trusted", Secret::new(cert.pem())),
+            password: None,
+        };
+        let roots = Trust::load(&truststore, None).unwrap();
         let uri = format!("https://localhost:{port}/keys?for=kafka");
         let site = Site::trusting(uri.parse().unwrap(), roots).unwrap();
         let read = site.read().await;

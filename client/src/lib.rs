@@ -4,8 +4,8 @@
 //! [`Connection`] pipelines requests over one socket, which [`Security`] may secure, [`Cluster`] finds brokers, leaders and
 //! coordinators, [`Producer`] batches records, [`Consumer`] reads the partitions of a topic,
 //! [`GroupMember`] joins a consumer group, [`ShareMember`] a share group, [`TransactionManager`]
-//! begins and ends transactions. The client shares no code with the broker, so that a bug in one
-//! is not hidden by the same bug in the other.
+//! begins and ends transactions. Apart from TLS, the client shares no code with the broker, so that
+//! a bug in one is not hidden by the same bug in the other.
 
 mod aborted;
 mod acknowledgements;
@@ -19,7 +19,6 @@ mod group;
 mod group_admin;
 mod group_coordinator;
 mod group_member;
-mod hostname_check;
 mod login;
 mod offsets;
 mod producer;
@@ -42,7 +41,6 @@ pub use error::{ClientError, NO_SUCH_TOPIC, check};
 pub use group::{ByTopic, HEARTBEAT_INTERVAL, Member, MemberState};
 pub use group_admin::{delete_group, set_group_config};
 pub use group_member::GroupMember;
-pub use hostname_check::HostnameCheck;
 pub use offsets::{
     Committer, EARLIEST, LATEST, available_offsets, commit_offsets, last_stable_offsets,
     leader_epochs, list_offsets, stable_offsets,
@@ -50,7 +48,7 @@ pub use offsets::{
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
 pub use record_time::record_time;
 pub use scram::{ScramHash, random_text};
-pub use security::{Account, Dial, SaslMechanism, Security, Trust};
+pub use security::{Account, Dial, SaslMechanism, Security};
 pub use share_member::ShareMember;
 pub use share_session::{Acquired, AcquiredRecord, ShareFetchConfig, ShareFetched, ShareSession};
 pub use transactions::{ProducerIdentity, TransactionManager};

@@ -2,9 +2,13 @@
 //! or a configuration file for librdkafka. Settings that do not concern security are ignored.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
-use drave_client::{Account, HostnameCheck, SaslMechanism, Security, Trust};
+use anyhow::{Context, bail, ensure};
+use drave_client::{Account, SaslMechanism, Security};
+use drave_tls::{
+    Connector, Identity, Keystore, Protocols, Secret, ServerCheck, Source, Trust, Truststore,
+};
 
 use super::config_providers;
 use crate::jaas;
@@ -78,56 +82,89 @@ impl Settings<'_> {
                 "security.protocol is `{protocol}`: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
             ),
         };
-        let trust = has_tls.then(|| self.trust()).transpose()?;
-        let identity = has_tls.then(|| self.identity()).transpose()?;
-        let identity = identity.as_deref().filter(|pem| !pem.is_empty());
+        let tls = has_tls.then(|| self.connector()).transpose()?;
         let account = has_sasl.then(|| self.account()).transpose()?;
-        Security::new(trust, self.hostname_check(), identity, account).map_err(|why| anyhow!(why))
+        Ok(Security::new(tls, account))
+    }
+
+    fn connector(&self) -> anyhow::Result<Connector> {
+        let versions = self.get(&["ssl.enabled.protocols"])?.unwrap_or_default();
+        let suites = self.get(&["ssl.cipher.suites"])?.unwrap_or_default();
+        let protocols = Protocols::parse(&versions, &suites)?;
+        let (trust, identity) = (Arc::new(self.trust()?), self.identity()?);
+        Ok(Connector::new(
+            trust,
+            self.hostname_check(),
+            identity.as_ref(),
+            &protocols,
+        ))
     }
 
     /// Java turns the check off with an empty value, librdkafka with `none`.
-    fn hostname_check(&self) -> HostnameCheck {
+    fn hostname_check(&self) -> ServerCheck {
         match self.0.get("ssl.endpoint.identification.algorithm") {
-            Some(it) if it.is_empty() || it.eq_ignore_ascii_case("none") => HostnameCheck::Off,
-            _ => HostnameCheck::On,
+            Some(it) if it.is_empty() || it.eq_ignore_ascii_case("none") => ServerCheck::AnyHost,
+            _ => ServerCheck::Host,
         }
+    }
+
+    fn secret(&self, name: &str) -> anyhow::Result<Option<Secret>> {
+        Ok(self.get(&[name])?.map(Secret::new))
+    }
+
+    /// Returns the first of these settings with PEM text, or else with a path.
+    fn source(&self, inline: &[&'static str], files: &[&str]) -> anyhow::Result<Option<Source>> {
+        for name in inline {
+            if let Some(text) = self.secret(name)? {
+                return Ok(Some(Source::Inline(name, text)));
+            }
+        }
+        Ok(self.get(files)?.map(|path| Source::File(path.into())))
     }
 
     fn trust(&self) -> anyhow::Result<Trust> {
-        if let Some(inline) = self.get(&["ssl.truststore.certificates", "ssl.ca.pem"])? {
-            return Ok(Trust::Certificates(inline_pem(&inline)));
-        }
-        let location = self.get(&["ssl.truststore.location", "ssl.ca.location"])?;
-        Ok(match location.as_deref() {
-            // `probe` is librdkafka's word for the system's CAs.
-            None | Some("probe") => Trust::System,
-            Some(path) => {
-                let converter = format!("keytool -list -rfc -keystore {path}");
-                Trust::Certificates(pem_file(path, &converter)?)
-            }
-        })
+        let crls = self.source(&[], &["ssl.crl.location"])?;
+        let inline = ["ssl.truststore.certificates", "ssl.ca.pem"];
+        let source = self.source(&inline, &["ssl.truststore.location", "ssl.ca.location"])?;
+        // `probe` is librdkafka's word for the system's CAs.
+        let Some(source) = source.filter(|it| *it != Source::File("probe".into())) else {
+            ensure!(
+                crls.is_none(),
+                "ssl.crl.location needs ssl.truststore.location or ssl.ca.location"
+            );
+            let trust = Trust::system();
+            ensure!(
+                !trust.is_empty(),
+                "the system has no CA certificates: set ssl.truststore.location or ssl.ca.location"
+            );
+            return Ok(trust);
+        };
+        let password = self.secret("ssl.truststore.password")?;
+        Ok(Trust::load(
+            &Truststore { source, password },
+            crls.as_ref(),
+        )?)
     }
 
-    /// Returns the client's private key and certificate chain as PEM, or nothing without mTLS.
-    fn identity(&self) -> anyhow::Result<Vec<u8>> {
-        let inline = [
-            self.get(&["ssl.keystore.certificate.chain", "ssl.certificate.pem"])?,
-            self.get(&["ssl.keystore.key", "ssl.key.pem"])?,
-        ];
-        let mut parts: Vec<_> = inline.iter().flatten().map(|it| inline_pem(it)).collect();
-        // Java keeps the certificates and the key in one file, librdkafka in one or two.
-        let mut files = vec![
-            self.get(&["ssl.keystore.location", "ssl.certificate.location"])?,
-            self.get(&["ssl.key.location"])?,
-        ];
-        files.dedup();
-        for path in files.iter().flatten() {
-            parts.push(pem_file(
-                path,
-                &format!("openssl pkcs12 -nodes -in {path}"),
-            )?);
-        }
-        Ok(parts.join(&b'\n'))
+    /// Java keeps the key and the certificates in one file, librdkafka in one or two.
+    fn identity(&self) -> anyhow::Result<Option<Identity>> {
+        let inline = ["ssl.keystore.key", "ssl.key.pem"];
+        let key = self.source(&inline, &["ssl.key.location", "ssl.keystore.location"])?;
+        let inline = ["ssl.keystore.certificate.chain", "ssl.certificate.pem"];
+        let chain = self.source(
+            &inline,
+            &["ssl.keystore.location", "ssl.certificate.location"],
+        )?;
+        let Some(source) = key.or_else(|| chain.clone()) else {
+            return Ok(None);
+        };
+        let keystore = Keystore {
+            chain: chain.filter(|it| *it != source),
+            source,
+            password: self.secret("ssl.keystore.password")?,
+            key_password: self.secret("ssl.key.password")?,
+        };
+        Ok(Some(keystore.load()?))
     }
 
     fn account(&self) -> anyhow::Result<Account> {
@@ -165,35 +202,11 @@ impl Settings<'_> {
     }
 }
 
-/// Restores the line breaks of PEM text, which a properties file has joined into one line.
-fn inline_pem(text: &str) -> Vec<u8> {
-    let mut pem = String::new();
-    for (index, part) in text.split("-----").enumerate() {
-        // Labels and contents alternate.
-        if index % 2 == 1 {
-            pem += &format!("\n-----{part}-----\n");
-        } else {
-            pem.extend(part.split_whitespace());
-        }
-    }
-    pem.into_bytes()
-}
-
-/// Reads a PEM file. `converter` is the command that converts a Java store to PEM.
-fn pem_file(path: &str, converter: &str) -> anyhow::Result<Vec<u8>> {
-    let pem = std::fs::read(path).with_context(|| path.to_owned())?;
-    if !pem.windows(5).any(|word| word == b"-----") {
-        bail!("{path} is not a PEM file: convert it with `{converter}`");
-    }
-    Ok(pem)
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::time::Duration;
 
-    use drave_client::Client;
+    use drave_client::Cluster as Client;
     use rcgen::{CertifiedKey, KeyPair};
 
     use super::*;
@@ -266,10 +279,10 @@ mod tests {
     fn only_an_explicit_setting_turns_the_hostname_check_off() {
         let key = "ssl.endpoint.identification.algorithm";
         for (text, expected) in [
-            (String::new(), HostnameCheck::On),
-            (format!("{key}=https"), HostnameCheck::On),
-            (format!("{key}="), HostnameCheck::Off),
-            (format!("{key}=none"), HostnameCheck::Off),
+            (String::new(), ServerCheck::Host),
+            (format!("{key}=https"), ServerCheck::Host),
+            (format!("{key}="), ServerCheck::AnyHost),
+            (format!("{key}=none"), ServerCheck::AnyHost),
         ] {
             let settings = parse(text.as_bytes()).unwrap();
             assert_eq!(Settings(&settings).hostname_check(), expected, "{text}");
@@ -321,12 +334,23 @@ mod tests {
             "{SCRAM}sasl.jaas.config=a.B required password=top secret;"
         ));
         assert!(unquoted.starts_with("sasl.jaas.config: option 2") && !unquoted.contains("secret"));
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, [0xfe, 0xed, 0xfe, 0xed]).unwrap();
-        let java = format!(
-            "security.protocol=SSL\nssl.truststore.location={}",
-            file.path().display()
+    }
+
+    #[test]
+    fn java_stores_are_read_with_their_passwords() {
+        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/tls/fixtures");
+        let mut text = format!(
+            "security.protocol=SSL\nssl.truststore.location={stores}/trust.p12\n\
+             ssl.keystore.location={stores}/keytool.jks\nssl.keystore.password=changeit\n"
         );
-        assert!(refused(&java).contains("keytool"));
+        for (name, password) in [
+            ("ssl.truststore.password", "changeit"),
+            ("ssl.key.password", "keypass"),
+        ] {
+            let error = connects(&text).unwrap_err();
+            assert!(error.contains(name), "{error}");
+            text += &format!("{name}={password}\n");
+        }
+        assert_eq!(connects(&text).unwrap(), "Security(TLS: true, user: None)");
     }
 }

@@ -16,14 +16,20 @@ use crate::text;
 /// Where the brokers are, by our name and by Kafka's.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
 /// What else a profile can have. Another word may be a slip that has passwords sent in the clear.
-const KEYS: [&str; 13] = [
+const KEYS: [&str; 19] = [
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
     "ssl.truststore.type",
     "ssl.truststore.location",
+    "ssl.truststore.password",
     "ssl.ca.location",
+    "ssl.crl.location",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
     "ssl.keystore.type",
     "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.key.password",
     "ssl.certificate.location",
     "ssl.key.location",
     "sasl.mechanism",

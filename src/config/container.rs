@@ -144,11 +144,10 @@ fn complete_stores(draft: &mut Draft) {
             };
             // The message omits the file's name: a common mistake is to give the password itself.
             match text::read_file(&draft.resolve(&Path::new(SECRETS).join(&entry.value))) {
-                Ok(text) if super::is_setting(password) => {
+                Ok(text) => {
                     let value = text.trim().to_owned();
                     draft.apply(password, Entry { value, ..entry });
                 }
-                Ok(_) => {}
                 Err(error) => {
                     let text = format!("must name a readable file in {SECRETS}: {error}");
                     draft.refuse(&entry, &text);

@@ -77,11 +77,6 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "config.providers*"),
     row(Refused("the TLS implementation cannot be replaced. Remove the setting"),
         "security.providers ssl.engine.factory.class ssl.provider"),
-    row(Refused("PEM text is read only from files. Use ssl.keystore.location and ssl.truststore.location"),
-        "ssl.keystore.certificate.chain ssl.keystore.key ssl.truststore.certificates"),
-    row(Refused("TLS 1.2 and 1.3 are offered with fixed cipher suites, and keys are read from PEM files. Remove the setting"),
-        "ssl.cipher.suites ssl.enabled.protocols=TLSv1.2,TLSv1.3 ssl.key.password ssl.keystore.password
-         ssl.keystore.type=PEM ssl.truststore.password ssl.truststore.type=PEM"),
     row(Refused("the tolerance is always 30 s. Remove the setting"),
         "sasl.oauthbearer.clock.skew.seconds=30"),
     row(Refused("max.connections.per.ip applies to all addresses. Remove the setting, and restrict addresses with ACLs or a firewall"),

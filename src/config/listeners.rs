@@ -2,33 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
-use std::slice::from_ref;
-use std::sync::Arc;
 
+use drave_tls::Secret;
+
+use super::tls::{self, CLIENT_AUTH, KEYSTORE, ListenerSettings};
 use super::value::Value;
 use super::{ClientAuth, Config, HostPort, canonical};
 use crate::security::login::Mechanism;
-use crate::security::principal_rules::PrincipalRules;
 use crate::security::protocol::SecurityProtocol;
-use crate::security::tls::ClientCertificates;
+use crate::security::tls::TlsSettings;
 
-const KEYSTORE: &str = "ssl.keystore.location";
-const CLIENT_AUTH: &str = "ssl.client.auth";
-const TRUSTSTORE: &str = "ssl.truststore.location";
-const REVOKED: &str = "ssl.crl.location";
-const RULES: &str = "ssl.principal.mapping.rules";
 const PASSWORD: &str = "sasl.admin.password.file";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-/// Settings of one listener only: `listener.name.NAME.KEY`.
-const KEYS_OF_ONE: [&str; 6] = [
-    KEYSTORE,
-    CLIENT_AUTH,
-    TRUSTSTORE,
-    REVOKED,
-    RULES,
-    MECHANISMS,
-];
 
 /// A listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,9 +24,7 @@ pub(crate) struct Listener {
     /// Without a host on all addresses of the machine.
     pub address: HostPort,
     advertised: Option<HostPort>,
-    /// PEM file with the key and the certificates.
-    pub keystore: Option<String>,
-    pub client_certificates: Option<ClientCertificates>,
+    pub tls: Option<TlsSettings>,
     /// `sasl.enabled.mechanisms`; empty for the default.
     pub mechanisms: Vec<Mechanism>,
 }
@@ -49,7 +32,7 @@ pub(crate) struct Listener {
 impl Listener {
     /// Whether all clients have to prove who they are.
     pub(crate) fn knows_clients(&self) -> bool {
-        let certificates = self.client_certificates.as_ref();
+        let certificates = self.tls.as_ref().and_then(|it| it.clients.as_ref());
         self.protocol.has_login() || certificates.is_some_and(|it| it.are_required)
     }
 
@@ -83,8 +66,7 @@ pub(super) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
             protocol: config.listener_security_protocol,
             address: config.listen.clone(),
             advertised: config.advertise.clone(),
-            keystore: None,
-            client_certificates: None,
+            tls: None,
             mechanisms: Vec::new(),
         }]
     } else {
@@ -94,26 +76,20 @@ pub(super) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
         return listeners;
     }
     let mut check = |outcome: Result<(), String>| problems.extend(outcome.err());
-    let default = config.ssl_keystore_location.as_ref();
     for listener in &mut listeners {
-        let default = default.filter(|_| listener.protocol.has_tls());
-        let own = config.of_listeners.get(&listener.name, KEYSTORE);
-        listener.keystore = own.or(default).cloned();
-        let is_given = listener.keystore.is_some();
-        check(check_use(
-            from_ref(listener),
-            SecurityProtocol::has_tls,
-            KEYSTORE,
-            is_given,
-        ));
-        check(client_certificates(config, listener).map(|it| listener.client_certificates = it));
+        let settings = ListenerSettings {
+            config,
+            name: &listener.name,
+            protocol: listener.protocol,
+        };
+        check(settings.tls().map(|it| listener.tls = it));
         check(mechanisms(config, listener).map(|it| listener.mechanisms = it));
     }
     if config.ssl_client_auth != ClientAuth::None {
         let is_ssl = |protocol| protocol == SecurityProtocol::Ssl;
         check(check_use(&listeners, is_ssl, CLIENT_AUTH, true));
     }
-    if default.is_some() {
+    if config.ssl_keystore_location.is_some() || config.ssl_keystore_key.is_some() {
         check(check_use(
             &listeners,
             SecurityProtocol::has_tls,
@@ -145,10 +121,7 @@ fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, St
     }
     let fault = |why: String| format!("listener {}: {MECHANISMS}: {why}", listener.name);
     let own = config.of_listeners.get(&listener.name, MECHANISMS);
-    let own = own
-        .map(|text| Names::parse(text))
-        .transpose()
-        .map_err(fault)?;
+    let own = own.map(Names::parse).transpose().map_err(fault)?;
     let names = own.as_ref().unwrap_or(&config.sasl_enabled_mechanisms);
     let has_keys = config.sasl_oauthbearer_jwks_endpoint_url.is_some();
     let mechanisms = names.0.iter().map(|name| match Mechanism::by_name(name) {
@@ -194,43 +167,6 @@ pub(super) fn secured_controller(config: &Config) -> Option<(&str, SecurityProto
     })
 }
 
-/// What the clients of a listener have to show, if anything.
-fn client_certificates(
-    config: &Config,
-    listener: &Listener,
-) -> Result<Option<ClientCertificates>, String> {
-    let own = |key| config.of_listeners.get(&listener.name, key);
-    let fault = |key, why: String| format!("listener {}: {key}: {why}", listener.name);
-    let auth = match own(CLIENT_AUTH) {
-        Some(own) => ClientAuth::parse(own).map_err(|why| fault(CLIENT_AUTH, why))?,
-        None if listener.protocol == SecurityProtocol::Ssl => config.ssl_client_auth,
-        // As in Kafka: who logs in needs a certificate too only if the listener itself says so.
-        None => ClientAuth::None,
-    };
-    if auth == ClientAuth::None {
-        return Ok(None);
-    }
-    check_use(
-        from_ref(listener),
-        SecurityProtocol::has_tls,
-        CLIENT_AUTH,
-        true,
-    )?;
-    let truststore = own(TRUSTSTORE).or(config.ssl_truststore_location.as_ref());
-    let truststore =
-        truststore.ok_or_else(|| fault(CLIENT_AUTH, format!("it needs {TRUSTSTORE}")))?;
-    let rules = own(RULES).unwrap_or(&config.ssl_principal_mapping_rules);
-    let rules = PrincipalRules::parse(rules).map_err(|why| fault(RULES, why))?;
-    Ok(Some(ClientCertificates {
-        are_required: auth == ClientAuth::Required,
-        truststore: truststore.into(),
-        revoked: own(REVOKED)
-            .or(config.ssl_crl_location.as_ref())
-            .map(PathBuf::from),
-        principal_rules: (!listener.protocol.has_login()).then(|| Arc::new(rules)),
-    }))
-}
-
 /// Those of `listeners`, without those of Kafka's controllers. None if any of them has a problem.
 fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
     let is_controller = |name: &String| config.controller_listener_names.0.contains(name);
@@ -259,8 +195,7 @@ fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
             protocol,
             address,
             advertised,
-            keystore: None,
-            client_certificates: None,
+            tls: None,
             mechanisms: Vec::new(),
         })
     };
@@ -436,27 +371,23 @@ fn join(entries: impl Iterator<Item = String>) -> String {
     entries.collect::<Vec<_>>().join(",")
 }
 
-/// What `listener.name.NAME.KEY` says.
+/// The values of `listener.name.NAME.KEY`. Some are passwords, so none is printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OfListeners(BTreeMap<(String, &'static str), String>);
+pub struct OfListeners(BTreeMap<(String, &'static str), Secret>);
 
 impl OfListeners {
     /// Sets what has this key in any spelling; `None` if it is about no single listener.
     pub(super) fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
         let key = canonical(key).to_lowercase();
         let rest = key.strip_prefix("listener_name_")?;
-        let found = KEYS_OF_ONE.iter().find_map(|key| {
+        let keys = [&tls::KEYS[..], &[MECHANISMS]].concat();
+        let found = keys.iter().find_map(|key| {
             let name = rest.strip_suffix(&canonical(key))?.strip_suffix('_')?;
             Some((name.to_owned(), *key))
         });
-        let unknown = || {
-            format!(
-                "a listener of its own can only have {}",
-                KEYS_OF_ONE.join(", ")
-            )
-        };
+        let unknown = || format!("a listener of its own can only have {}", keys.join(", "));
         Some(found.ok_or_else(unknown).map(|at| {
-            self.0.insert(at, text.trim().to_owned());
+            self.0.insert(at, Secret::new(text.trim()));
         }))
     }
 
@@ -465,8 +396,9 @@ impl OfListeners {
         matches!(OfListeners::default().set(key, ""), Some(Ok(())))
     }
 
-    fn get(&self, name: &str, key: &'static str) -> Option<&String> {
-        self.0.get(&(canonical(name).to_lowercase(), key))
+    pub(super) fn get(&self, name: &str, key: &'static str) -> Option<&str> {
+        let value = self.0.get(&(canonical(name).to_lowercase(), key));
+        value.map(Secret::expose)
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -499,7 +431,8 @@ mod tests {
         );
         let shown = found.iter().map(|it| {
             let advertised = it.advertised(([127, 0, 0, 1], 7).into());
-            let keystore = it.keystore.as_deref().unwrap_or("none");
+            let keystore = it.tls.as_ref().and_then(|it| it.keystore.source.path());
+            let keystore = keystore.map_or("none", |it| it.to_str().unwrap());
             (it.name.as_str(), it.protocol.name(), advertised, keystore)
         });
         let shown: Vec<_> = shown.collect();
@@ -623,10 +556,10 @@ mod tests {
              listener.name.in.ssl.client.auth = \"requested\"\n\
              listener.name.in.ssl.truststore.location = \"in.pem\"\n";
         let shown = |file: &str| {
-            let certificates = listeners(file).into_iter().map(|it| it.client_certificates);
+            let certificates = listeners(file).into_iter().map(|it| it.tls?.clients);
             let certificates = certificates.map(|it| {
                 let it = it?;
-                let truststore = it.truststore.display().to_string();
+                let truststore = it.truststore.source.to_string();
                 Some((it.are_required, truststore, it.principal_rules.is_some()))
             });
             certificates.collect::<Vec<_>>()

@@ -25,6 +25,8 @@ pub enum ValueType {
     Double = 6,
     /// Texts separated by commas.
     List = 7,
+    /// A secret, which is never shown.
+    Password = 9,
 }
 
 pub(super) trait HasValueType {
@@ -49,6 +51,7 @@ value_types! {
     Option<u64>: Long,
     String: String,
     Option<String>: String,
+    Option<drave_tls::Secret>: Password,
     MigrationPolicy: String,
     OnDamage: String,
     SecurityProtocol: String,

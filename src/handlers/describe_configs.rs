@@ -315,7 +315,9 @@ impl Describer<'_> {
         ]
     }
 
-    fn static_config(&self, config: StaticConfig) -> DescribeConfigsResourceResult {
+    fn static_config(&self, mut config: StaticConfig) -> DescribeConfigsResourceResult {
+        let is_sensitive = config.value_type == ValueType::Password;
+        config.value = config.value.filter(|_| !is_sensitive);
         let source = if config.is_default {
             Source::Default
         } else {
@@ -337,6 +339,7 @@ impl Describer<'_> {
             .with_name(StrBytes::from_static_str(config.name))
             .with_value(config.value.and_then(nullable_text))
             .with_read_only(true)
+            .with_is_sensitive(is_sensitive)
             .with_config_source(source as i8)
             .with_config_type(config.value_type as i8)
             .with_synonyms(synonyms)

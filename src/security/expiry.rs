@@ -1,66 +1,66 @@
-//! When certificates end. Those of all brokers are often made on one day, and end on one.
+//! Certificate expiry. The certificates of all brokers are often issued, and so expire, on one day.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use drave_tls::{Certificate, Source};
+use rustls::pki_types::UnixTime;
 use tracing::warn;
-use x509_parser::parse_x509_certificate;
 
 const DAY_S: i64 = 86_400;
-/// From then on it is said once a day.
+/// With fewer days left, the broker warns once a day.
 const WARN_DAYS: f64 = 30.0;
 
-/// When the certificate that is in use from a file ends.
+/// The expiry of the certificate that is in use from one keystore.
 pub(crate) struct Expiry {
-    file: PathBuf,
+    keystore: String,
     /// Seconds since 1970.
-    ends_at: AtomicI64,
+    not_after_s: AtomicI64,
 }
 
 impl Expiry {
-    pub(super) fn of(file: &Path, certificate: &CertificateDer<'_>) -> Arc<Expiry> {
+    pub(super) fn of(keystore: &Source, certificate: &Certificate) -> Arc<Expiry> {
         Arc::new(Expiry {
-            file: file.to_owned(),
-            ends_at: AtomicI64::new(end(certificate)),
+            keystore: keystore.to_string(),
+            not_after_s: AtomicI64::new(certificate.not_after_s()),
         })
     }
 
-    /// Another one is in use now.
-    pub(super) fn renew(&self, certificate: &CertificateDer<'_>) {
-        self.ends_at.store(end(certificate), Ordering::Relaxed);
+    /// Records that another certificate is in use.
+    pub(super) fn renew(&self, certificate: &Certificate) {
+        self.not_after_s
+            .store(certificate.not_after_s(), Ordering::Relaxed);
     }
 
-    /// Negative after the end.
+    /// Negative once the certificate has expired.
     fn days_left(&self) -> f64 {
         let now = UnixTime::now().as_secs() as i64;
-        (self.ends_at.load(Ordering::Relaxed) - now) as f64 / DAY_S as f64
+        (self.not_after_s.load(Ordering::Relaxed) - now) as f64 / DAY_S as f64
     }
 }
 
-/// One that can't be parsed is refused before it is used.
-fn end(certificate: &CertificateDer<'_>) -> i64 {
-    let parsed = parse_x509_certificate(certificate);
-    parsed.map_or(0, |(_, it)| it.validity().not_after.timestamp())
-}
-
-/// Days until the certificate in each file ends. Listeners may share one.
+/// Days until the certificate of each keystore expires. Of listeners that share one, the earliest.
 pub(crate) fn days_left(expiries: &[Arc<Expiry>]) -> BTreeMap<String, f64> {
-    let each = expiries.iter();
-    each.map(|expiry| (expiry.file.display().to_string(), expiry.days_left()))
-        .collect()
+    let mut all = BTreeMap::new();
+    for expiry in expiries {
+        let days = all.entry(expiry.keystore.clone()).or_insert(f64::MAX);
+        *days = expiry.days_left().min(*days);
+    }
+    all
 }
 
-/// Warns every day of certificates that end soon.
+/// Warns every day about certificates that expire soon.
 pub(crate) async fn remind(expiries: Vec<Arc<Expiry>>) {
     loop {
         for (file, days_left) in days_left(&expiries) {
             if days_left < WARN_DAYS {
                 let days_left = days_left.floor();
-                warn!(file, days_left, "certificate ends soon: replace the file");
+                warn!(
+                    file,
+                    days_left, "certificate expires soon: replace the keystore"
+                );
             }
         }
         tokio::time::sleep(Duration::from_secs(DAY_S as u64)).await;

@@ -6,12 +6,10 @@ use std::sync::Arc;
 use drave_client::ScramHash;
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, get_current_timestamp};
 use serde_json::json;
-use x509_parser::parse_x509_certificate;
 
 use super::oauth::Provider;
 use super::principal_rules::PrincipalRules;
 use super::scram::{Credential, First, Mechanism};
-use super::subject;
 use crate::config::Config;
 use crate::corpus::hunt;
 use crate::metadata::state::acls::{
@@ -124,9 +122,8 @@ fn subjects_of_certificates() {
         issued.cert.der().to_vec()
     });
     hunt("certificates", &good, CASES, |der| {
-        if let Ok((_, certificate)) = parse_x509_certificate(der) {
-            subject::text(certificate.subject());
-            certificate.subject_alternative_name().ok();
+        if let Ok(certificate) = drave_tls::Certificate::parse(der) {
+            certificate.check_host("kafka-1.example.com").ok();
         }
     });
 }

@@ -1,8 +1,8 @@
-//! Who clients and other brokers are: TLS of the listeners, and how clients prove a name by SASL.
+//! Authentication and authorization of clients and other brokers.
 //!
-//! [`tls`] keeps the key pair for clients, [`peers`] that for other brokers, [`scram`] is the server's side of RFC 5802, pure,
-//! [`subject`] and [`principal_rules`] say who a client is by its certificate, [`oauth`] by a token, [`login`] what a connection has
-//! proven so far, [`accounts`] whose passwords are known, and [`authorizer`] what they may do.
+//! [`tls`] serves TLS to clients and [`peers`] to other brokers, both with the policy of [`drave_tls`]. [`principal_rules`] maps a
+//! certificate to a principal, and [`oauth`] a token. [`scram`] is the server side of RFC 5802, [`login`] the SASL state of a
+//! connection, [`accounts`] the known credentials, and [`authorizer`] enforces ACLs.
 
 pub(crate) mod accounts;
 pub(crate) mod authority;
@@ -17,7 +17,5 @@ pub(crate) mod oauth;
 pub(crate) mod peers;
 pub(crate) mod principal_rules;
 pub(crate) mod protocol;
-mod revocation;
 pub(crate) mod scram;
-mod subject;
 pub(crate) mod tls;

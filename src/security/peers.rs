@@ -1,35 +1,31 @@
 //! Mutual TLS between brokers.
 //!
-//! Both ends show a certificate of an authority that only makes those of brokers. Its subject alternative names have the
-//! broker as a URI, `drave:broker/1`, or `drave:cluster/ID/broker/1` for one cluster alone. Host names play no part: brokers
-//! move, and their ids don't.
+//! Both ends present a certificate from a CA that is trusted to name brokers. A URI among its subject alternative names
+//! identifies the broker: `drave:broker/1`, or `drave:cluster/ID/broker/1` for one cluster only. Host names are not checked,
+//! because a broker keeps its id when it moves.
 
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use drave_raft::{PeerStream, Proved, Secured, Security, hang_up};
+use drave_tls::{
+    Certificate, ClientAuth, Connector, Identity, Keystore, Protocols, Purpose, Reason,
+    ServerCheck, Source, Trust, Truststore, explained, server_config,
+};
 use futures_util::future::BoxFuture;
-use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::version::TLS13;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use tokio_rustls::{TlsAcceptor, TlsStream};
 use tracing::{info, warn};
-use x509_parser::extensions::GeneralName;
-use x509_parser::parse_x509_certificate;
 
 use super::expiry::Expiry;
-use super::files;
+use super::files::{self, Watched};
 use crate::audit::recorder::Recorder;
 use crate::config::Config;
 
@@ -57,150 +53,96 @@ fn parse_uri(uri: &str) -> Option<Proved> {
     })
 }
 
-/// The brokers that the first one of these certificates speaks for.
-fn proved_by(certificates: &[CertificateDer<'_>]) -> Vec<Proved> {
-    let own = certificates.first().map(|own| parse_x509_certificate(own));
-    let Some(Ok((_, own))) = own else {
-        return Vec::new();
-    };
-    let Ok(Some(names)) = own.subject_alternative_name() else {
-        return Vec::new();
-    };
-    let uris = names
-        .value
-        .general_names
-        .iter()
-        .filter_map(|name| match name {
-            GeneralName::URI(uri) => parse_uri(uri),
-            _ => None,
-        });
-    uris.collect()
+/// The brokers that the first certificate of a chain identifies.
+fn proved_by(chain: &[CertificateDer<'_>]) -> Vec<Proved> {
+    let own = chain.first().and_then(|own| Certificate::parse(own).ok());
+    own.map_or_else(Vec::new, |own| own.uris().filter_map(parse_uri).collect())
 }
 
-/// Takes the certificate of a broker on either end, whatever its host is called.
-#[derive(Debug)]
-struct AnyHost(Arc<dyn ClientCertVerifier>);
+struct Stores {
+    keystore: Keystore,
+    truststore: Truststore,
+    crls: Option<Source>,
+}
 
-impl ServerCertVerifier for AnyHost {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _host: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let verified = self.0.verify_client_cert(certificate, intermediates, now);
-        verified.map(|_| ServerCertVerified::assertion())
+impl Stores {
+    fn files(&self) -> Vec<PathBuf> {
+        let all = [&self.keystore.source, &self.truststore.source].into_iter();
+        let all = all.chain(&self.crls).filter_map(Source::path);
+        all.map(Path::to_owned).collect()
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signed)
+    fn trust(&self) -> anyhow::Result<Arc<Trust>> {
+        Ok(Arc::new(Trust::load(&self.truststore, self.crls.as_ref())?))
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+    /// Reads the keystore, and rejects it if brokers with this `trust` would.
+    fn identity(&self, broker: u32, trust: &Trust) -> anyhow::Result<Identity> {
+        let identity = files::identity(&self.keystore)?;
+        files::read_again_when_valid(identity.certificate());
+        let (keystore, truststore) = (&self.keystore.source, &self.truststore.source);
+        let verified = identity.verify(trust, Purpose::Client);
+        verified
+            .with_context(|| format!("brokers that trust {truststore} would refuse {keystore}"))?;
+        ensure!(
+            proved_by(identity.chain())
+                .iter()
+                .any(|it| it.broker == broker),
+            "{keystore} is not for broker {broker}: its certificate lacks the alternative name URI:{}",
+            uri(broker, None)
+        );
+        Ok(identity)
     }
 }
 
-/// In PEM.
-struct Files {
-    /// The broker's key and certificates.
-    keystore: PathBuf,
-    /// The authorities of all brokers' certificates.
-    truststore: PathBuf,
-    /// Lists of certificates that count no more.
-    revoked: Option<PathBuf>,
-}
-
-/// What the files say, for both ends of a connection.
+/// What new connections use, on both ends.
 struct Keys {
-    certificate: CertificateDer<'static>,
-    client: Arc<ClientConfig>,
+    identity: Identity,
+    trust: Arc<Trust>,
+    client: Connector,
     server: Arc<ServerConfig>,
 }
 
 impl Keys {
-    fn read(broker: u32, files: &Files) -> anyhow::Result<Keys> {
-        let Files {
-            keystore,
-            truststore,
-            revoked,
-        } = files;
-        let (key, certificates) = files::key_pair(keystore)?;
-        let verifier = files::verifier(truststore, revoked.as_deref(), true)?;
-        // What the other brokers would refuse.
-        let shown = keystore.display();
-        verifier
-            .verify_client_cert(&certificates[0], &certificates[1..], UnixTime::now())
-            .with_context(|| {
-                let trusted = truststore.display();
-                format!("brokers that trust {trusted} would refuse {shown}")
-            })?;
-        let mut proved = proved_by(&certificates).into_iter();
-        ensure!(
-            proved.any(|proved| proved.broker == broker),
-            "{shown} is not for broker {broker}: its certificate lacks the alternative name URI:{}",
-            uri(broker, None)
-        );
-        Keys::new(key, certificates, verifier).with_context(|| shown.to_string())
+    fn new(identity: Identity, trust: Arc<Trust>) -> anyhow::Result<Keys> {
+        let protocols = Protocols::tls13();
+        let clients = ClientAuth::Required(Arc::clone(&trust));
+        Ok(Keys {
+            server: server_config(&identity, clients, &protocols)?,
+            client: Connector::new(
+                Arc::clone(&trust),
+                ServerCheck::Peer,
+                Some(&identity),
+                &protocols,
+            ),
+            identity,
+            trust,
+        })
     }
 
-    fn new(
-        key: PrivateKeyDer<'static>,
-        certificates: Vec<CertificateDer<'static>>,
-        verifier: Arc<dyn ClientCertVerifier>,
-    ) -> anyhow::Result<Keys> {
-        let certificate = certificates[0].clone();
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(Arc::clone(&verifier))
-            .with_single_cert(certificates.clone(), key.clone_key())?;
-        // A resumed session would spare the peer its certificate.
-        server.send_tls13_tickets = 0;
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[&TLS13])?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyHost(verifier)))
-            .with_client_auth_cert(certificates, key)?;
-        client.resumption = Resumption::disabled();
-        client.enable_sni = false;
-        Ok(Keys {
-            certificate,
-            client: Arc::new(client),
-            server: Arc::new(server),
-        })
+    /// Whether `trust` drops the CA of a certificate that works, which is taken for a mistake. A
+    /// revocation is deliberate.
+    fn is_locked_out_by(&self, trust: &Trust) -> bool {
+        let verify = |trust| self.identity.verify(trust, Purpose::Client);
+        let is_refused = verify(trust).is_err_and(|it| !matches!(it.reason, Reason::Revoked(_)));
+        is_refused && verify(&self.trust).is_ok()
     }
 }
 
-/// What the connections of a broker to the others are secured with.
+/// Secures the connections between this broker and the others.
 pub(crate) struct PeerTls {
     broker: u32,
-    files: Files,
+    stores: Stores,
+    watched: Watched,
     is_optional: bool,
     keys: ArcSwap<Keys>,
     pub(crate) expiry: Arc<Expiry>,
-    /// Who is refused is noted there.
+    /// Records refused peers.
     pub(crate) audit: OnceLock<Arc<Recorder>>,
 }
 
 impl PeerTls {
-    /// Reads the files that the settings name; `None` if they name none.
+    /// Reads the stores that the settings name. Returns `None` if they name none.
     pub(crate) fn of(config: &Config) -> anyhow::Result<Option<Arc<PeerTls>>> {
         let (Some(keystore), Some(truststore)) = (
             &config.peer_ssl_keystore_location,
@@ -209,44 +151,69 @@ impl PeerTls {
             return Ok(None);
         };
         let (broker, is_optional) = (config.node_id, config.peer_ssl_optional);
-        let files = Files {
-            keystore: keystore.into(),
-            truststore: truststore.into(),
-            revoked: config.peer_ssl_crl_location.as_ref().map(PathBuf::from),
+        let stores = Stores {
+            keystore: Keystore {
+                password: config.peer_ssl_keystore_password.clone(),
+                key_password: config.peer_ssl_key_password.clone(),
+                ..Keystore::file(keystore)
+            },
+            truststore: Truststore {
+                password: config.peer_ssl_truststore_password.clone(),
+                ..Truststore::file(truststore)
+            },
+            crls: config
+                .peer_ssl_crl_location
+                .as_ref()
+                .map(|it| Source::File(it.into())),
         };
-        let keys = Keys::read(broker, &files)?;
+        let watched = Watched::new(stores.files());
+        let read = || {
+            let trust = stores.trust()?;
+            Keys::new(stores.identity(broker, &trust)?, trust)
+        };
+        let keys = read().context("inter-broker TLS (peer.ssl.*)")?;
         Ok(Some(Arc::new(PeerTls {
             broker,
-            expiry: Expiry::of(&files.keystore, &keys.certificate),
-            files,
+            expiry: Expiry::of(&stores.keystore.source, keys.identity.certificate()),
+            stores,
+            watched,
             is_optional,
             keys: ArcSwap::from_pointee(keys),
             audit: OnceLock::new(),
         })))
     }
 
-    /// Uses the files' new content for the next connections whenever it changes. What can't be used changes nothing.
+    /// Reloads the files for new connections whenever one changes.
     pub(crate) async fn watch(self: Arc<Self>) {
-        self.watch_every(files::CHECK_INTERVAL).await;
+        let watched = self.watched.clone();
+        let reload = move || {
+            if let Err(error) = self.reload() {
+                warn!("keeping the previous inter-broker keystore, truststore and CRLs: {error:#}");
+            }
+        };
+        watched.follow(files::CHECK_INTERVAL, reload).await;
     }
 
-    async fn watch_every(self: Arc<Self>, interval: Duration) {
-        let Files {
-            keystore,
-            truststore,
-            revoked,
-        } = &self.files;
-        let all = [keystore, truststore].into_iter().chain(revoked);
-        let all = all.cloned().collect();
-        let reread = move || match Keys::read(self.broker, &self.files) {
-            Ok(keys) => {
-                self.expiry.renew(&keys.certificate);
-                self.keys.store(Arc::new(keys));
-                info!(file = %self.files.keystore.display(), "new certificates between brokers are in use");
+    /// A bad keystore does not delay a new truststore or CRL, nor the reverse.
+    fn reload(&self) -> anyhow::Result<()> {
+        let current = self.keys.load_full();
+        let trust = self.stores.trust().unwrap_or_else(|error| {
+            warn!(%error, "keeping the previous inter-broker truststore and CRLs");
+            Arc::clone(&current.trust)
+        });
+        let identity = match self.stores.identity(self.broker, &trust) {
+            Ok(identity) => identity,
+            Err(error) if current.is_locked_out_by(&trust) => return Err(error),
+            Err(error) => {
+                warn!("keeping the previous inter-broker keystore: {error:#}");
+                current.identity.clone()
             }
-            Err(error) => warn!("the old certificates between brokers stay in use: {error:#}"),
         };
-        files::follow(all, interval, reread).await;
+        let keys = Keys::new(identity, trust)?;
+        self.expiry.renew(keys.identity.certificate());
+        self.keys.store(Arc::new(keys));
+        info!(keystore = %self.stores.keystore.source, "reloaded the inter-broker TLS files");
+        Ok(())
     }
 }
 
@@ -261,26 +228,25 @@ fn secured(stream: TlsStream<PeerStream>) -> Secured {
 impl Security for PeerTls {
     fn connect(&self, stream: PeerStream) -> BoxFuture<'_, io::Result<Secured>> {
         Box::pin(async {
-            // Not sent, and not looked at.
-            let host = ServerName::try_from("drave").map_err(io::Error::other)?;
-            let connector = TlsConnector::from(Arc::clone(&self.keys.load().client));
-            let stream = connector.connect(host, stream).await?;
+            let connector = self.keys.load().client.clone();
+            // The name is neither sent nor checked.
+            let stream = connector.connect("drave", stream).await?;
             Ok(secured(TlsStream::Client(stream)))
         })
     }
 
     fn accept(&self, stream: PeerStream) -> BoxFuture<'_, io::Result<Secured>> {
-        Box::pin(async {
+        Box::pin(explained(async {
             let acceptor = TlsAcceptor::from(Arc::clone(&self.keys.load().server));
             match acceptor.accept(stream).into_fallible().await {
                 Ok(stream) => Ok(secured(TlsStream::Server(stream))),
                 Err((error, mut stream)) => {
-                    // It has been told why.
+                    // Lets the peer read the alert.
                     hang_up(&mut stream).await.ok();
                     Err(error)
                 }
             }
-        })
+        }))
     }
 
     fn is_optional(&self) -> bool {

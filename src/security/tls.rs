@@ -1,115 +1,221 @@
-//! TLS of a listener for clients: the key pair, and the authorities of their certificates, read again when a file changes.
+//! TLS on a client listener, which the HTTP listener can share.
+//!
+//! The keystore is reloaded independently of the truststore and the CRLs, so that a bad keystore
+//! never delays a revocation. A file that fails its checks changes nothing.
 
+use std::io;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::Duration;
 
-use anyhow::Context;
 use arc_swap::ArcSwap;
 use drave_raft::hang_up;
+use drave_tls::{
+    Certificate, ClientAuth, Identity, Keystore, Protocols, Purpose, Refusal, Source, Trust,
+    Truststore, explained, server_config,
+};
 use rustls::ServerConfig;
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::{Acceptor, NoServerSessionStorage, ParsedCertificate};
+use rustls::pki_types::UnixTime;
+use rustls::server::Acceptor;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::{info, warn};
-use x509_parser::parse_x509_certificate;
 
 use super::expiry::Expiry;
+use super::files::{self, Watched};
 use super::principal_rules::PrincipalRules;
-use super::{files, subject};
 use crate::limits::HANDSHAKES_PER_CORE_MAX;
 
 /// Time for a client to complete the handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// The certificates that clients show.
+/// The TLS settings of one listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsSettings {
+    pub keystore: Keystore,
+    pub protocols: Protocols,
+    /// `None` if clients are not asked for certificates.
+    pub clients: Option<ClientCertificates>,
+}
+
+/// How client certificates are validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClientCertificates {
     pub are_required: bool,
-    /// PEM file with the authorities that they are from.
-    pub truststore: PathBuf,
-    /// PEM file with lists of those that count no more.
-    pub revoked: Option<PathBuf>,
-    /// Say who a client is; `None` where clients log in.
+    pub truststore: Truststore,
+    pub crls: Option<PathBuf>,
+    /// Map a subject to a principal. `None` where SASL determines the principal.
     pub principal_rules: Option<Arc<PrincipalRules>>,
 }
 
-/// What the files say, for each kind of connection.
+impl TlsSettings {
+    #[cfg(test)]
+    pub(crate) fn of_file(keystore: &Path, clients: Option<ClientCertificates>) -> TlsSettings {
+        TlsSettings {
+            keystore: Keystore::file(keystore),
+            protocols: Protocols::default(),
+            clients,
+        }
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        let clients = self.clients.iter();
+        let trust = clients.flat_map(|it| [it.truststore.source.path(), it.crls.as_deref()]);
+        let all = trust.chain([self.keystore.source.path()]).flatten();
+        all.map(Path::to_owned).collect()
+    }
+
+    fn trust(&self) -> anyhow::Result<Option<Arc<Trust>>> {
+        let Some(clients) = &self.clients else {
+            return Ok(None);
+        };
+        let crls = clients.crls.clone().map(Source::File);
+        Ok(Some(Arc::new(Trust::load(
+            &clients.truststore,
+            crls.as_ref(),
+        )?)))
+    }
+}
+
+/// What new connections use.
 struct Served {
-    certificate: CertificateDer<'static>,
+    identity: Identity,
+    trust: Option<Arc<Trust>>,
     kafka: Arc<ServerConfig>,
-    /// Nobody needs a certificate to ask whether the broker is ready.
+    /// A health check needs no certificate, so HTTP only requests one.
     http: Arc<ServerConfig>,
+}
+
+impl Served {
+    fn new(
+        settings: &TlsSettings,
+        identity: Identity,
+        trust: Option<Arc<Trust>>,
+    ) -> anyhow::Result<Served> {
+        let requested = trust
+            .clone()
+            .map_or(ClientAuth::None, ClientAuth::Requested);
+        let kafka = match (&settings.clients, &trust) {
+            (Some(clients), Some(trust)) if clients.are_required => {
+                ClientAuth::Required(Arc::clone(trust))
+            }
+            _ => requested.clone(),
+        };
+        Ok(Served {
+            kafka: server_config(&identity, kafka, &settings.protocols)?,
+            http: server_config(&identity, requested, &settings.protocols)?,
+            identity,
+            trust,
+        })
+    }
 }
 
 /// Accepts TLS connections.
 pub(crate) struct Tls {
-    file: PathBuf,
-    clients: Option<ClientCertificates>,
+    settings: TlsSettings,
+    /// The host that clients are told to connect to.
+    advertised: String,
+    watched: Watched,
     served: ArcSwap<Served>,
-    /// Handshakes that may compute.
+    /// Limits the handshakes that compute at the same time.
     turns: Semaphore,
     pub(crate) expiry: Arc<Expiry>,
 }
 
 impl Tls {
-    /// Reads the file, which has a private key and its certificates in PEM. Warns if they are not for `advertised`.
-    pub(crate) fn load(
-        file: &Path,
-        clients: Option<ClientCertificates>,
-        advertised: &str,
-    ) -> anyhow::Result<Arc<Tls>> {
-        let served = Served::read(file, clients.as_ref())?;
-        if let Some(warning) = foreign_name(&served.certificate, advertised) {
-            warn!(file = %file.display(), "{warning}");
+    /// Reads the stores. A certificate that clients will reject is only a warning, because the
+    /// broker must still replicate and serve its other listeners.
+    pub(crate) fn load(settings: TlsSettings, advertised: &str) -> anyhow::Result<Arc<Tls>> {
+        let watched = Watched::new(settings.files());
+        let identity = files::identity(&settings.keystore)?;
+        let keystore = &settings.keystore.source;
+        for error in defects(identity.certificate(), advertised).iter().flatten() {
+            warn!(%keystore, %error, "clients will refuse the broker's certificate");
         }
+        let unsupported = settings.protocols.unsupported().join(",");
+        if !unsupported.is_empty() {
+            warn!(
+                unsupported,
+                "some of ssl.enabled.protocols and ssl.cipher.suites are not offered"
+            );
+        }
+        let expiry = Expiry::of(keystore, identity.certificate());
+        let served = Served::new(&settings, identity, settings.trust()?)?;
         let cores = available_parallelism().map_or(1, NonZero::get);
         Ok(Arc::new(Tls {
-            file: file.to_owned(),
-            clients,
-            turns: Semaphore::new(HANDSHAKES_PER_CORE_MAX * cores),
-            expiry: Expiry::of(file, &served.certificate),
+            settings,
+            advertised: advertised.to_owned(),
+            watched,
             served: ArcSwap::from_pointee(served),
+            turns: Semaphore::new(HANDSHAKES_PER_CORE_MAX * cores),
+            expiry,
         }))
     }
 
-    /// Uses the new content of the files for the next handshakes whenever one changes. What can't be read changes nothing.
+    /// Reloads the files for new connections whenever one changes.
     pub(crate) async fn watch(self: Arc<Self>) {
-        self.watch_every(files::CHECK_INTERVAL).await;
+        let watched = self.watched.clone();
+        watched
+            .follow(files::CHECK_INTERVAL, move || self.reload())
+            .await;
     }
 
-    async fn watch_every(self: Arc<Self>, interval: Duration) {
-        let truststore = self.clients.iter().map(|it| it.truststore.clone());
-        let revoked = self.clients.iter().filter_map(|it| it.revoked.clone());
-        let files = truststore.chain(revoked).chain([self.file.clone()]);
-        let files = files.collect();
-        let reread = move || match Served::read(&self.file, self.clients.as_ref()) {
-            Ok(served) => {
-                self.expiry.renew(&served.certificate);
-                self.served.store(Arc::new(served));
-                info!(file = %self.file.display(), "new certificates for clients are in use");
+    fn reload(&self) {
+        let keystore = &self.settings.keystore.source;
+        if let Some(clients) = &self.settings.clients {
+            let truststore = &clients.truststore.source;
+            match self.reload_trust() {
+                Ok(()) => info!(%truststore, "reloaded the truststore and CRLs for clients"),
+                Err(error) => warn!(%error, "keeping the previous truststore and CRLs for clients"),
             }
-            Err(error) => warn!("the old certificates for clients stay in use: {error:#}"),
-        };
-        files::follow(files, interval, reread).await;
+        }
+        match self.reload_identity() {
+            Ok(()) => info!(%keystore, "reloaded the keystore for clients"),
+            Err(error) => warn!(%keystore, %error, "keeping the previous keystore for clients"),
+        }
     }
 
-    /// Completes the handshake with a client.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    fn reload_trust(&self) -> anyhow::Result<()> {
+        let identity = self.served.load().identity.clone();
+        let served = Served::new(&self.settings, identity, self.settings.trust()?)?;
+        self.served.store(Arc::new(served));
+        Ok(())
+    }
+
+    /// The new certificate must pass every check that the current one passes. A deployment whose
+    /// clients do not verify host names can thus still renew a certificate for another name.
+    fn reload_identity(&self) -> anyhow::Result<()> {
+        let (current, new) = (
+            self.served.load_full(),
+            files::identity(&self.settings.keystore)?,
+        );
+        files::read_again_when_valid(new.certificate());
+        let tolerated = defects(current.identity.certificate(), &self.advertised);
+        for pair in defects(new.certificate(), &self.advertised)
+            .into_iter()
+            .zip(tolerated)
+        {
+            if let (Some(refusal), None) = pair {
+                return Err(refusal.into());
+            }
+        }
+        let served = Served::new(&self.settings, new, current.trust.clone())?;
+        self.expiry.renew(served.identity.certificate());
+        self.served.store(Arc::new(served));
+        Ok(())
+    }
+
+    /// Completes the handshake with a Kafka client.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.accept_with(stream, |served| &served.kafka).await
     }
 
-    /// The same with somebody who speaks HTTP, and may have no certificate.
-    pub(crate) async fn accept_http(
-        &self,
-        stream: TcpStream,
-    ) -> std::io::Result<TlsStream<TcpStream>> {
+    /// Completes the handshake with an HTTP client, which may have no certificate.
+    pub(crate) async fn accept_http(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.accept_with(stream, |served| &served.http).await
     }
 
@@ -117,18 +223,19 @@ impl Tls {
         &self,
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
-    ) -> std::io::Result<TlsStream<TcpStream>> {
-        let accepted = tokio::time::timeout(HANDSHAKE_MAX, self.shake_hands(stream, config)).await;
-        accepted.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = explained(self.shake_hands(stream, config));
+        let accepted = tokio::time::timeout(HANDSHAKE_MAX, handshake).await;
+        accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// What costs the most, the answer to the client's first message, is computed by another thread, so that many handshakes
-    /// don't delay requests. Nobody takes a turn by being silent.
+    /// The response to the ClientHello costs the most. Another thread computes it, so that many
+    /// handshakes do not delay requests. A silent client holds no turn.
     async fn shake_hands(
         &self,
         stream: TcpStream,
         config: fn(&Served) -> &Arc<ServerConfig>,
-    ) -> std::io::Result<TlsStream<TcpStream>> {
+    ) -> io::Result<TlsStream<TcpStream>> {
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let turn = self.turns.acquire().await;
         let config = Arc::clone(config(&self.served.load()));
@@ -137,38 +244,43 @@ impl Tls {
         match answered.into_fallible().await {
             Ok(stream) => Ok(stream),
             Err((error, mut stream)) => {
-                // It has been told why.
+                // Lets the client read the alert.
                 hang_up(&mut stream).await.ok();
                 Err(error)
             }
         }
     }
 
-    /// Whether a certificate is all that says who a client is.
+    /// Whether every client is authenticated by its certificate alone.
     pub(crate) fn needs_certificates(&self) -> bool {
-        let clients = self.clients.as_ref();
+        let clients = self.settings.clients.as_ref();
         clients.is_some_and(|it| it.are_required && it.principal_rules.is_some())
     }
 
-    /// Who the client is by its certificate, with Kafka's type. `None` if that is not asked, or it has none.
-    pub(crate) fn principal(
-        &self,
-        stream: &TlsStream<TcpStream>,
-    ) -> std::io::Result<Option<Arc<str>>> {
-        let rules = self
-            .clients
-            .as_ref()
-            .and_then(|it| it.principal_rules.as_ref());
-        let shown = stream.get_ref().1.peer_certificates();
-        let (Some(rules), Some([own, ..])) = (rules, shown) else {
+    /// The principal of the client's certificate, such as `User:CN=alice`. `None` if the client has
+    /// no certificate, or if SASL determines the principal.
+    pub(crate) fn principal(&self, stream: &TlsStream<TcpStream>) -> io::Result<Option<Arc<str>>> {
+        let clients = self.settings.clients.as_ref();
+        let rules = clients.and_then(|it| it.principal_rules.as_ref());
+        let presented = stream.get_ref().1.peer_certificates();
+        let (Some(rules), Some([own, ..])) = (rules, presented) else {
             return Ok(None);
         };
-        let (_, own) = parse_x509_certificate(own).map_err(std::io::Error::other)?;
-        let subject = subject::text(own.subject());
+        let own = Certificate::parse(own).map_err(io::Error::other)?;
+        let subject = own.subject().to_owned();
         let name = rules.apply(&subject);
-        let name = name.ok_or_else(|| std::io::Error::other(NoRule { subject }))?;
+        let name = name.ok_or_else(|| io::Error::other(NoRule { subject }))?;
         Ok(Some(format!("User:{name}").into()))
     }
+}
+
+/// Why clients would reject the broker's certificate: its validity, its purpose and its names.
+fn defects(certificate: &Certificate, advertised: &str) -> [Option<Refusal>; 3] {
+    [
+        certificate.check_validity(UnixTime::now()).err(),
+        certificate.check_purpose(Purpose::Server).err(),
+        certificate.check_host(advertised).err(),
+    ]
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -177,56 +289,12 @@ struct NoRule {
     subject: String,
 }
 
-/// Whether a client is refused for its certificate, or since it has none.
-pub(crate) fn is_about_certificate(error: &std::io::Error) -> bool {
-    use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+/// Whether a handshake failed because the client's certificate is rejected or missing.
+pub(crate) fn is_about_certificate(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|error| {
-        let tls = error.downcast_ref();
-        error.is::<NoRule>() || matches!(tls, Some(InvalidCertificate(_) | NoCertificatesPresented))
+        let is_missing = error.downcast_ref() == Some(&rustls::Error::NoCertificatesPresented);
+        is_missing || error.is::<NoRule>() || error.is::<Refusal>()
     })
-}
-
-impl Served {
-    fn read(file: &Path, clients: Option<&ClientCertificates>) -> anyhow::Result<Served> {
-        let (key, certificates) = files::key_pair(file)?;
-        let config = |are_required: bool| {
-            let provider = Arc::new(aws_lc_rs::default_provider());
-            let config = ServerConfig::builder_with_provider(provider)
-                .with_safe_default_protocol_versions()?;
-            let config = match clients {
-                None => config.with_no_client_auth(),
-                Some(clients) => config.with_client_cert_verifier(files::verifier(
-                    &clients.truststore,
-                    clients.revoked.as_deref(),
-                    are_required,
-                )?),
-            };
-            let mut config = config
-                .with_single_cert(certificates.clone(), key.clone_key())
-                .with_context(|| file.display().to_string())?;
-            if clients.is_some() {
-                // A resumed session would spare the client its certificate, which may have expired.
-                config.send_tls13_tickets = 0;
-                config.session_storage = Arc::new(NoServerSessionStorage {});
-            }
-            anyhow::Ok(Arc::new(config))
-        };
-        Ok(Served {
-            kafka: config(clients.is_some_and(|it| it.are_required))?,
-            http: config(false)?,
-            certificate: certificates[0].clone(),
-        })
-    }
-}
-
-/// Clients refuse a certificate that lacks the name under which they connect: the commonest fault on the first day.
-fn foreign_name(certificate: &CertificateDer<'_>, advertised: &str) -> Option<String> {
-    let name = ServerName::try_from(advertised.to_owned()).ok()?;
-    let parsed = ParsedCertificate::try_from(certificate).ok()?;
-    rustls::client::verify_server_name(&parsed, &name).err()?;
-    Some(format!(
-        "clients will refuse the certificate: it is not for {advertised}, which they are told to connect to"
-    ))
 }
 
 #[cfg(test)]
@@ -234,67 +302,126 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
+    use super::super::authority::Authority;
     use super::*;
 
-    fn write(path: &Path, name: &str) {
-        let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
-        let text = format!(
-            "{}{}",
-            issued.signing_key.serialize_pem(),
-            issued.cert.pem()
-        );
-        fs::write(path, text).unwrap();
-        fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+    struct Files {
+        folder: tempfile::TempDir,
+        ca: Authority,
     }
 
-    #[tokio::test]
-    async fn new_certificates_are_used_and_broken_ones_are_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let (file, truststore) = (
-            folder.path().join("broker.pem"),
-            folder.path().join("ca.pem"),
-        );
-        write(&file, "localhost");
-        write(&truststore, "an authority");
-        let clients = ClientCertificates {
-            are_required: true,
-            truststore: truststore.clone(),
-            revoked: None,
-            principal_rules: None,
-        };
-        let tls = Tls::load(&file, Some(clients), "localhost").unwrap();
-        let watching = tokio::spawn(Arc::clone(&tls).watch_every(Duration::from_millis(5)));
-        let served = || Arc::as_ptr(&tls.served.load_full());
-        let first = served();
-        let checked = || tokio::time::sleep(Duration::from_millis(200));
-        checked().await;
-        fs::write(&file, "no key").unwrap();
-        checked().await;
-        assert_eq!(served(), first);
-        write(&file, "localhost");
-        checked().await;
-        let second = served();
-        assert_ne!(second, first);
-        fs::write(&truststore, "nobody").unwrap();
-        checked().await;
-        assert_eq!(served(), second);
-        write(&truststore, "another authority");
-        checked().await;
-        assert_ne!(served(), second);
-        watching.abort();
+    impl Files {
+        fn write(&self, name: &str, text: &str) -> PathBuf {
+            let path = self.folder.path().join(name);
+            fs::write(&path, text).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+            path
+        }
+
+        fn issue(&self, host: &str, days: u32) -> String {
+            self.ca.issue(&[host.to_owned()], None, days).unwrap()
+        }
+
+        /// A listener that is advertised as `localhost`, with a certificate for `host`.
+        fn start(host: &str) -> (Files, Arc<Tls>) {
+            let files = Files {
+                folder: tempfile::tempdir().unwrap(),
+                ca: Authority::new("test", 2).unwrap(),
+            };
+            let clients = ClientCertificates {
+                are_required: true,
+                truststore: Truststore::file(files.write("ca.pem", files.ca.certificate())),
+                crls: Some(files.write("crl.pem", &files.ca.revoke(None, &[], 2).unwrap())),
+                principal_rules: None,
+            };
+            let keystore = files.write("broker.pem", &files.issue(host, 2));
+            let settings = TlsSettings::of_file(&keystore, Some(clients));
+            (files, Tls::load(settings, "localhost").unwrap())
+        }
+    }
+
+    fn served(tls: &Tls) -> Vec<u8> {
+        tls.served.load().identity.chain()[0].to_vec()
     }
 
     #[test]
-    fn a_certificate_for_another_name_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("broker.pem");
-        write(&file, "kafka.example");
-        let certificate = Served::read(&file, None).unwrap().certificate;
-        assert_eq!(foreign_name(&certificate, "kafka.example"), None);
-        let warning = foreign_name(&certificate, "10.0.0.1").unwrap();
-        assert!(warning.contains("not for 10.0.0.1"), "{warning}");
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).unwrap();
-        let refused = Served::read(&file, None).err().unwrap().to_string();
-        assert!(refused.contains("chmod 600"), "{refused}");
+    fn a_certificate_that_clients_would_reject_does_not_replace_a_good_one() {
+        let (files, tls) = Files::start("localhost");
+        let good = served(&tls);
+        for (bad, cause) in [
+            ("no key".to_owned(), "no private key"),
+            (files.issue("localhost", 0), "expired"),
+            (
+                files.issue("kafka.example", 2),
+                "not valid for name localhost",
+            ),
+            (
+                files.ca.issue_to_client("localhost", 2).unwrap(),
+                "serverAuth",
+            ),
+        ] {
+            files.write("broker.pem", &bad);
+            let error = tls.reload_identity().unwrap_err().to_string();
+            assert!(error.contains(cause), "{error}");
+            assert_eq!(served(&tls), good);
+        }
+        let keystore = files.write("broker.pem", &files.issue("localhost", 2));
+        fs::set_permissions(&keystore, fs::Permissions::from_mode(0o644)).unwrap();
+        assert!(
+            tls.reload_identity()
+                .unwrap_err()
+                .to_string()
+                .contains("chmod 600")
+        );
+        fs::set_permissions(&keystore, fs::Permissions::from_mode(0o600)).unwrap();
+        tls.reload();
+        assert_ne!(served(&tls), good);
+    }
+
+    #[test]
+    fn a_certificate_for_another_name_can_be_renewed() {
+        let (files, tls) = Files::start("kafka.example");
+        let first = served(&tls);
+        files.write("broker.pem", &files.issue("kafka.example", 2));
+        tls.reload();
+        assert_ne!(served(&tls), first);
+    }
+
+    #[test]
+    fn a_bad_keystore_does_not_delay_a_revocation_and_a_bad_crl_does_not_undo_it() {
+        let (files, tls) = Files::start("localhost");
+        let pem = files.ca.issue_to_client("eve", 2).unwrap();
+        let eve = Keystore::file(files.write("eve.pem", &pem)).load().unwrap();
+        let verify = || eve.verify(tls.served.load().trust.as_ref().unwrap(), Purpose::Client);
+        verify().unwrap();
+        files.write("broker.pem", "no key");
+        for crl in [&files.ca.revoke(None, &[&pem], 2).unwrap(), "no CRL"] {
+            files.write("crl.pem", crl);
+            tls.reload();
+            assert!(verify().unwrap_err().to_string().contains("is revoked"));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_file_that_changes_before_the_watcher_starts_is_reloaded() {
+        let (files, tls) = Files::start("localhost");
+        let first = served(&tls);
+        let new = files.write("new.pem", &files.issue("localhost", 2));
+        fs::rename(new, files.folder.path().join("broker.pem")).unwrap();
+        let (pause, reloading) = (Duration::from_millis(5), Arc::clone(&tls));
+        let watching = tokio::spawn(
+            tls.watched
+                .clone()
+                .follow(pause, move || reloading.reload()),
+        );
+        let replaced = async {
+            while served(&tls) == first {
+                tokio::time::sleep(pause).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), replaced)
+            .await
+            .unwrap();
+        watching.abort();
     }
 }

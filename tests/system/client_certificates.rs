@@ -199,7 +199,7 @@ fn a_revoked_certificate_counts_no_more_and_sighup_has_the_list_read_at_once() {
     hang_up();
     eventually("the bad list to be told", || {
         log()
-            .contains("has no revocation list in PEM")
+            .contains("no certificate revocation list")
             .then_some(())
     });
     succeeds(alice());
@@ -218,7 +218,7 @@ fn a_revoked_certificate_counts_no_more_and_sighup_has_the_list_read_at_once() {
     eventually("alice to be refused", || {
         (!alice().status.success()).then_some(())
     });
-    assert!(log().contains("Revoked"), "{}", log());
+    assert!(log().contains("is revoked"), "{}", log());
     succeeds(healthy());
 }
 

@@ -43,7 +43,7 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 }
 
 /// Folders with code.
-const FOLDERS: [&str; 9] = [
+const FOLDERS: [&str; 10] = [
     "src",
     "bench",
     "client",
@@ -51,6 +51,7 @@ const FOLDERS: [&str; 9] = [
     "raft",
     "simulation",
     "storage",
+    "tls",
     "tests",
     "benches",
 ];
@@ -79,6 +80,7 @@ fn dependencies_point_downwards_only() {
     assert_absent("raft", all, &["rocksdb::", "kafka_protocol"]);
     assert_absent("src", all, &["openraft::", "rocksdb::"]);
     assert_absent("protocol", all, &["drave::", "drave_"]);
+    assert_absent("tls", all, &["drave::", "drave_"]);
     // Whoever measures and judges the broker shares no code with it, so that a fault of one is not hidden by the other.
     let broker = ["drave::", "drave_raft", "drave_storage"];
     assert_absent("client", all, &[&broker[..], &["drave_bench"]].concat());
@@ -94,6 +96,7 @@ fn no_modules_use_each_other_in_a_circle() {
         "raft/src",
         "src",
         "storage/src",
+        "tls/src",
     ] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let circles = circles::circles(&root, &sources(folder));

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use drave_client::{
     Account, Cluster as Client, LATEST, Producer, ProducerConfig, SaslMechanism, ScramHash,
-    Security, Trust, list_offsets,
+    Security, list_offsets,
 };
+use drave_tls::{Connector, Secret, Source, Trust, Truststore};
 
 use crate::site::{PASSWORD, Site, run};
 use crate::{alone, say};
@@ -24,17 +25,20 @@ const PAUSE: Duration = Duration::from_millis(5);
 fn client(site: &Site, authorities: &[&str]) -> Client {
     let trusted = authorities
         .iter()
-        .map(|file| fs::read(site.file(file)).unwrap());
-    let trusted = trusted.collect::<Vec<_>>().concat();
+        .map(|file| fs::read_to_string(site.file(file)).unwrap());
+    let truststore = Truststore {
+        source: Source::Inline("trusted", Secret::new(trusted.collect::<String>())),
+        password: None,
+    };
     let account = Account {
         user: "admin".to_owned(),
         password: PASSWORD.to_owned(),
         mechanism: SaslMechanism::Scram(ScramHash::Sha512),
     };
-    let trust = Some(Trust::Certificates(trusted));
-    let security = Security::new(trust, drave_client::HostnameCheck::On, None, Some(account));
+    let tls = Connector::trusting(Trust::load(&truststore, None).unwrap());
+    let security = Security::new(Some(tls), Some(account));
     let patience = Duration::from_secs(30);
-    Client::secured(&site.tls.join(","), "trials", patience, security.unwrap())
+    Client::secured(&site.tls.join(","), "trials", patience, security)
 }
 
 /// Replaces a file in one step, as people are told to.

@@ -72,13 +72,13 @@ pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) 
     let address = place.address();
     let text = error.to_string();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    if text.contains("NotValidForName") || text.contains("not valid for name") {
+    if text.contains("not valid for name") {
         let names = names.join(", ");
         return format!(
             "the certificate at {address} is for {names}: connect by one of these names, or give the broker a certificate for {host}"
         );
     }
-    if text.contains("UnknownIssuer") {
+    if text.contains("unknown issuer") {
         return format!(
             "you don't trust who signed the certificate at {address}: name that authority's certificate in ssl.truststore.location (or ssl.ca.location)"
         );

@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drave_raft::{Guest, Levels, NodeConfig, RaftNode, ReplicaId};
@@ -143,23 +143,20 @@ async fn only_the_certificate_of_a_broker_speaks_for_it() {
 
     // One that has expired since its broker started.
     let config = keys.good(2);
-    let trusted = config.peer_ssl_truststore_location.as_ref().unwrap();
-    let trusted = files::verifier(Path::new(trusted), None, true);
     let expired = keys.write(
         "expired.pem",
         &keys.authority.issue(&[], Some(uri(2, None)), 0).unwrap(),
     );
-    let (key, certificates) = files::key_pair(Path::new(&expired)).unwrap();
+    let identity = Keystore::file(expired).load().unwrap();
     let expired = PeerTls::of(&config).unwrap().unwrap();
-    expired.keys.store(Arc::new(
-        super::Keys::new(key, certificates, trusted.unwrap()).unwrap(),
-    ));
+    let stale = super::Keys::new(identity, expired.stores.trust().unwrap());
+    expired.keys.store(Arc::new(stale.unwrap()));
     let expired = ask(address, Some(expired)).await;
     assert!(expired.contains("CertificateExpired"), "{expired}");
 
     // Each side finds out by itself.
     let stranger = ask(address, tls(&foreign.good(2))).await;
-    assert!(stranger.contains("UnknownIssuer"), "{stranger}");
+    assert!(stranger.contains("unknown issuer"), "{stranger}");
     let trusting = foreign.good(2);
     foreign.write(
         "ca.pem",
@@ -241,29 +238,76 @@ async fn peers_talk_over_tls_and_not_a_word_is_readable() {
     assert!(!heard.windows(8).any(|bytes| bytes == b"dravpeer"));
 }
 
-#[tokio::test]
-async fn a_changed_file_is_used_and_a_bad_one_is_not() {
+#[test]
+fn a_changed_keystore_is_used_and_a_bad_one_is_not() {
     let keys = Keys::new();
-    let config = keys.good(1);
-    let tls = PeerTls::of(&config).unwrap().unwrap();
-    let watching = tokio::spawn(Arc::clone(&tls).watch_every(Duration::from_millis(5)));
-    let used = || Arc::as_ptr(&tls.keys.load_full());
-    let checked = || sleep(Duration::from_millis(200));
+    let tls = PeerTls::of(&keys.good(1)).unwrap().unwrap();
+    let used = || tls.keys.load().identity.chain()[0].clone();
     let first = used();
-    checked().await;
     for bad in [
         "no key",
         &keys.issue(uri(2, None)),
         &Keys::new().issue(uri(1, None)),
+        &keys.authority.issue(&[], Some(uri(1, None)), 0).unwrap(),
     ] {
         keys.write("broker-1.pem", bad);
-        checked().await;
+        tls.reload().unwrap();
         assert_eq!(used(), first);
     }
     keys.write("broker-1.pem", &keys.issue(uri(1, None)));
-    checked().await;
+    tls.reload().unwrap();
     assert_ne!(used(), first);
-    watching.abort();
+}
+
+#[test]
+fn a_revocation_applies_despite_a_bad_keystore_and_a_truststore_without_the_own_ca_does_not() {
+    let keys = Keys::new();
+    let crl =
+        |revoked: &[&str]| keys.write("crl.pem", &keys.authority.revoke(None, revoked, 1).unwrap());
+    let config = Config {
+        peer_ssl_crl_location: Some(crl(&[])),
+        ..keys.good(1)
+    };
+    let tls = PeerTls::of(&config).unwrap().unwrap();
+    let pem = keys.issue(uri(2, None));
+    let two = Keystore::file(keys.write("two.pem", &pem)).load().unwrap();
+    let verify = || two.verify(&tls.keys.load().trust, Purpose::Client);
+
+    keys.write("ca.pem", Keys::new().authority.certificate());
+    tls.reload().unwrap_err();
+    verify().unwrap();
+
+    keys.write("ca.pem", keys.authority.certificate());
+    keys.write("broker-1.pem", "no key");
+    crl(&[&pem]);
+    tls.reload().unwrap();
+    assert!(matches!(verify().unwrap_err().reason, Reason::Revoked(_)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_certificate_in_the_truststore_cannot_vouch_for_another_broker() {
+    let keys = Keys::new();
+    let (first, second) = (keys.issue(uri(1, None)), keys.issue(uri(2, None)));
+    let third = keys.issue(uri(3, None));
+    keys.write("ca.pem", &[&*first, &second, &third].concat());
+    let (_node, address) = one(tls(&keys.config(1, &first))).await;
+    let config = keys.config(2, &second);
+    assert_eq!(ask(address, tls(&config)).await, LET_IN);
+
+    let (key, certificate) = third.split_at(third.find("-----BEGIN CERTIFICATE").unwrap());
+    let third = Authority::read(certificate.to_owned(), key).unwrap();
+    let forged = keys.write(
+        "forged.pem",
+        &third.issue(&[], Some(uri(2, None)), 1).unwrap(),
+    );
+    let peer = PeerTls::of(&config).unwrap().unwrap();
+    let forged = super::Keys::new(
+        Keystore::file(forged).load().unwrap(),
+        peer.stores.trust().unwrap(),
+    );
+    peer.keys.store(Arc::new(forged.unwrap()));
+    let refused = ask(address, Some(peer)).await;
+    assert!(refused.contains("UnknownCA"), "{refused}");
 }
 
 #[test]
@@ -280,7 +324,7 @@ fn files_that_the_others_would_refuse_are_refused_at_the_start() {
     let expired = refused(&keys.config(1, &expired));
     assert!(expired.contains("expired"), "{expired}");
     let foreign = refused(&keys.config(1, &Keys::new().issue(uri(1, None))));
-    assert!(foreign.contains("UnknownIssuer"), "{foreign}");
+    assert!(foreign.contains("unknown issuer"), "{foreign}");
     let config = keys.good(1);
     let file = config.peer_ssl_keystore_location.clone().unwrap();
     fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();

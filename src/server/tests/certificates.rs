@@ -9,7 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::*;
 use crate::security::authority::Authority;
 use crate::security::principal_rules::PrincipalRules;
-use crate::security::tls::{ClientCertificates, Tls};
+use crate::security::tls::{ClientCertificates, Tls, TlsSettings};
 
 /// An authority, and a server that trusts it and an older one.
 struct Secured {
@@ -40,13 +40,13 @@ impl Secured {
         let trusted = [self.older.certificate(), self.authority.certificate()].concat();
         let clients = ClientCertificates {
             are_required,
-            truststore: self.write("ca.pem", &trusted),
-            revoked: None,
+            truststore: drave_tls::Truststore::file(self.write("ca.pem", &trusted)),
+            crls: None,
             principal_rules: Some(Arc::new(PrincipalRules::parse(rules).unwrap())),
         };
         let file = self.write("broker.pem", &key.unwrap());
         let access = Access {
-            tls: Some(Tls::load(&file, Some(clients), "localhost").unwrap()),
+            tls: Some(Tls::load(TlsSettings::of_file(&file, Some(clients)), "localhost").unwrap()),
             login: Rule::Nobody,
             listener: Arc::default(),
         };

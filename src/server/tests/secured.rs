@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 use crate::limits::VISITORS_PER_ADDRESS_MAX;
-use crate::security::tls::Tls;
+use crate::security::tls::{Tls, TlsSettings};
 
 #[tokio::test]
 async fn who_has_not_logged_in_sends_no_large_request() {
@@ -71,7 +71,7 @@ async fn answers_of_every_size_arrive_whole_over_tls() {
     std::fs::write(&file, pem).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
     let access = Access {
-        tls: Some(Tls::load(&file, None, "localhost").unwrap()),
+        tls: Some(Tls::load(TlsSettings::of_file(&file, None), "localhost").unwrap()),
         login: Rule::Nobody,
         listener: Arc::default(),
     };

@@ -272,7 +272,7 @@ fn kind(setting: &Setting) -> Kind {
             Kind::Double(min as f64, setting.max.map_or(f64::MAX, |max| max as f64))
         }
         ValueType::Boolean => Kind::Boolean,
-        ValueType::String | ValueType::List => Kind::List,
+        ValueType::String | ValueType::List | ValueType::Password => Kind::List,
     }
 }
 

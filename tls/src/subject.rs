@@ -1,4 +1,4 @@
-//! The subject of a certificate as text, which is a client's name in ACLs: by RFC 2253, and to the letter as Java writes it.
+//! Formats a distinguished name as in RFC 2253, exactly as Java does: ACLs identify clients by it.
 
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
@@ -17,7 +17,7 @@ const KEYWORDS: [(&str, &str); 9] = [
 ];
 
 /// The last part of the name comes first.
-pub(super) fn text(subject: &X509Name<'_>) -> String {
+pub(crate) fn text(subject: &X509Name<'_>) -> String {
     let parts = subject.iter_rdn().map(|part| {
         let attributes: Vec<_> = part.iter().map(attribute).collect();
         attributes.join("+")

@@ -1,0 +1,145 @@
+//! Why a certificate is rejected, and what the operator can do about it.
+
+use chrono::DateTime;
+use rustls::CertificateError;
+
+use crate::purpose::Purpose;
+
+/// Characters of a name that a message shows.
+const NAME_LENGTH_MAX: usize = 256;
+
+/// A rejected certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("certificate \"{subject}\" {reason}")]
+pub struct Refusal {
+    /// The subject of the certificate at fault, which may be a CA of the chain.
+    pub subject: String,
+    /// What is wrong with it.
+    pub reason: Reason,
+}
+
+/// What is wrong with a certificate. Each message continues a sentence about it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// It cannot be parsed.
+    #[error("is not a well-formed X.509 certificate: reissue it")]
+    Malformed,
+    /// With the end of its validity, in seconds since 1970.
+    #[error("expired on {}: renew it", date(*.0))]
+    Expired(i64),
+    /// With the start of its validity, in seconds since 1970.
+    #[error("is not valid before {}: wait until then, or correct the clock", date(*.0))]
+    NotYetValid(i64),
+    /// No trusted or presented certificate has the name of its issuer.
+    #[error(
+        "has the unknown issuer \"{0}\": add that CA to the truststore, or add the intermediate \
+         CAs to the keystore that holds the certificate"
+    )]
+    UnknownIssuer(String),
+    /// A CA has the name of its issuer, but another key.
+    #[error(
+        "was not signed with the key of the known CA \"{0}\": add the CA certificate that signed \
+         it to the truststore"
+    )]
+    OtherIssuerKey(String),
+    /// Its issuer may not issue certificates.
+    #[error(
+        "was issued by \"{0}\", which is not a CA: a CA certificate needs \
+         basicConstraints=CA:TRUE, and keyCertSign if it has a keyUsage"
+    )]
+    IssuerNotCa(String),
+    /// It has more CAs below it than it allows.
+    #[error("has a pathlen that allows fewer intermediate CAs than follow it: shorten the chain")]
+    PathLength,
+    /// Path building exceeded its budget.
+    #[error("comes with too long a chain: remove unrelated certificates from its keystore")]
+    ChainTooLong,
+    /// A name is outside the name constraints of this CA.
+    #[error(
+        "has a name that the name constraints of the CA \"{0}\" do not permit: reissue it with \
+         permitted names only"
+    )]
+    NameConstraints(String),
+    /// Its extended key usage excludes this purpose.
+    #[error("lacks {0} in its extendedKeyUsage: reissue it with {0}")]
+    WrongPurpose(Purpose),
+    /// Its key usage excludes signatures.
+    #[error("lacks digitalSignature in its keyUsage: reissue it with digitalSignature")]
+    NoDigitalSignature,
+    /// With the OID of the extension.
+    #[error("has the unsupported critical extension {0}: reissue it without that extension")]
+    CriticalExtension(String),
+    /// Its own key is too weak or unknown.
+    #[error(
+        "has a weak or unsupported key: reissue it for a key of RSA (2048 to 8192 bits), ECDSA \
+         (P-256, P-384, P-521) or Ed25519"
+    )]
+    UnsupportedKey,
+    /// Its signature algorithm, or the key of its issuer, is too weak or unknown.
+    #[error(
+        "has a weak or unsupported signature: sign it with SHA-256, SHA-384 or SHA-512 and a CA \
+         key of RSA (2048 to 8192 bits), ECDSA or Ed25519"
+    )]
+    UnsupportedSignature,
+    /// The peer did not prove that it has the private key.
+    #[error("does not match the key that signed the handshake: check the keystore that holds it")]
+    WrongKey,
+    /// With its serial number in hexadecimal.
+    #[error("(serial number {0}) is revoked: replace it")]
+    Revoked(String),
+    /// The CRL of this CA is corrupt or forged.
+    #[error(
+        "cannot be checked for revocation, because the signature on the CRL of \"{0}\" is invalid \
+         or unsupported: replace the CRL"
+    )]
+    InvalidCrl(String),
+    /// It is for other hosts.
+    #[error(
+        "is not valid for name {host}, but for {certified}: connect by a name that it has, or \
+         reissue it with {host} as a subject alternative name"
+    )]
+    WrongHost {
+        /// The name that was expected.
+        host: String,
+        /// The names that it has.
+        certified: String,
+    },
+}
+
+impl Reason {
+    /// The error from which rustls chooses the alert for the peer.
+    pub(crate) fn for_alert(&self) -> CertificateError {
+        match self {
+            Reason::Expired(_) => CertificateError::Expired,
+            Reason::NotYetValid(_) => CertificateError::NotValidYet,
+            Reason::UnknownIssuer(_) | Reason::OtherIssuerKey(_) | Reason::IssuerNotCa(_) => {
+                CertificateError::UnknownIssuer
+            }
+            Reason::WrongPurpose(_) | Reason::NoDigitalSignature => {
+                CertificateError::InvalidPurpose
+            }
+            Reason::WrongKey => CertificateError::BadSignature,
+            Reason::Revoked(_) => CertificateError::Revoked,
+            Reason::InvalidCrl(_) => CertificateError::UnknownRevocationStatus,
+            Reason::WrongHost { .. } => CertificateError::NotValidForName,
+            Reason::Malformed
+            | Reason::PathLength
+            | Reason::ChainTooLong
+            | Reason::NameConstraints(_)
+            | Reason::CriticalExtension(_)
+            | Reason::UnsupportedKey
+            | Reason::UnsupportedSignature => CertificateError::BadEncoding,
+        }
+    }
+}
+
+fn date(seconds: i64) -> String {
+    DateTime::from_timestamp(seconds, 0).map_or_else(|| seconds.to_string(), |it| it.to_string())
+}
+
+/// Makes text from a certificate safe for a log line.
+pub(crate) fn printable(text: &str) -> String {
+    let characters = text.chars().take(NAME_LENGTH_MAX);
+    let characters = characters.map(|it| if it.is_control() { '?' } else { it });
+    characters.collect()
+}

@@ -1,0 +1,96 @@
+//! PEM as people save it: with a byte order mark, in UTF-16, indented, on one line, or concatenated
+//! without a line break.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rustls::pki_types::PrivateKeyDer;
+
+use super::{Contents, Problem, StoredKey};
+use crate::refusal::printable;
+
+const BEGIN: &str = "-----BEGIN ";
+const DASHES: &str = "-----";
+
+/// Where a block may start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    /// After white space only, so that a block that is commented out is not trusted.
+    OfLine,
+    /// A value in a properties file has lost its line breaks.
+    Anywhere,
+}
+
+/// Decodes a text file.
+pub(super) fn text(bytes: &[u8]) -> Result<String, Problem> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = bytes.as_chunks().0.iter().copied().map(unit);
+        String::from_utf16_lossy(&units.collect::<Vec<_>>())
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    if text.contains('\0') && !text.contains(BEGIN) {
+        return Err(Problem::UnknownFormat);
+    }
+    // Concatenated files have byte order marks in the middle.
+    Ok(text.replace('\u{feff}', ""))
+}
+
+pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
+    let mut contents = Contents {
+        is_one_chain: true,
+        ..Contents::default()
+    };
+    let mut unsupported = None;
+    let mut rest = text;
+    while let Some((before, block)) = rest.split_once(BEGIN) {
+        let prefix = before.rsplit(['\n', '\r']).next().unwrap_or_default();
+        if start == Start::OfLine && !prefix.trim().is_empty() {
+            rest = block.trim_start_matches(|it| it != '\n' && it != '\r');
+            continue;
+        }
+        let (label, block) = block.split_once(DASHES).ok_or(Problem::Malformed)?;
+        // A label without its closing dashes runs into the body, which may be a key.
+        let name = label.split(|it: char| it.is_control() || it == '-').next();
+        let name = name.filter(|it| it.len() < 32).unwrap_or_default();
+        let malformed = || Problem::MalformedPem(printable(name));
+        let end = format!("-----END {label}{DASHES}");
+        let (body, after) = block.split_once(&end).ok_or_else(malformed)?;
+        rest = after;
+        let der = || {
+            let digits: String = body.split_whitespace().collect();
+            BASE64_STANDARD.decode(digits).map_err(|_| malformed())
+        };
+        let plain = StoredKey::Plain;
+        match label {
+            "CERTIFICATE" | "X509 CERTIFICATE" => contents.certificates.push((der()?, true)),
+            "X509 CRL" => contents.crls.push(der()?),
+            _ if body.contains("Proc-Type:") => contents.keys.push(StoredKey::Traditional),
+            "PRIVATE KEY" => contents
+                .keys
+                .push(plain(PrivateKeyDer::Pkcs8(der()?.into()))),
+            "RSA PRIVATE KEY" => contents
+                .keys
+                .push(plain(PrivateKeyDer::Pkcs1(der()?.into()))),
+            "EC PRIVATE KEY" => contents
+                .keys
+                .push(plain(PrivateKeyDer::Sec1(der()?.into()))),
+            "ENCRYPTED PRIVATE KEY" => contents.keys.push(StoredKey::Encrypted(der()?)),
+            "PKCS7" => {
+                let command = "openssl pkcs7 -print_certs -in FILE";
+                unsupported = Some(Problem::Convert("a PKCS#7 bundle", command));
+            }
+            "TRUSTED CERTIFICATE" => {
+                let command = "openssl x509 -in FILE";
+                unsupported = Some(Problem::Convert("a TRUSTED CERTIFICATE block", command));
+            }
+            _ => {}
+        }
+    }
+    match unsupported {
+        Some(problem) if contents.certificates.is_empty() => Err(problem),
+        _ => Ok(contents),
+    }
+}

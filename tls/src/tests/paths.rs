@@ -1,0 +1,245 @@
+//! Which chains are accepted.
+
+use rcgen::ExtendedKeyUsagePurpose::{Any, ServerAuth};
+use rcgen::{
+    CustomExtension, GeneralSubtree, KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
+};
+
+use super::*;
+
+type Change = fn(&mut CertificateParams);
+
+fn critical(params: &mut CertificateParams, oid: &[u64], content: &[u8]) {
+    let mut extension = CustomExtension::from_oid_content(oid, content.to_vec());
+    extension.set_criticality(true);
+    params.custom_extensions.push(extension);
+}
+
+fn expired(params: &mut CertificateParams) {
+    params.not_after = date_time_ymd(2001, 1, 1);
+}
+
+#[test]
+fn a_leaf_in_the_truststore_is_trusted_as_itself_and_issues_nothing() {
+    let no_extensions = issue("alice", None, |it| it.is_ca = IsCa::NoCa);
+    let no_cert_sign = issue("alice", None, |it| {
+        as_ca(it);
+        it.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    });
+    let unknown = ca("unknown", None);
+    for alice in [leaf("alice", &unknown), no_extensions, no_cert_sign] {
+        let trust = trust(&[&alice]);
+        assert_eq!(verify(&trust, &[&alice]), Ok(()));
+        let refused = Err(Reason::IssuerNotCa("CN=alice".to_owned()));
+        let operator = leaf("operator", &alice);
+        for purpose in [Purpose::Client, Purpose::Server] {
+            assert_eq!(verify_as(&trust, &[&operator], purpose, None), refused);
+            assert_eq!(
+                verify_as(&trust, &[&operator, &alice], purpose, None),
+                refused
+            );
+        }
+        verify(&trust, &[&leaf("alice", &unknown), &alice]).unwrap_err();
+    }
+    let old = issue("old", None, expired);
+    assert!(matches!(
+        verify(&trust(&[&old]), &[&old]),
+        Err(Reason::Expired(_))
+    ));
+}
+
+#[test]
+fn a_version_1_leaf_in_the_truststore_issues_nothing() {
+    let trust = Trust::load(&Truststore::file(fixture("plain.pem")), None).unwrap();
+    let pem = std::fs::read_to_string(fixture("plain.pem")).unwrap();
+    let mut signer = issue("localhost", None, |_| {});
+    signer.issuer = Issuer::from_ca_cert_pem(
+        &pem[pem.find("-----BEGIN CERT").unwrap()..],
+        KeyPair::from_pem(&pem).unwrap(),
+    )
+    .unwrap();
+    let refused = verify(&trust, &[&leaf("operator", &signer)]);
+    assert_eq!(refused, Err(Reason::IssuerNotCa("CN=localhost".to_owned())));
+}
+
+#[test]
+fn a_chain_is_found_in_any_order_and_only_with_the_right_keys() {
+    let root = ca("root", None);
+    let upper = ca("upper", Some(&root));
+    let lower = ca("lower", Some(&upper));
+    let alice = leaf("alice", &lower);
+    let namesake = ca("root", None);
+    let both = trust(&[&namesake, &root]);
+    assert_eq!(verify(&both, &[&alice, &root, &upper, &lower]), Ok(()));
+    assert_eq!(verify(&trust(&[&lower]), &[&alice]), Ok(()));
+    let unknown = Err(Reason::UnknownIssuer("CN=upper".to_owned()));
+    assert_eq!(verify(&both, &[&alice, &lower]), unknown);
+    let other = verify(&trust(&[&namesake]), &[&alice, &lower, &upper, &root]);
+    assert_eq!(other, Err(Reason::OtherIssuerKey("CN=root".to_owned())));
+}
+
+#[test]
+fn leaves_that_kafka_accepts_are_accepted_and_no_others() {
+    let root = ca("root", None);
+    let cases: [(Change, &str); 8] = [
+        (as_ca, ""),
+        (|it| it.extended_key_usages = vec![Any], ""),
+        (
+            |it| critical(it, &[2, 5, 29, 32], &[0x30, 5, 0x30, 3, 6, 1, 42]),
+            "",
+        ),
+        (
+            |it| critical(it, &[1, 2, 3], &[5, 0]),
+            "critical extension 1.2.3",
+        ),
+        (
+            |it| it.extended_key_usages = vec![ServerAuth],
+            "lacks clientAuth",
+        ),
+        (
+            |it| it.key_usages = vec![KeyUsagePurpose::KeyAgreement],
+            "lacks digitalSignature",
+        ),
+        (
+            |it| it.not_before = date_time_ymd(3000, 1, 1),
+            "not valid before 3000-01-01",
+        ),
+        (expired, "expired on 2001-01-01"),
+    ];
+    for (change, cause) in cases {
+        let verified = verify(&trust(&[&root]), &[&issue("alice", Some(&root), change)]);
+        let error = verified.err().map(|it| it.to_string()).unwrap_or_default();
+        assert!(
+            error.contains(cause) && error.is_empty() == cause.is_empty(),
+            "{cause}: {error}"
+        );
+    }
+    let sha1 = Keystore::file(fixture("sha1.pem")).load().unwrap();
+    let trust = Trust::load(&Truststore::file(fixture("ca.pem")), None).unwrap();
+    let refusal = sha1.verify(&trust, Purpose::Client).unwrap_err();
+    assert_eq!(refusal.reason, Reason::UnsupportedSignature);
+}
+
+#[test]
+fn an_intermediate_must_be_a_valid_ca_for_the_purpose() {
+    let root = ca("root", None);
+    let cases: [(Change, &str); 6] = [
+        (|it| it.is_ca = IsCa::ExplicitNoCa, "not a CA"),
+        (
+            |it| it.key_usages = vec![KeyUsagePurpose::DigitalSignature],
+            "not a CA",
+        ),
+        (
+            |it| it.extended_key_usages = vec![ServerAuth],
+            "lacks clientAuth",
+        ),
+        (
+            |it| critical(it, &[2, 5, 29, 36], &[0x30, 3, 0x80, 1, 0]),
+            "2.5.29.36",
+        ),
+        (
+            |it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)),
+            "pathlen",
+        ),
+        (expired, "expired"),
+    ];
+    for (change, cause) in cases {
+        let upper = issue("upper", Some(&root), |it| {
+            as_ca(it);
+            change(it);
+        });
+        let lower = ca("lower", Some(&upper));
+        let verified = verify(&trust(&[&root]), &[&leaf("alice", &lower), &lower, &upper]);
+        let error = verified.unwrap_err().to_string();
+        assert!(error.contains(cause), "{cause}: {error}");
+    }
+}
+
+#[test]
+fn name_constraints_apply_to_subjects_alternative_names_and_a_common_name_used_as_host() {
+    let root = ca("root", None);
+    let mut organization = rcgen::DistinguishedName::new();
+    organization.push(DnType::OrganizationName, "Example");
+    let limited = issue("limited", Some(&root), |it| {
+        as_ca(it);
+        it.name_constraints = Some(NameConstraints {
+            permitted_subtrees: vec![GeneralSubtree::DnsName("example.org".to_owned())],
+            excluded_subtrees: vec![GeneralSubtree::Rfc822Name("example.com".to_owned())],
+        });
+    });
+    // Permits the subjects below O=Example.
+    let subtree = b"\x30\x1a\xa0\x18\x30\x16\xa4\x14\x30\x12\x31\x10\x30\x0e\x06\x03\x55\x04\x0a\x13\x07example";
+    let by_subject = issue("by subject", Some(&root), |it| {
+        as_ca(it);
+        critical(it, &[2, 5, 29, 30], subtree);
+    });
+    let named = |name: SanType| issue("a", Some(&limited), |it| it.subject_alt_names = vec![name]);
+    let dns = |name: &str| named(SanType::DnsName(name.try_into().unwrap()));
+    let member = issue("", Some(&by_subject), |it| {
+        it.distinguished_name = organization;
+        it.distinguished_name.push(DnType::CommonName, "alice");
+    });
+    for trust in [trust(&[&root]), trust(&[&limited, &by_subject])] {
+        for (leaf, host, is_accepted) in [
+            (&dns("a.example.org"), None, true),
+            (&dns("a.example.com"), None, false),
+            (
+                &named(SanType::Rfc822Name("a@example.com".try_into().unwrap())),
+                None,
+                false,
+            ),
+            (
+                &leaf("a.example.org", &limited),
+                Some("a.example.org"),
+                true,
+            ),
+            (
+                &leaf("a.example.com", &limited),
+                Some("a.example.com"),
+                false,
+            ),
+            (&member, None, true),
+            (&leaf("operator", &by_subject), None, false),
+        ] {
+            match verify_as(
+                &trust,
+                &[leaf, &limited, &by_subject],
+                Purpose::Server,
+                host,
+            ) {
+                Ok(()) => assert!(is_accepted, "{host:?}"),
+                Err(reason) => assert!(
+                    !is_accepted && matches!(reason, Reason::NameConstraints(_)),
+                    "{reason}"
+                ),
+            }
+        }
+    }
+}
+
+#[test]
+fn the_search_for_a_path_is_bounded() {
+    let mut chain = vec![ca("same", None)];
+    for _ in 0..30 {
+        chain.insert(0, ca("same", Some(&chain[0])));
+    }
+    let verified = verify(
+        &trust(&[&ca("root", None)]),
+        &chain.iter().collect::<Vec<_>>(),
+    );
+    assert_eq!(verified, Err(Reason::ChainTooLong));
+}
+
+#[test]
+fn no_changed_byte_of_a_certificate_is_accepted() {
+    let root = ca("root", None);
+    let (trust, alice) = (trust(&[&root]), leaf("alice\nforged log line", &root));
+    for at in 0..alice.certificate.der().len() {
+        for bit in [0x01, 0x20, 0x80] {
+            let mut der = alice.certificate.der().to_vec();
+            der[at] ^= bit;
+            let verified = trust.verify(&der.into(), &[], Purpose::Client, None, UnixTime::now());
+            assert!(!verified.unwrap_err().to_string().contains('\n'));
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Which CRLs apply.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rcgen::{
+    CertificateRevocationListParams, CrlDistributionPoint, CrlIssuingDistributionPoint,
+    KeyIdMethod, RevokedCertParams, date_time_ymd,
+};
+
+use super::*;
+
+/// The CRL with this number, issued in that year.
+fn params(number: u64, year: i32, revoked: &[&Issued]) -> CertificateRevocationListParams {
+    let entry = |it: &&Issued| RevokedCertParams {
+        serial_number: Certificate::parse(it.certificate.der())
+            .unwrap()
+            .serial
+            .into(),
+        revocation_time: date_time_ymd(year, 1, 1),
+        reason_code: None,
+        invalidity_date: None,
+    };
+    CertificateRevocationListParams {
+        this_update: date_time_ymd(year, 1, 1),
+        next_update: date_time_ymd(year + 1, 1, 1),
+        crl_number: number.into(),
+        issuing_distribution_point: None,
+        revoked_certs: revoked.iter().map(entry).collect(),
+        key_identifier_method: KeyIdMethod::Sha256,
+    }
+}
+
+fn sign(by: &Issued, params: CertificateRevocationListParams) -> String {
+    params.signed_by(&by.issuer).unwrap().pem().unwrap()
+}
+
+fn is_revoked(entries: &[&Issued], crls: &[&str], chain: &[&Issued]) -> bool {
+    match verify(&trust_with(entries, Some(crls.concat())).unwrap(), chain) {
+        Ok(()) => false,
+        Err(Reason::Revoked(_)) => true,
+        Err(other) => panic!("{other}"),
+    }
+}
+
+#[test]
+fn the_newest_crl_applies_wherever_it_is_in_the_file() {
+    let root = ca("root", None);
+    let (eve, held) = (leaf("eve", &root), leaf("held", &root));
+    let old = sign(&root, params(255, 2020, &[&held]));
+    for new in [params(256, 2020, &[&eve]), params(255, 2021, &[&eve])] {
+        let new = sign(&root, new);
+        for crls in [[&*old, &new], [&new, &old]] {
+            assert!(is_revoked(&[&root], &crls, &[&eve]));
+            assert!(!is_revoked(&[&root], &crls, &[&held]), "its hold is lifted");
+        }
+    }
+}
+
+#[test]
+fn crls_that_do_not_clearly_supersede_each_other_all_apply() {
+    let root = ca("root", None);
+    let (eve, mallory) = (leaf("eve", &root), leaf("mallory", &root));
+    let first = sign(&root, params(5, 2020, &[&eve]));
+    let mut other_scope = params(6, 2021, &[&mallory]);
+    let uris = vec!["http://ca.example/2.crl".to_owned()];
+    other_scope.issuing_distribution_point = Some(CrlIssuingDistributionPoint {
+        distribution_point: CrlDistributionPoint { uris },
+        scope: None,
+    });
+    for second in [
+        params(5, 2020, &[&mallory]),
+        params(1, 2021, &[&mallory]),
+        other_scope,
+    ] {
+        let second = sign(&root, second);
+        for client in [&eve, &mallory] {
+            assert!(is_revoked(&[&root], &[&first, &second], &[client]));
+        }
+    }
+}
+
+#[test]
+fn two_keys_under_one_name_each_have_their_own_crl() {
+    let root = ca("root", None);
+    let (old, new) = (ca("issuing", Some(&root)), ca("issuing", Some(&root)));
+    let numbered = |by, serial: u64| {
+        issue("client", Some(by), |it| {
+            it.serial_number = Some(serial.into())
+        })
+    };
+    let (old_1, old_2) = (numbered(&old, 1), numbered(&old, 2));
+    let (new_1, new_2) = (numbered(&new, 1), numbered(&new, 2));
+    let of_old = sign(&old, params(1, 2020, &[&old_1]));
+    let of_new = sign(&new, params(9, 2021, &[&new_2]));
+    for entries in [&[&root][..], &[&old, &new]] {
+        let revoked = [&old_1, &old_2, &new_1, &new_2]
+            .map(|it| is_revoked(entries, &[&of_old, &of_new], &[it, &old, &new]));
+        assert_eq!(revoked, [true, false, false, true]);
+    }
+    assert!(
+        !is_revoked(&[&new], &[&of_old, &of_new], &[&new_1]),
+        "the old key is retired"
+    );
+}
+
+#[test]
+fn truststore_entries_and_intermediates_can_be_revoked() {
+    let root = ca("root", None);
+    let middle = ca("middle", Some(&root));
+    let (alice, pinned) = (leaf("alice", &middle), leaf("pinned", &root));
+    let crl = sign(&root, params(1, 2020, &[&middle, &pinned]));
+    for entries in [
+        &[&root][..],
+        &[&middle, &root],
+        &[&middle],
+        &[&alice, &middle],
+    ] {
+        assert!(is_revoked(entries, &[&crl], &[&alice, &middle]));
+    }
+    for entries in [&[&pinned][..], &[&pinned, &root]] {
+        assert!(is_revoked(entries, &[&crl], &[&pinned]));
+    }
+    assert!(!is_revoked(&[&root], &[&crl], &[&leaf("bob", &root)]));
+}
+
+#[test]
+fn a_corrupt_crl_is_never_ignored() {
+    let root = ca("root", None);
+    let middle = ca("middle", Some(&root));
+    let crl = params(1, 2020, &[]).signed_by(&middle.issuer).unwrap();
+    let mut der = crl.der().to_vec();
+    *der.last_mut().unwrap() ^= 1;
+    let der = BASE64_STANDARD.encode(der);
+    let corrupt = format!("-----BEGIN X509 CRL-----\n{der}\n-----END X509 CRL-----\n");
+    let error = trust_with(&[&middle], Some(corrupt.clone())).unwrap_err();
+    assert!(error.to_string().contains("wrong signature"), "{error}");
+    let trust = trust_with(&[&root], Some(corrupt.clone())).unwrap();
+    let verified = verify(&trust, &[&leaf("alice", &middle), &middle]);
+    assert_eq!(verified, Err(Reason::InvalidCrl("CN=middle".to_owned())));
+    let truncated = crl.pem().unwrap() + &corrupt[..60];
+    for file in [String::new(), root.certificate.pem(), truncated] {
+        trust_with(&[&root], Some(file)).unwrap_err();
+    }
+}

@@ -1,0 +1,165 @@
+//! Stores as keytool and OpenSSL write them, and PEM as people save it.
+
+use super::*;
+
+fn keystore(path: &str, password: &str, key_password: &str) -> Result<Identity, String> {
+    let secret = |text: &str| (!text.is_empty()).then(|| Secret::new(text));
+    let keystore = Keystore {
+        password: secret(password),
+        key_password: secret(key_password),
+        ..Keystore::file(path)
+    };
+    keystore.load().map_err(|error| error.to_string())
+}
+
+fn subjects(path: &str, password: Option<&str>) -> Result<Vec<String>, String> {
+    let truststore = Truststore {
+        password: password.map(Secret::new),
+        ..Truststore::file(path)
+    };
+    let entries = truststore.read().map_err(|error| error.to_string())?;
+    Ok(entries.iter().map(|it| it.subject().to_owned()).collect())
+}
+
+fn with_file<T>(content: &[u8], read: impl FnOnce(&str) -> T) -> T {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, content).unwrap();
+    read(file.path().to_str().unwrap())
+}
+
+#[test]
+fn every_keystore_format_yields_the_key_and_its_chain() {
+    for (name, password, key_password, length, is_encrypted) in [
+        ("plain.pem", "", "", 1, false),
+        ("plain.pem", "unused", "", 1, false),
+        ("pbes1.pem", "", "keypass", 1, true),
+        ("pbes2.pem", "", "keypass", 1, true),
+        ("openssl.p12", "changeit", "", 2, true),
+        ("legacy.p12", "pässwörd", "", 2, true),
+        ("empty-password.p12", "", "", 2, false),
+        ("keytool.p12", "changeit", "changeit", 2, true),
+        ("keytool.jks", "changeit", "keypass", 2, true),
+    ] {
+        let identity = keystore(&fixture(name), password, key_password).unwrap();
+        assert_eq!(identity.certificate().subject(), "CN=localhost");
+        assert_eq!(
+            (identity.chain().len(), identity.is_encrypted()),
+            (length, is_encrypted),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_keystore_error_names_the_setting_or_the_fix_but_never_the_password() {
+    for (name, password, key_password, cause) in [
+        ("keytool.p12", "", "", "ssl.keystore.password"),
+        ("keytool.p12", "hunter2", "", "ssl.keystore.password"),
+        ("keytool.p12", "changeit", "hunter2", "ssl.key.password"),
+        ("keytool.jks", "hunter2", "keypass", "ssl.keystore.password"),
+        ("keytool.jks", "changeit", "", "ssl.key.password"),
+        ("pbes1.pem", "", "hunter2", "ssl.key.password"),
+        ("traditional.pem", "", "keypass", "openssl pkcs8 -topk8"),
+        ("trust.jks", "changeit", "", "no private key"),
+        ("trust.jceks", "changeit", "", "keytool -importkeystore"),
+    ] {
+        let error = keystore(&fixture(name), password, key_password).unwrap_err();
+        assert!(
+            error.contains(name) && error.contains(cause) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    let (one, other) = (ca("one", None), ca("other", None));
+    let mixed = one.key_pem + &other.certificate.pem();
+    let error = with_file(mixed.as_bytes(), |path| keystore(path, "", "")).unwrap_err();
+    assert!(error.contains("no certificate matches"), "{error}");
+}
+
+#[test]
+fn every_truststore_format_trusts_what_java_trusts() {
+    let password = Some("changeit");
+    for (name, password, subject) in [
+        ("ca.der", None, "CN=ca"),
+        ("trust.jks", None, "CN=ca"),
+        ("trust.jks", password, "CN=ca"),
+        ("trust.p12", password, "CN=ca"),
+        ("openssl-trust.p12", password, "CN=ca"),
+        // Not the CA in the chain of a key entry.
+        ("keytool.jks", password, "CN=localhost"),
+        ("keytool.p12", password, "CN=localhost"),
+    ] {
+        assert_eq!(
+            subjects(&fixture(name), password).unwrap(),
+            [subject],
+            "{name}"
+        );
+    }
+    for (name, password) in [("trust.jks", Some("wrong")), ("trust.p12", None)] {
+        let error = subjects(&fixture(name), password).unwrap_err();
+        assert!(error.contains("ssl.truststore.password"), "{error}");
+    }
+}
+
+#[test]
+fn pem_is_read_as_people_save_it_but_not_from_comments() {
+    let (first, second) = (
+        ca("1", None).certificate.pem(),
+        ca("2", None).certificate.pem(),
+    );
+    let both = format!("{first}{second}");
+    let prefixed = |text: &str, prefix| {
+        text.lines()
+            .map(|it| format!("{prefix}{it}\n"))
+            .collect::<String>()
+    };
+    let utf16 = format!("\u{feff}{both}");
+    for content in [
+        format!("\u{feff}{first}\u{feff}{second}").into_bytes(),
+        both.replace('\n', "\r\n").into_bytes(),
+        both.replace('\n', " ").into_bytes(),
+        prefixed(&both, "\t  ").into_bytes(),
+        format!("Bag Attributes\n{}{second}", first.trim()).into_bytes(),
+        (prefixed(&ca("3", None).certificate.pem(), "# ") + &both).into_bytes(),
+        utf16.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+    ] {
+        let found = with_file(&content, |path| subjects(path, None));
+        assert_eq!(found.unwrap(), ["CN=1", "CN=2"]);
+    }
+}
+
+#[test]
+fn a_chain_is_put_in_order() {
+    let root = ca("root", None);
+    let middle = ca("middle", Some(&root));
+    let alice = leaf("alice", &middle);
+    let pem = [&root, &alice, &middle]
+        .map(|it| it.certificate.pem())
+        .concat()
+        + &alice.key_pem;
+    let identity = with_file(pem.as_bytes(), |path| keystore(path, "", "")).unwrap();
+    assert_eq!(
+        identity.chain(),
+        [&alice, &middle, &root].map(|it| it.certificate.der().clone())
+    );
+}
+
+#[test]
+fn a_truncated_or_changed_store_is_an_error() {
+    for name in ["trust.jks", "openssl-trust.p12"] {
+        let bytes = std::fs::read(fixture(name)).unwrap();
+        for at in (0..bytes.len()).step_by(7) {
+            let mut changed = bytes.clone();
+            changed[at] ^= 0x81;
+            for content in [&bytes[..at], &changed] {
+                // A few bytes of PKCS#12, such as the NULL after an algorithm, have no meaning.
+                if let Ok(found) = with_file(content, |path| subjects(path, Some("changeit"))) {
+                    assert!(
+                        name.ends_with("p12") && at > bytes.len() - 70,
+                        "{name} {at}"
+                    );
+                    assert_eq!(found, ["CN=ca"]);
+                }
+            }
+        }
+    }
+}
