@@ -229,6 +229,8 @@ impl Extensions {
             "2.5.29.14" => {
                 let id = element().and_then(|it| it.expect(OCTET_STRING));
                 self.key_id = id.ok().map(<[u8]>::to_vec);
+                // It must not be critical.
+                return Ok(false);
             }
             "2.5.29.15" => {
                 let bits = element()?.expect(BIT_STRING)?;

@@ -74,7 +74,9 @@ pub(crate) struct Signed {
 
 impl Signed {
     pub(crate) fn parse(der: &[u8]) -> Result<Signed, Malformed> {
-        let [message, algorithm, signature] = Element::parse(der)?.children()?[..] else {
+        let envelope = Element::parse(der)?;
+        envelope.expect(SEQUENCE)?;
+        let [message, algorithm, signature] = envelope.children()?[..] else {
             return Err(Malformed);
         };
         // The signed part repeats the algorithm, as its first sequence.
