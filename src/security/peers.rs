@@ -151,6 +151,7 @@ impl PeerTls {
             return Ok(None);
         };
         let (broker, is_optional) = (config.node_id, config.peer_ssl_optional);
+        let crls = config.peer_ssl_crl_location.as_ref();
         let stores = Stores {
             keystore: Keystore {
                 password: config.peer_ssl_keystore_password.clone(),
@@ -161,10 +162,7 @@ impl PeerTls {
                 password: config.peer_ssl_truststore_password.clone(),
                 ..Truststore::file(truststore)
             },
-            crls: config
-                .peer_ssl_crl_location
-                .as_ref()
-                .map(|it| Source::File(it.into())),
+            crls: crls.map(|it| Source::File(it.into())),
         };
         let watched = Watched::new(stores.files());
         let read = || {

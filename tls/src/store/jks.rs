@@ -7,7 +7,6 @@
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::pbe::utf16;
 use super::{Contents, Problem, StoredKey};
 use crate::der::Malformed;
 
@@ -64,6 +63,11 @@ pub(super) fn decrypt(protected: &[u8], password: &str) -> Result<Vec<u8>, Probl
         return Err(Problem::Password);
     }
     Ok(key)
+}
+
+/// Big-endian UTF-16, in which JKS and PKCS#12 hash a password.
+pub(super) fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
 fn sha1(parts: &[&[u8]]) -> Vec<u8> {

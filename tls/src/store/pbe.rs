@@ -148,11 +148,6 @@ pub(super) fn iterations(count: Element<'_>) -> Result<NonZero<u32>, Malformed> 
         .ok_or(Malformed)
 }
 
-/// Big-endian UTF-16.
-pub(super) fn utf16(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
-}
-
 /// The key derivation of RFC 7292, appendix B.2.
 pub(super) fn derive(
     hash: &'static digest::Algorithm,
@@ -167,7 +162,7 @@ pub(super) fn derive(
         let repeated = bytes.iter().copied().cycle();
         repeated.take(bytes.len().next_multiple_of(block)).collect()
     };
-    let password = [utf16(password), vec![0, 0]].concat();
+    let password = [jks::utf16(password), vec![0, 0]].concat();
     let mut input = [to_whole_blocks(salt), to_whole_blocks(&password)].concat();
     let mut output = Vec::new();
     while output.len() < length {
