@@ -62,11 +62,11 @@ pub struct Setting {
     pub help: &'static str,
     /// Kafka's type of its values, for DescribeConfigs.
     pub value_type: ValueType,
-    /// The least that a number may be.
+    /// Minimum of a number.
     pub min: Option<u64>,
-    /// The most.
+    /// Maximum of a number.
     pub max: Option<u64>,
-    /// Whether it can be altered while brokers run.
+    /// Whether the setting is dynamic.
     pub is_alterable: bool,
     /// Parses a value into the field.
     set: fn(&mut Config, &str) -> Result<(), String>,
@@ -139,20 +139,23 @@ macro_rules! settings {
 settings! {
     /// Id of this broker, unique in the cluster.
     "node_id" node_id: u32 = 1, min 0, max 2_147_483_647;
-    /// Where Kafka clients connect (HOST:PORT). Loopback unless set.
+    /// Address for Kafka clients (HOST:PORT).
     "listen" listen: HostPort = loopback(9092);
-    /// What clients are told to connect to (HOST:PORT); default: the listen address.
+    /// Address that clients are told to connect to (HOST:PORT); default: listen.
     "advertise" advertise: Option<HostPort> = None;
-    /// What clients speak on that port: PLAINTEXT, SSL (TLS), SASL_SSL (TLS, and they log in) or SASL_PLAINTEXT (they log in).
+    /// Security protocol of that listener: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
     "listener.security.protocol" listener_security_protocol: SecurityProtocol = SecurityProtocol::Plaintext;
-    /// Several such ports, as in Kafka, in place of the three above: NAME://HOST:PORT, separated by commas. Without a host it is on
-    /// all addresses of the machine.
+    /// Several client listeners, instead of the three settings above: NAME://HOST:PORT, separated
+    /// by commas. An empty host means all addresses.
     "listeners" listeners: Addresses = Addresses::default();
-    /// What clients of each listener are told to connect to, as NAME://HOST:PORT; default: its own address, or the machine's name.
+    /// Address that the clients of each listener are told to connect to, as NAME://HOST:PORT;
+    /// default: the listener's address, or the host name.
     "advertised.listeners" advertised_listeners: Addresses = Addresses::default();
-    /// What clients speak on each listener: NAME:PROTOCOL, separated by commas. One that is called like a protocol needs no entry.
+    /// Security protocol of each listener: NAME:PROTOCOL, separated by commas. A listener that is
+    /// named after a protocol needs no entry.
     "listener.security.protocol.map" listener_security_protocol_map: Protocols = Protocols::default();
-    /// Listeners of Kafka's controllers, which are left out: the other brokers connect to peer_listen.
+    /// Names of Kafka's controller listeners. They do not serve clients; brokers connect to
+    /// peer_listen.
     "controller.listener.names" controller_listener_names: Names = Names::default();
     /// Keystore with the broker's private key and certificate chain: PEM, PKCS#12 or JKS. Reloaded when it changes. A listener can
     /// override each ssl setting as listener.name.NAME.ssl.keystore.location and so on.
@@ -192,7 +195,8 @@ settings! {
     /// SASL mechanisms that clients can use, separated by commas: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER. Default: all,
     /// but PLAIN and OAUTHBEARER only over TLS or loopback. For one listener: listener.name.NAME.sasl.enabled.mechanisms.
     "sasl.enabled.mechanisms" sasl_enabled_mechanisms: Names = Names::default();
-    /// File with the password of the user admin, who can always log in and adds the others; the same on all brokers.
+    /// File with the password of the superuser admin, who creates the other users. Required for
+    /// SASL. Use the same password on all brokers.
     "sasl.admin.password.file" sasl_admin_password_file: Option<String> = None;
     /// Where the public keys are (JWKS) that tokens of clients are signed with: https://HOST/PATH, read every hour, or file:///PATH,
     /// read again when it changes. With it and the next two, clients can log in by SASL OAUTHBEARER.
@@ -205,21 +209,24 @@ settings! {
     "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub".to_owned();
     /// The claim of a token that lists the roles of the user, for ACLs as Role:NAME; inside of another one: OUTER.INNER.
     "sasl.oauthbearer.roles.claim.name" sasl_oauthbearer_roles_claim_name: Option<String> = None;
-    /// Whether ACLs count: on, off (everybody may do everything) or audit (so they may, and the log says what would be denied);
-    /// default: on where clients log in or need a certificate.
+    /// ACL enforcement: on, off, or audit (allow every request, and log those that ACLs would
+    /// deny); default: on if a listener authenticates its clients.
     "authorizer" authorizer: Option<AuthorizerMode> = None;
-    /// Who may do everything, whatever ACLs say, besides admin: User:NAME, separated by semicolons.
+    /// Superusers besides admin, to whom ACLs do not apply: User:NAME, separated by semicolons.
     "super.users" super_users: Option<String> = None;
-    /// Whether everybody may do everything to what no ACL is about.
+    /// Whether all principals can access a resource that has no ACLs.
     "allow.everyone.if.no.acl.found" allow_everyone_if_no_acl_found: bool = false;
-    /// Whether logins, denials and changes are recorded in the topic __audit, which only brokers write; default: where the
-    /// authorizer is on or tried. The same on all brokers.
+    /// Whether authentications, denials and changes are recorded in the topic __audit, which only
+    /// brokers write; default: true if authorizer is on or audit. Set the same value on all
+    /// brokers.
     "audit.topic.enable" audit_topic_enable: Option<bool> = None;
-    /// What becomes of changes to the cluster that can't be recorded there: continue: they are made; reject: they are refused.
+    /// Handling of a cluster change that cannot be recorded in the audit log: continue (apply it)
+    /// or reject.
     "audit.failure.policy" audit_failure_policy: AuditFailurePolicy = AuditFailurePolicy::Continue;
-    /// Where the other brokers connect (HOST:PORT). Loopback unless set.
+    /// Address for connections from other brokers (HOST:PORT).
     "peer_listen" peer_listen: HostPort = loopback(9093);
-    /// What the other brokers are told to connect to (HOST:PORT); default: this broker's address in peers, else peer_listen.
+    /// Address that other brokers are told to connect to (HOST:PORT); default: this broker's
+    /// address in peers, or peer_listen.
     "peer_advertise" peer_advertise: Option<HostPort> = None;
     /// Keystore for inter-broker mTLS, which it enables: PEM, PKCS#12 or JKS. Reloaded when it changes. `drave cert broker` creates
     /// one.
@@ -236,199 +243,210 @@ settings! {
     "peer.ssl.crl.location" peer_ssl_crl_location: Option<String> = None;
     /// Whether plaintext connections between brokers are still allowed, during a rolling restart that enables inter-broker TLS.
     "peer.ssl.optional" peer_ssl_optional: bool = false;
-    /// Where /health, /metrics and the console are served (HOST:PORT). Loopback unless set.
+    /// Address for /health, /metrics and the console (HOST:PORT).
     "http_listen" http_listen: HostPort = loopback(9644);
-    /// What that speaks: PLAINTEXT, SSL (where clients need a certificate, so do users here), SASL_SSL (users log in by HTTP Basic) or
-    /// SASL_PLAINTEXT (only on this machine); default: as clients do where they prove who they are, else PLAINTEXT. Users need the
-    /// right to describe the cluster.
+    /// Security protocol of http_listen: PLAINTEXT, SSL (with client certificates if the client
+    /// listener requires them), SASL_SSL (HTTP Basic) or SASL_PLAINTEXT (HTTP Basic, local only);
+    /// default: the first client listener's if all of them authenticate, otherwise PLAINTEXT. Users
+    /// need Describe on the cluster.
     "http.security.protocol" http_security_protocol: Option<SecurityProtocol> = None;
-    /// Whether browsers see the cluster there: topics, records, groups, brokers. People see what ACLs allow them. By default on this
-    /// machine, and where they log in; never without a login where clients need one.
+    /// Whether the web console is served. ACLs apply to its users. By default it is enabled for
+    /// local and for authenticated users. It is never served without authentication if clients must
+    /// authenticate.
     "console.enable" console_enable: Option<bool> = None;
-    /// What people can change from the console: produce, topics, configs, offsets and moves, separated by commas. Where clients log
-    /// in, ACLs say who may.
+    /// Changes that the console permits: produce, topics, configs, offsets and moves, separated by
+    /// commas. ACLs still apply.
     "console.allow" console_allow: ConsoleChanges = ConsoleChanges::default();
-    /// Where the console finds the schemas (Avro, Protobuf, JSON) by which records were written: http://HOST:PORT or https://HOST of a
-    /// registry that speaks as Confluent's.
+    /// Confluent-compatible schema registry for decoding Avro, Protobuf and JSON records in the
+    /// console: http://HOST:PORT or https://HOST.
     "console.schema.registry.url" console_schema_registry_url: Option<String> = None;
-    /// File with NAME:PASSWORD for that registry.
+    /// File with NAME:PASSWORD for the schema registry.
     "console.schema.registry.user.info.file" console_schema_registry_user_info_file: Option<String> = None;
-    /// Names of this broker in the browsers of people who don't log in, separated by commas, besides localhost, the name of the
-    /// machine and what clients are told. Others are refused: a page elsewhere could have them lead here.
+    /// Host names under which unauthenticated users can open the console, separated by commas,
+    /// besides localhost, the machine's name and the advertised names. Other names are refused to
+    /// prevent DNS rebinding.
     "console.hosts" console_hosts: Option<String> = None;
-    /// The brokers that form the cluster, and where a new broker finds it; this one too. ID@HOST:PORT of each peer listener,
-    /// separated by commas; default: this broker alone. A formed cluster knows its brokers itself.
+    /// Initial brokers of the cluster, including this one: ID@HOST:PORT of each peer listener,
+    /// separated by commas; default: this broker alone. Used to form a cluster or to join one.
     "peers" peers: Peers = Peers(Vec::new());
-    /// Data directory; an empty one is formatted at the first start.
+    /// Data directory. An empty directory is formatted at the first start.
     "data" data: PathBuf = PathBuf::from("drave-data");
-    /// Bytes kept free on the disk of the data directory: below, producers are refused with an error that they retry;
-    /// default: 1 GiB, or a twentieth of the disk if that is less.
+    /// Free disk space below which producers get a retriable error; default: 1 GiB, or 5% of the
+    /// disk if that is less.
     "disk.reserve.bytes" disk_reserve_bytes: Option<u64> = None;
-    /// What becomes of a data directory that is damaged beyond healing, or older than what the other brokers know of it:
-    /// replace: if they have everything, it is set aside and they fill a new one, else the broker stops; stop: it stops.
+    /// Handling of a data directory that is corrupt beyond repair or outdated: replace (quarantine
+    /// it and copy the data from the other brokers if they have all of it, otherwise stop) or stop.
     "on.damage" on_damage: OnDamage = OnDamage::Replace;
     /// Time in which the scrubber reads all stored data from the disk once, to find and repair corruption. 0 disables it.
     "scrub.interval.ms" scrub_interval_ms: u64 = 604_800_000;
     /// Upper limit of the scrubber's read rate. A pass takes longer than `scrub.interval.ms` if this is too low.
     "scrub.io.max.bytes.per.second" scrub_io_max_bytes_per_second: u64 = 64 << 20, min 65_536;
-    /// Rack of this broker; replicas of a partition are spread over racks.
+    /// Rack of this broker. The replicas of a partition are spread across racks.
     "rack" rack: Option<String> = None;
     /// Whether a topic is created when a client first uses it.
     "auto.create.topics.enable" auto_create_topics_enable: bool = true;
     /// Whether topics can be deleted. Set the same value on all brokers.
     "delete.topic.enable" delete_topic_enable: bool = true;
-    /// Partitions of a topic that is created without saying how many.
+    /// Default number of partitions of a new topic.
     "num.partitions" num_partitions: u32 = 1, min 1;
-    /// Replicas of a topic that is created without saying how many; 0: three, or as many as there are brokers.
+    /// Default replication factor of a new topic. 0 means 3, or the number of brokers if that is
+    /// less.
     "default.replication.factor" default_replication_factor: u16 = 0;
-    /// Partitions of the whole cluster, beyond which no more are created: each costs memory on every broker that has a replica.
+    /// Maximum number of partitions in the cluster. Each partition uses memory on every broker with
+    /// a replica.
     "partitions_max" partitions_max: u32 = 20_000, min 1;
     /// Largest record batch accepted, unless the topic sets max.message.bytes. At most 57671680 (55 MiB).
     "message.max.bytes" message_max_bytes: u32 = 1_048_588;
-    /// Whether compressed batches are unpacked before they are accepted, to refuse what no consumer could read.
+    /// Whether compressed batches are decompressed and validated before they are accepted.
     "record.validation.enable" record_validation_enable: bool = true;
-    /// Coordinator groups that a new cluster is formed with; they hold consumer groups and their offsets.
+    /// Number of Raft groups that store consumer groups and their offsets. Applies when the cluster
+    /// is formed.
     "coordinator_groups" coordinator_groups: u32 = 8, min 1, max 1_000;
-    /// Largest request accepted from a client.
+    /// Maximum size of a client request.
     "socket.request.max.bytes" socket_request_max_bytes: u32 = 104_857_600, min 0, max 2_147_483_647;
-    /// Client connections accepted at the same time.
+    /// Maximum number of client connections.
     "max.connections" max_connections: u32 = 10_000, min 1;
-    /// Client connections accepted at the same time from one address.
+    /// Maximum number of client connections from one IP address.
     "max.connections.per.ip" max_connections_per_ip: u32 = 5_000, min 1;
-    /// A client connection is closed after being idle for this long.
+    /// Time after which an idle client connection is closed.
     "connections.max.idle.ms" connections_max_idle_ms: u64 = 600_000, min 1;
-    /// How long a login of a client counts, until it has to log in again on its connection; 0: as long as the connection.
+    /// Time after which a SASL client must reauthenticate. 0 disables reauthentication.
     "connections.max.reauth.ms" connections_max_reauth_ms: u64 = 0;
-    /// How long a delegation token can be used, however often it is renewed.
+    /// Maximum lifetime of a delegation token, including renewals.
     "delegation.token.max.lifetime.ms" delegation_token_max_lifetime_ms: u64 = 604_800_000, min 1;
-    /// How long a delegation token can be used until it is renewed.
+    /// Time after which a delegation token expires unless it is renewed.
     "delegation.token.expiry.time.ms" delegation_token_expiry_time_ms: u64 = 86_400_000, min 1;
-    /// Memory for records and requests: what is cached, queued and not yet sent. Partitions and clients take theirs on top;
-    /// default: a quarter of what the machine or the container has, at most 1 GiB.
+    /// Memory for cached and queued records, requests and responses. Partitions and connections use
+    /// additional memory. Default: 25% of the memory of the machine or container, at most 1 GiB.
     "memory.max.bytes" memory_max_bytes: Option<u64> = None;
-    /// Bytes of requests held at the same time; beyond it, sockets are not read; default: a quarter of memory.max.bytes.
+    /// Total size of the requests in progress, above which sockets are not read; default: 25% of
+    /// memory.max.bytes.
     "request_bytes_in_flight_max" request_bytes_in_flight_max: Option<u64> = None;
-    /// Bytes of recent records kept in memory for readers; default: a sixteenth of memory.max.bytes.
+    /// Size of the cache of recent records; default: 1/16 of memory.max.bytes.
     "tail_cache_bytes" tail_cache_bytes: Option<u64> = None;
-    /// A broker that is silent for this long is taken for dead.
+    /// Time without heartbeats after which a broker is considered down.
     "peer_dead_after_ms" peer_dead_after_ms: u64 = 1_000, min 100;
     /// A replica that has not reached the end of its leader's log for this long is out of sync.
     "replica.lag.time.max.ms" replica_lag_time_max_ms: u64 = 30_000, min 1;
-    /// Idempotent producers that a partition remembers to recognise what they repeat, some 200 bytes each; beyond it,
-    /// those that have been silent longest are forgotten. The same on all brokers.
+    /// Maximum number of idempotent producers tracked per partition, at about 200 bytes each. The
+    /// longest idle are evicted. Set the same value on all brokers.
     "producers_per_partition_max" producers_per_partition_max: u32 = PRODUCERS_MAX_DEFAULT, min 16;
-    /// Idempotent producers that all partitions led by this broker remember together; beyond it, the partitions that
-    /// remember most forget those that have been silent longest.
+    /// Maximum number of idempotent producers tracked by all partitions that this broker leads. The
+    /// partitions with the most producers evict their longest idle ones.
     "producers_max" producers_max: u32 = 1_000_000, min 16;
-    /// Pause between two looks at which records are older than their topic's retention.ms. Too many bytes are found at once.
+    /// Interval between checks of retention.ms. retention.bytes is enforced immediately.
     "log.retention.check.interval.ms" log_retention_check_interval_ms: u64 = 300_000;
-    /// Whether brokers even themselves out: partitions are moved when a broker has joined or is lost, or its disk fills up, as
-    /// `drave cluster balance` moves them; its --pause and --resume alter this.
+    /// Whether partitions are reassigned automatically when a broker joins, is lost or runs low on
+    /// disk space. `drave cluster balance --pause` and `--resume` change this setting.
     "balancer.enable" balancer_enable: bool = true => alterable;
-    /// How long after it has joined a broker gets its share.
+    /// Delay before the balancer moves replicas to a new broker.
     "balancer.new.broker.ms" balancer_new_broker_ms: u64 = 300_000 => alterable;
-    /// How long a broker is down until others get its replicas.
+    /// Time that a broker must be down before the balancer moves its replicas.
     "balancer.dead.broker.ms" balancer_dead_broker_ms: u64 = 900_000 => alterable;
     /// Disk usage (0 to 1) above which replicas are moved off the broker. No automatic
     /// reassignment, drain or rebalance fills a disk beyond it.
     "balancer.disk.max.load" balancer_disk_max_load: f64 = 0.8, min 0, max 1 => alterable;
-    /// Memory in which the keys of a compacted log are noted while it is cleaned, 32 bytes each; a log with more new records
-    /// is cleaned in several rounds.
+    /// Memory for the keys of logs that are being compacted, at 32 bytes per key. A log with more
+    /// keys is compacted in several rounds.
     "log.cleaner.dedupe.buffer.size" log_cleaner_dedupe_buffer_size: u64 = 128 << 20, min 1_048_576 => alterable;
-    /// Compacted logs that are cleaned at the same time, which share that memory and the bytes per second; more than 8 are as 8.
+    /// Number of logs that are compacted concurrently, sharing the buffer and the I/O limit. Values
+    /// above 8 count as 8.
     "log.cleaner.threads" log_cleaner_threads: u32 = 1, min 1 => alterable;
-    /// How many bytes a second are read and written together, on average, while compacted logs are cleaned.
+    /// Limit of the average rate at which compaction reads and writes.
     "log.cleaner.io.max.bytes.per.second" log_cleaner_io_max_bytes_per_second: f64 = f64::MAX, min 1 => alterable;
-    /// Pause between two looks at which compacted logs are due to be cleaned.
+    /// Interval between checks for logs that need compaction.
     "log.cleaner.backoff.ms" log_cleaner_backoff_ms: u64 = 15_000 => alterable;
-    /// How long an empty consumer group waits for more members before its first rebalance.
+    /// Time that an empty consumer group waits for more members before its first rebalance.
     "group.initial.rebalance.delay.ms" group_initial_rebalance_delay_ms: u32 = 3_000;
     /// Minimum session timeout that a member of a classic group can request.
     "group.min.session.timeout.ms" group_min_session_timeout_ms: u32 = 6_000, min 0, max 2_147_483_647;
     /// Maximum session timeout that a member of a classic group can request.
     "group.max.session.timeout.ms" group_max_session_timeout_ms: u32 = 1_800_000, min 1, max 2_147_483_647;
-    /// A member of a group with `group.protocol=consumer` that is silent for this long is removed.
+    /// Session timeout of groups with `group.protocol=consumer`.
     "group.consumer.session.timeout.ms" group_consumer_session_timeout_ms: u32 = 45_000, min 1;
-    /// The least that a group with `group.protocol=consumer` may have as `consumer.session.timeout.ms`.
+    /// Minimum of the group config `consumer.session.timeout.ms`.
     "group.consumer.min.session.timeout.ms" group_consumer_min_session_timeout_ms: u32 = 45_000;
-    /// The most that a group with `group.protocol=consumer` may have as `consumer.session.timeout.ms`.
+    /// Maximum of the group config `consumer.session.timeout.ms`.
     "group.consumer.max.session.timeout.ms" group_consumer_max_session_timeout_ms: u32 = 60_000;
-    /// How often members of such a group are told to send heartbeats.
+    /// Heartbeat interval of groups with `group.protocol=consumer`.
     "group.consumer.heartbeat.interval.ms" group_consumer_heartbeat_interval_ms: u32 = 5_000, min 1;
-    /// The least that a group with `group.protocol=consumer` may have as `consumer.heartbeat.interval.ms`.
+    /// Minimum of the group config `consumer.heartbeat.interval.ms`.
     "group.consumer.min.heartbeat.interval.ms" group_consumer_min_heartbeat_interval_ms: u32 = 5_000;
-    /// The most that a group with `group.protocol=consumer` may have as `consumer.heartbeat.interval.ms`.
+    /// Maximum of the group config `consumer.heartbeat.interval.ms`.
     "group.consumer.max.heartbeat.interval.ms" group_consumer_max_heartbeat_interval_ms: u32 = 15_000;
-    /// Whether a group with members of the classic protocol is converted when one with `group.protocol=consumer` joins:
-    /// upgrade, or disabled.
+    /// Whether a classic group is converted when a member with `group.protocol=consumer` joins:
+    /// upgrade or disabled.
     "group.consumer.migration.policy" group_consumer_migration_policy: MigrationPolicy = MigrationPolicy::Upgrade;
-    /// A member of a share group that is silent for this long is removed.
+    /// Session timeout of share groups.
     "group.share.session.timeout.ms" group_share_session_timeout_ms: u32 = 45_000, min 1;
-    /// The least that a share group may have as `share.session.timeout.ms`.
+    /// Minimum of the group config `share.session.timeout.ms`.
     "group.share.min.session.timeout.ms" group_share_min_session_timeout_ms: u32 = 45_000;
-    /// The most that a share group may have as `share.session.timeout.ms`.
+    /// Maximum of the group config `share.session.timeout.ms`.
     "group.share.max.session.timeout.ms" group_share_max_session_timeout_ms: u32 = 60_000;
-    /// How often members of share groups are told to send heartbeats.
+    /// Heartbeat interval of share groups.
     "group.share.heartbeat.interval.ms" group_share_heartbeat_interval_ms: u32 = 5_000, min 1;
-    /// The least that a share group may have as `share.heartbeat.interval.ms`.
+    /// Minimum of the group config `share.heartbeat.interval.ms`.
     "group.share.min.heartbeat.interval.ms" group_share_min_heartbeat_interval_ms: u32 = 5_000;
-    /// The most that a share group may have as `share.heartbeat.interval.ms`.
+    /// Maximum of the group config `share.heartbeat.interval.ms`.
     "group.share.max.heartbeat.interval.ms" group_share_max_heartbeat_interval_ms: u32 = 15_000;
-    /// Members of a share group.
+    /// Maximum number of members of a share group.
     "group.share.max.size" group_share_max_size: u32 = 200, min 1;
-    /// How long a member of a share group has a record to itself, until it has to be acknowledged.
+    /// Time for which a member of a share group holds the lock on an acquired record.
     "group.share.record.lock.duration.ms" group_share_record_lock_duration_ms: u32 = 30_000, min 1;
-    /// The least that a share group may have as `share.record.lock.duration.ms`.
+    /// Minimum of the group config `share.record.lock.duration.ms`.
     "group.share.min.record.lock.duration.ms" group_share_min_record_lock_duration_ms: u32 = 15_000;
-    /// The most that a share group may have as `share.record.lock.duration.ms`.
+    /// Maximum of the group config `share.record.lock.duration.ms`.
     "group.share.max.record.lock.duration.ms" group_share_max_record_lock_duration_ms: u32 = 60_000;
-    /// How often a record is delivered to a share group at most.
+    /// Maximum number of delivery attempts of a record to a share group.
     "group.share.delivery.count.limit" group_share_delivery_count_limit: u16 = 5, min 1;
-    /// The least that a share group may have as `share.delivery.count.limit`.
+    /// Minimum of the group config `share.delivery.count.limit`.
     "group.share.min.delivery.count.limit" group_share_min_delivery_count_limit: u16 = 2;
-    /// The most that a share group may have as `share.delivery.count.limit`.
+    /// Maximum of the group config `share.delivery.count.limit`.
     "group.share.max.delivery.count.limit" group_share_max_delivery_count_limit: u16 = 10;
-    /// Records of a partition that the members of a share group may have acquired at the same time.
+    /// Maximum number of records of a partition that a share group can have acquired.
     "group.share.partition.max.record.locks" group_share_partition_max_record_locks: u32 = 2_000, min 1;
-    /// The least that a share group may have as `share.partition.max.record.locks`.
+    /// Minimum of the group config `share.partition.max.record.locks`.
     "group.share.min.partition.max.record.locks" group_share_min_partition_max_record_locks: u32 = 100;
-    /// The most that a share group may have as `share.partition.max.record.locks`.
+    /// Maximum of the group config `share.partition.max.record.locks`.
     "group.share.max.partition.max.record.locks" group_share_max_partition_max_record_locks: u32 = 4_000;
-    /// How the names of topics begin that share groups may have as dead-letter queues; empty: as they like.
+    /// Required prefix of the names of dead-letter topics. An empty value allows any name.
     "errors.deadletterqueue.topic.name.prefix" errors_deadletterqueue_topic_name_prefix: String = "dlq.".to_owned();
-    /// Whether the topic of a share group's dead-letter queue is created when it is first needed.
+    /// Whether a share group's dead-letter topic is created when it is first needed.
     "errors.deadletterqueue.auto.create.topics.enable" errors_deadletterqueue_auto_create_topics_enable: bool = false;
-    /// A member of a streams group that is silent for this long is removed.
+    /// Session timeout of streams groups.
     "group.streams.session.timeout.ms" group_streams_session_timeout_ms: u32 = 45_000, min 1;
-    /// The least that a streams group may have as `streams.session.timeout.ms`.
+    /// Minimum of the group config `streams.session.timeout.ms`.
     "group.streams.min.session.timeout.ms" group_streams_min_session_timeout_ms: u32 = 45_000;
-    /// The most that a streams group may have as `streams.session.timeout.ms`.
+    /// Maximum of the group config `streams.session.timeout.ms`.
     "group.streams.max.session.timeout.ms" group_streams_max_session_timeout_ms: u32 = 60_000;
-    /// How often members of streams groups are told to send heartbeats.
+    /// Heartbeat interval of streams groups.
     "group.streams.heartbeat.interval.ms" group_streams_heartbeat_interval_ms: u32 = 5_000, min 1;
-    /// The least that a streams group may have as `streams.heartbeat.interval.ms`.
+    /// Minimum of the group config `streams.heartbeat.interval.ms`.
     "group.streams.min.heartbeat.interval.ms" group_streams_min_heartbeat_interval_ms: u32 = 5_000;
-    /// The most that a streams group may have as `streams.heartbeat.interval.ms`.
+    /// Maximum of the group config `streams.heartbeat.interval.ms`.
     "group.streams.max.heartbeat.interval.ms" group_streams_max_heartbeat_interval_ms: u32 = 15_000;
-    /// Members of a streams group.
+    /// Maximum number of members of a streams group.
     "group.streams.max.size" group_streams_max_size: u32 = 10_000, min 1;
-    /// How often members of streams groups are told to say how far they have the state of tasks.
+    /// Interval at which members of streams groups report their task offsets.
     "group.streams.task.offset.interval.ms" group_streams_task_offset_interval_ms: u32 = 60_000, min 1;
-    /// The least that a streams group may have as `streams.task.offset.interval.ms`.
+    /// Minimum of the group config `streams.task.offset.interval.ms`.
     "group.streams.min.task.offset.interval.ms" group_streams_min_task_offset_interval_ms: u32 = 15_000;
-    /// Copies of the state of each task of a streams group, on other instances than the one that has the task.
+    /// Number of standby replicas of each task of a streams group.
     "group.streams.num.standby.replicas" group_streams_num_standby_replicas: u16 = 0;
-    /// The most that a streams group may have as `streams.num.standby.replicas`.
+    /// Maximum of the group config `streams.num.standby.replicas`.
     "group.streams.max.standby.replicas" group_streams_max_standby_replicas: u16 = 2;
-    /// How long an empty streams group waits for more members before it assigns tasks.
+    /// Time that an empty streams group waits for more members before it assigns tasks.
     "group.streams.initial.rebalance.delay.ms" group_streams_initial_rebalance_delay_ms: u32 = 3_000;
-    /// How long offsets are kept of an empty consumer group, and of a topic that a group no longer subscribes to.
+    /// Retention of the offsets of an empty consumer group, and of a topic that a group no longer
+    /// subscribes to.
     "offsets.retention.minutes" offsets_retention_minutes: u32 = 10_080, min 1;
-    /// The longest time that a producer may ask for as its `transaction.timeout.ms`.
+    /// Maximum `transaction.timeout.ms` that a producer can request.
     "transaction.max.timeout.ms" transaction_max_timeout_ms: u32 = 900_000, min 1;
-    /// How long a transactional id that no producer uses is kept at least; longer while there is room, so that its producer can go on.
+    /// Minimum retention of an unused transactional id. It is kept longer while the coordinator has
+    /// capacity.
     "transactional.id.expiration.ms" transactional_id_expiration_ms: u64 = 604_800_000, min 1;
-    /// What is logged to standard error: error, warn, info, debug, trace, or a filter such as info,drave_raft=debug.
+    /// Log level: error, warn, info, debug, trace, or a filter such as info,drave_raft=debug. Logs
+    /// go to standard error.
     "log" log: String = "info,openraft=error".to_owned();
 }
 
