@@ -198,16 +198,30 @@ settings! {
     /// File with the password of the superuser admin, who creates the other users. Required for
     /// SASL. Use the same password on all brokers.
     "sasl.admin.password.file" sasl_admin_password_file: Option<String> = None;
-    /// Where the public keys are (JWKS) that tokens of clients are signed with: https://HOST/PATH, read every hour, or file:///PATH,
-    /// read again when it changes. With it and the next two, clients can log in by SASL OAUTHBEARER.
+    /// URL of the identity provider's public keys (JWKS): https://HOST/PATH or file:///PATH.
+    /// Enables SASL OAUTHBEARER.
     "sasl.oauthbearer.jwks.endpoint.url" sasl_oauthbearer_jwks_endpoint_url: Option<String> = None;
-    /// Who must have issued a token: its claim iss.
+    /// Interval at which the JWKS is fetched over HTTPS. It is also fetched when no cached key
+    /// verifies a token.
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms" sasl_oauthbearer_jwks_endpoint_refresh_ms: u64 = 3_600_000, min 1_000;
+    /// PEM file with the CAs that are trusted for the JWKS URL; default: the system's CAs.
+    "sasl.oauthbearer.jwks.endpoint.ssl.truststore.location" sasl_oauthbearer_jwks_endpoint_ssl_truststore_location: Option<String> = None;
+    /// The required value of a token's iss claim.
     "sasl.oauthbearer.expected.issuer" sasl_oauthbearer_expected_issuer: Option<String> = None;
-    /// Whom a token must be for: one of these, separated by commas, in its claim aud.
+    /// Comma-separated audiences, one of which must be in a token's aud claim.
     "sasl.oauthbearer.expected.audience" sasl_oauthbearer_expected_audience: Option<String> = None;
-    /// The claim of a token that is the user's name.
+    /// Whether sasl.oauthbearer.expected.issuer may be left unset, which accepts tokens with any
+    /// issuer or none.
+    "sasl.oauthbearer.allow.unverified.issuer" sasl_oauthbearer_allow_unverified_issuer: bool = false;
+    /// Whether sasl.oauthbearer.expected.audience may be left unset, which accepts tokens with any
+    /// audience or none.
+    "sasl.oauthbearer.allow.unverified.audience" sasl_oauthbearer_allow_unverified_audience: bool = false;
+    /// Tolerated difference between the clocks of the identity provider and the broker.
+    "sasl.oauthbearer.clock.skew.seconds" sasl_oauthbearer_clock_skew_seconds: u32 = 30;
+    /// The claim of a token that contains the user's name.
     "sasl.oauthbearer.sub.claim.name" sasl_oauthbearer_sub_claim_name: String = "sub".to_owned();
-    /// The claim of a token that lists the roles of the user, for ACLs as Role:NAME; inside of another one: OUTER.INNER.
+    /// The claim of a token that lists the user's roles, which ACLs name as Role:NAME; OUTER.INNER
+    /// for a nested claim.
     "sasl.oauthbearer.roles.claim.name" sasl_oauthbearer_roles_claim_name: Option<String> = None;
     /// ACL enforcement: on, off, or audit (allow every request, and log those that ACLs would
     /// deny); default: on if a listener authenticates its clients.
@@ -257,11 +271,13 @@ settings! {
     /// Changes that the console permits: produce, topics, configs, offsets and moves, separated by
     /// commas. ACLs still apply.
     "console.allow" console_allow: ConsoleChanges = ConsoleChanges::default();
-    /// Confluent-compatible schema registry for decoding Avro, Protobuf and JSON records in the
-    /// console: http://HOST:PORT or https://HOST.
+    /// URL of a Confluent-compatible schema registry, with which the console decodes Avro, Protobuf
+    /// and JSON Schema records.
     "console.schema.registry.url" console_schema_registry_url: Option<String> = None;
     /// File with NAME:PASSWORD for the schema registry.
     "console.schema.registry.user.info.file" console_schema_registry_user_info_file: Option<String> = None;
+    /// PEM file with the CAs that are trusted for the schema registry; default: the system's CAs.
+    "console.schema.registry.ssl.truststore.location" console_schema_registry_ssl_truststore_location: Option<String> = None;
     /// Host names under which unauthenticated users can open the console, separated by commas,
     /// besides localhost, the machine's name and the advertised names. Other names are refused to
     /// prevent DNS rebinding.

@@ -1,12 +1,13 @@
-//! Asks a web server that the broker's configuration names. Follows no redirects: they could lead anywhere.
+//! A minimal HTTP client for the servers that the broker's configuration names. It uses no proxy
+//! and follows no redirects, which could lead anywhere.
 
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use axum::body::{Body, to_bytes};
-use axum::http::header::{ACCEPT, AUTHORIZATION, HOST};
+use axum::http::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
 use axum::http::{HeaderValue, Request, StatusCode, Uri};
-use drave_tls::{Connector, Trust};
+use drave_tls::{Connector, Trust, Truststore};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,17 +22,23 @@ pub(crate) struct Site {
     uri: Uri,
     /// `None` without TLS.
     tls: Option<Connector>,
-    /// What says who asks.
+    /// The media types for the `Accept` header.
+    accept: &'static str,
+    /// The `Authorization` header.
     pub(crate) authorization: Option<HeaderValue>,
 }
 
 impl Site {
-    /// Whom the machine trusts is trusted.
-    pub(crate) fn new(uri: Uri) -> anyhow::Result<Site> {
-        Site::trusting(uri, Trust::system())
-    }
-
-    pub(crate) fn trusting(uri: Uri, trust: Trust) -> anyhow::Result<Site> {
+    /// `truststore` is a file that replaces the system's CAs.
+    pub(crate) fn new(
+        uri: Uri,
+        truststore: Option<&str>,
+        accept: &'static str,
+    ) -> anyhow::Result<Site> {
+        let trust = match truststore {
+            Some(file) => Trust::load(&Truststore::file(file), None)?,
+            None => Trust::system(),
+        };
         ensure!(uri.host().is_some(), "no host in {uri}");
         let tls = match uri.scheme_str() {
             Some("http") => None,
@@ -41,6 +48,7 @@ impl Site {
         Ok(Site {
             uri,
             tls,
+            accept,
             authorization: None,
         })
     }
@@ -53,7 +61,7 @@ impl Site {
     /// What is at a path below the address.
     pub(crate) async fn get(&self, below: &str) -> anyhow::Result<Vec<u8>> {
         let answer = tokio::time::timeout(ANSWER_MAX, self.ask(below)).await;
-        answer.context("no answer in time")?
+        answer.context("the request timed out")?
     }
 
     async fn ask(&self, below: &str) -> anyhow::Result<Vec<u8>> {
@@ -69,7 +77,9 @@ impl Site {
         };
         let mut request = Request::get(path)
             .header(HOST, authority.as_str())
-            .header(ACCEPT, "application/json")
+            .header(ACCEPT, self.accept)
+            // Some firewalls in front of identity providers refuse requests without one.
+            .header(USER_AGENT, "drave")
             .body(Body::empty())?;
         if let Some(authorization) = &self.authorization {
             let headers = request.headers_mut();
@@ -90,9 +100,11 @@ async fn send(
     let answer = async move {
         let answer = sender.send_request(request).await?;
         let status = answer.status();
-        ensure!(status == StatusCode::OK, "the answer is {status}");
+        ensure!(status == StatusCode::OK, "HTTP status {status}");
         let bytes = to_bytes(Body::new(answer.into_body()), BYTES_MAX).await;
-        Ok(bytes.context("the answer is cut off, or too large")?.into())
+        Ok(bytes
+            .context("the response is cut off or too large")?
+            .into())
     };
     // What goes wrong with the connection, the answer says too.
     let (answer, _) = tokio::join!(answer, connection);
@@ -103,8 +115,7 @@ async fn send(
 mod tests {
     use std::sync::Arc;
 
-    use drave_tls::{Secret, Source, Truststore};
-    use rcgen::{CertifiedKey, generate_simple_self_signed};
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
     use rustls::ServerConfig;
     use rustls::crypto::aws_lc_rs;
     use rustls::pki_types::PrivateKeyDer;
@@ -116,8 +127,13 @@ mod tests {
 
     /// Reads from a server that answers so.
     async fn read(answer: String) -> anyhow::Result<Vec<u8>> {
-        let CertifiedKey { cert, signing_key } =
-            generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.distinguished_name.push(DnType::CommonName, "CA");
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+        let signing_key = KeyPair::generate().unwrap();
+        let cert = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        let cert = cert.signed_by(&signing_key, &ca).unwrap();
         let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
         let provider = Arc::new(aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
@@ -137,17 +153,15 @@ mod tests {
             assert!(
                 request[..bytes].starts_with(b"GET /keys?for=kafka HTTP/1.1\r\nhost: localhost")
             );
+            assert!(String::from_utf8_lossy(&request).contains("\r\naccept: a/b\r\n"));
             // The client may have heard enough.
             drop(stream.write_all(answer.as_bytes()).await);
             drop(stream.shutdown().await);
         });
-        let truststore = Truststore {
-            source: Source::Inline("trusted", Secret::new(cert.pem())),
-            password: None,
-        };
-        let roots = Trust::load(&truststore, None).unwrap();
+        let truststore = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&truststore, ca.pem()).unwrap();
         let uri = format!("https://localhost:{port}/keys?for=kafka");
-        let site = Site::trusting(uri.parse().unwrap(), roots).unwrap();
+        let site = Site::new(uri.parse().unwrap(), truststore.path().to_str(), "a/b").unwrap();
         let read = site.read().await;
         serving.await.unwrap();
         read

@@ -38,18 +38,30 @@ impl Config {
                     .to_owned(),
             );
         }
-        let for_tokens = [
-            &self.sasl_oauthbearer_jwks_endpoint_url,
-            &self.sasl_oauthbearer_expected_issuer,
-            &self.sasl_oauthbearer_expected_audience,
-        ];
-        let given = for_tokens.iter().filter(|it| it.is_some()).count();
-        if given != 0 && given != for_tokens.len() {
-            problems.push(
-                "OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.issuer and \
-                 sasl.oauthbearer.expected.audience"
-                    .to_owned(),
-            );
+        let has_keys = self.sasl_oauthbearer_jwks_endpoint_url.is_some();
+        for (claim, expected, is_optional) in [
+            (
+                "issuer",
+                &self.sasl_oauthbearer_expected_issuer,
+                self.sasl_oauthbearer_allow_unverified_issuer,
+            ),
+            (
+                "audience",
+                &self.sasl_oauthbearer_expected_audience,
+                self.sasl_oauthbearer_allow_unverified_audience,
+            ),
+        ] {
+            if expected.is_some() && !has_keys {
+                problems.push(format!(
+                    "OAUTHBEARER needs sasl.oauthbearer.jwks.endpoint.url to verify the {claim}"
+                ));
+            }
+            if expected.is_none() && has_keys && !is_optional {
+                problems.push(format!(
+                    "OAUTHBEARER needs sasl.oauthbearer.expected.{claim}; to accept tokens with any \
+                     {claim}, set sasl.oauthbearer.allow.unverified.{claim} = true"
+                ));
+            }
         }
     }
 
@@ -259,6 +271,9 @@ mod tests {
             assert!(refused(&half.concat()).contains("OAUTHBEARER needs"));
         }
         load(None, &[keys, issuer, audience].concat()).unwrap();
+        let any_audience = ["--sasl-oauthbearer-allow-unverified-audience", "true"];
+        load(None, &[keys, issuer, any_audience].concat()).unwrap();
+        assert!(refused(&[keys, audience, any_audience].concat()).contains("expected.issuer"));
     }
 
     #[test]

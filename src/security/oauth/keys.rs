@@ -1,137 +1,177 @@
-//! The public keys of an identity provider (JWKS, RFC 7517), which it replaces from time to time. Those that are known stay until
-//! others could be read.
+//! The cached key set of an identity provider (JWKS, RFC 7517).
+//!
+//! The set is fetched periodically, and when no cached key verifies a token. Any client can cause
+//! the latter, so only one fetch runs at a time and fetches are [`FETCH_PAUSE`] apart. A failed fetch
+//! keeps the cached keys. A successful one replaces them, even with none.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use arc_swap::ArcSwap;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::ALGORITHMS;
+use super::key::{Key, Unusable};
 use super::source::Source;
+use super::token::{Refused, Token};
+use crate::config::Config;
 use crate::security::files;
+use crate::{log_message_rate, text};
 
-/// Between two times that they are read from an address.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
-/// Between two times that an unknown key makes the broker read them again.
-const MISS_INTERVAL: Duration = Duration::from_secs(60);
+/// The minimum time from the end of one fetch that a token caused to the start of the next.
+pub(super) const FETCH_PAUSE: Duration = Duration::from_secs(1);
+/// A failed periodic fetch is retried after this time, so that a withdrawn key does not linger.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+/// Bounds the CPU time that one token can cost when it matches many keys.
+const VERIFICATIONS_MAX: usize = 16;
 
-/// By id.
-type Known = HashMap<String, Arc<Key>>;
+#[derive(Default, PartialEq, Eq)]
+struct KeySet {
+    keys: Vec<Key>,
+    /// The `kid` of each key that cannot be used, with the reason.
+    skipped: Vec<(String, Unusable)>,
+}
 
-pub(super) struct Key {
-    pub(super) public: DecodingKey,
-    /// The only one that the key is for, if it says so.
-    pub(super) algorithm: Option<Algorithm>,
+impl KeySet {
+    fn parse(json: &[u8]) -> anyhow::Result<KeySet> {
+        #[derive(Deserialize)]
+        struct Jwks {
+            keys: Vec<Value>,
+        }
+        let jwks: Jwks = serde_json::from_slice(&text::to_utf8(json))
+            .context("not a JWKS: use the jwks_uri of the provider's OpenID configuration")?;
+        let mut set = KeySet::default();
+        for jwk in &jwks.keys {
+            match Key::parse(jwk) {
+                Ok(key) => set.keys.push(key),
+                Err(reason) => set.skipped.push((jwk["kid"].to_string(), reason)),
+            }
+        }
+        Ok(set)
+    }
+
+    fn verify(&self, token: &Token<'_>) -> Result<(), Refused> {
+        let selected = || self.keys.iter().filter(|key| token.key.selects(&key.name));
+        let allowed = || selected().filter(|key| key.allows(token));
+        selected().next().ok_or(Refused::UnknownKey)?;
+        allowed().next().ok_or(Refused::Algorithm)?;
+        let is_signed = (allowed().take(VERIFICATIONS_MAX)).any(|key| key.has_signed(token));
+        is_signed.then_some(()).ok_or(Refused::Signature)
+    }
 }
 
 pub(super) struct Keys {
     url: String,
     source: Source,
-    known: ArcSwap<Known>,
-    /// When an unknown key was looked for.
-    missed_at: Mutex<Option<Instant>>,
+    refresh_interval: Duration,
+    cached: ArcSwap<KeySet>,
+    /// When a token may cause the next fetch. Locked during every fetch.
+    pub(super) next_fetch: Arc<Mutex<Instant>>,
 }
 
 impl Keys {
-    pub(super) async fn load(url: &str) -> anyhow::Result<Arc<Keys>> {
-        let source = Source::of(url).context("sasl.oauthbearer.jwks.endpoint.url")?;
+    pub(super) async fn load(url: &str, config: &Config) -> anyhow::Result<Arc<Keys>> {
+        let truststore = &config.sasl_oauthbearer_jwks_endpoint_ssl_truststore_location;
+        let source = Source::of(url, truststore.as_deref());
+        let refresh_ms = config.sasl_oauthbearer_jwks_endpoint_refresh_ms;
         let keys = Keys {
             url: url.to_owned(),
-            source,
-            known: ArcSwap::default(),
-            missed_at: Mutex::default(),
+            source: source.context("sasl.oauthbearer.jwks.endpoint.url")?,
+            refresh_interval: Duration::from_millis(refresh_ms),
+            cached: ArcSwap::default(),
+            next_fetch: Arc::new(Mutex::new(Instant::now())),
         };
-        match keys.read().await {
-            Ok(known) => keys.known.store(Arc::new(known)),
-            Err(error) if matches!(keys.source, Source::File(_)) => return Err(error),
-            // The broker has other clients too, and asks again when a token comes.
-            Err(error) => warn!("no token can be checked yet: {error:#}"),
+        match (keys.fetch().await, &keys.source) {
+            (Err(error), Source::File(_)) => return Err(error),
+            (Ok(()), Source::File(_)) if keys.cached.load().keys.is_empty() => {
+                bail!("{url} has no public key that can verify a token")
+            }
+            // The broker has other clients too, and fetches again when a token arrives.
+            (Err(error), Source::Https(_)) => warn!("no token can be verified yet: {error:#}"),
+            (Ok(()), _) => {}
         }
         Ok(Arc::new(keys))
     }
 
-    /// Finds a key. An unknown one may be new, so that they are read again, but not each time that somebody makes one up.
-    pub(super) async fn find(&self, id: &str) -> Option<Arc<Key>> {
-        let known = || self.known.load().get(id).cloned();
-        if let Some(key) = known() {
-            return Some(key);
+    /// Verifies a token's signature. A failure may mean that the provider has rotated its keys,
+    /// with or without a new `kid`.
+    pub(super) async fn verify(self: &Arc<Self>, token: &Token<'_>) -> Result<(), Refused> {
+        let tried = self.cached.load_full();
+        let Err(refused) = tried.verify(token) else {
+            return Ok(());
+        };
+        let next_fetch = self.next_fetch.clone().lock_owned().await;
+        if Instant::now() >= *next_fetch {
+            // In its own task, so that a client cannot cancel the fetch by disconnecting.
+            drop(tokio::spawn(self.clone().refresh_on_demand(next_fetch)).await);
+        } else {
+            drop(next_fetch);
         }
-        let mut missed_at = self.missed_at.lock().await;
-        if missed_at.is_none_or(|then| then.elapsed() >= MISS_INTERVAL) {
-            self.renew().await;
-            *missed_at = Some(Instant::now());
+        let cached = self.cached.load_full();
+        if Arc::ptr_eq(&cached, &tried) {
+            return Err(refused);
         }
-        known()
+        cached.verify(token)
     }
 
-    /// Reads them again whenever the file changes, or every hour.
+    /// Refreshes the keys whenever their file changes, or periodically.
     pub(super) async fn watch(self: Arc<Self>) {
         let Source::File(file) = &self.source else {
             loop {
-                tokio::time::sleep(RENEWAL_INTERVAL).await;
-                self.renew().await;
+                tokio::time::sleep(self.refresh_interval).await;
+                while !self.refresh().await {
+                    tokio::time::sleep(RETRY_PAUSE.min(self.refresh_interval)).await;
+                }
             }
         };
         let (files, runtime) = (vec![file.clone()], Handle::current());
-        let reread = move || runtime.block_on(self.renew());
+        let reread = move || _ = runtime.block_on(self.refresh());
         files::follow(files, files::CHECK_INTERVAL, reread).await;
     }
 
-    pub(super) async fn renew(&self) {
-        match self.read().await {
-            Ok(known) => {
-                info!(
-                    keys = known.len(),
-                    "read the keys that tokens are signed with"
-                );
-                self.known.store(Arc::new(known));
-            }
-            Err(error) => warn!("the old keys still count for tokens: {error:#}"),
+    /// Returns whether the fetch succeeded.
+    pub(super) async fn refresh(&self) -> bool {
+        let _fetching = self.next_fetch.lock().await;
+        self.fetch().await.inspect_err(log_failure).is_ok()
+    }
+
+    async fn refresh_on_demand(self: Arc<Self>, mut next_fetch: OwnedMutexGuard<Instant>) {
+        if let Err(error) = self.fetch().await {
+            log_failure(&error);
         }
+        *next_fetch = Instant::now() + FETCH_PAUSE;
     }
 
-    async fn read(&self) -> anyhow::Result<Known> {
-        let json = self.source.read().await;
-        let known = json.and_then(|json| parse(&json));
-        known.with_context(|| self.url.clone())
+    async fn fetch(&self) -> anyhow::Result<()> {
+        let set = (self.source.read().await).and_then(|json| KeySet::parse(&json));
+        let set = set.with_context(|| self.url.clone())?;
+        if set.keys.is_empty() && log_message_rate::pass("JWKS empty").is_some() {
+            warn!(
+                url = self.url,
+                "the JWKS has no usable key, so every token is refused"
+            );
+        }
+        if set != **self.cached.load() {
+            for (kid, reason) in set.skipped.iter().filter(|it| it.1 != Unusable::Purpose) {
+                warn!(%kid, %reason, "skipped a key of the JWKS");
+            }
+            info!(keys = set.keys.len(), "loaded the JWKS");
+            self.cached.store(Arc::new(set));
+        }
+        Ok(())
     }
 }
 
-/// Reads those that tokens can be signed with. There may be others.
-fn parse(json: &[u8]) -> anyhow::Result<Known> {
-    #[derive(Deserialize)]
-    struct Set {
-        keys: Vec<Value>,
+fn log_failure(error: &anyhow::Error) {
+    if let Some(suppressed) = log_message_rate::pass("JWKS refresh failed") {
+        warn!(
+            suppressed,
+            "cannot refresh the JWKS, keeping the cached keys: {error:#}"
+        );
     }
-    let set: Set = serde_json::from_slice(json).context("no set of keys (JWKS)")?;
-    let known: Known = set.keys.into_iter().filter_map(key).collect();
-    if known.is_empty() {
-        bail!("no public key with an id (kid) that tokens could be signed with");
-    }
-    Ok(known)
-}
-
-fn key(json: Value) -> Option<(String, Arc<Key>)> {
-    let jwk: Jwk = serde_json::from_value(json).ok()?;
-    let is_for_encryption = jwk.common.public_key_use == Some(PublicKeyUse::Encryption);
-    let algorithm = match jwk.common.key_algorithm {
-        Some(named) => Some(named.to_string().parse().ok()?),
-        None => None,
-    };
-    let is_allowed = algorithm.is_none_or(|algorithm| ALGORITHMS.contains(&algorithm));
-    let public = DecodingKey::from_jwk(&jwk).ok()?;
-    let id = jwk
-        .common
-        .key_id
-        .filter(|_| is_allowed && !is_for_encryption)?;
-    Some((id, Arc::new(Key { public, algorithm })))
 }

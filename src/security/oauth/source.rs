@@ -1,4 +1,4 @@
-//! Where the public keys of an identity provider are published: a file, or an address that speaks HTTPS.
+//! Where an identity provider publishes its public keys: a file or an HTTPS URL.
 
 use std::path::PathBuf;
 
@@ -7,21 +7,30 @@ use axum::http::Uri;
 
 use crate::web::Site;
 
+/// Kubernetes serves only the first type, most other providers only the second.
+const MEDIA_TYPES: &str = "application/jwk-set+json, application/json";
+
 pub(super) enum Source {
     File(PathBuf),
     Https(Site),
 }
 
 impl Source {
-    pub(super) fn of(url: &str) -> anyhow::Result<Source> {
-        if let Some(file) = url.strip_prefix("file://").filter(|it| it.starts_with('/')) {
+    /// `truststore` replaces the system's CAs.
+    pub(super) fn of(url: &str, truststore: Option<&str>) -> anyhow::Result<Source> {
+        // Java also writes `file:/PATH`.
+        let file = url.strip_prefix("file://").or(url.strip_prefix("file:"));
+        if let Some(file) = file.filter(|it| it.starts_with('/')) {
             return Ok(Source::File(file.into()));
         }
         let uri: Option<Uri> = url.parse().ok();
         let Some(uri) = uri.filter(|it| it.scheme_str() == Some("https")) else {
-            bail!("file:///PATH or https://HOST/PATH is expected, not {url}");
+            bail!(
+                "expected https://HOST/PATH or file:///PATH, not {url} \
+                 (keys that are fetched without TLS could be forged)"
+            );
         };
-        Site::new(uri).map(Source::Https)
+        Site::new(uri, truststore, MEDIA_TYPES).map(Source::Https)
     }
 
     pub(super) async fn read(&self) -> anyhow::Result<Vec<u8>> {
@@ -37,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_a_file_or_encrypted() {
-        assert!(matches!(Source::of("file:///keys"), Ok(Source::File(file)) if *file == *"/keys"));
-        assert!(matches!(
-            Source::of("https://id.example/keys"),
-            Ok(Source::Https(_))
-        ));
+    fn a_source_is_a_file_or_uses_tls() {
+        for url in ["file:///keys", "file:/keys"] {
+            assert!(matches!(Source::of(url, None), Ok(Source::File(file)) if *file == *"/keys"));
+        }
+        let https = Source::of("https://id.example/keys", None);
+        assert!(matches!(https, Ok(Source::Https(_))));
         for bad in [
             "http://id.example/keys",
             "file://keys",
@@ -50,7 +59,7 @@ mod tests {
             "https://",
             "",
         ] {
-            assert!(Source::of(bad).is_err(), "{bad}");
+            assert!(Source::of(bad, None).is_err(), "{bad}");
         }
     }
 }
