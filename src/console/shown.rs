@@ -40,11 +40,14 @@ pub(super) struct Contents<'a> {
 impl<'a> Contents<'a> {
     /// Only where a thread may wait.
     pub(super) fn of(record: &'a Record, schemas: &Schemas) -> Contents<'a> {
-        let read = |bytes: &Option<Bytes>| schemas.read(bytes.as_ref()?);
+        let read = |header_name: &str, bytes: &Option<Bytes>| {
+            let header = record.headers.iter().rfind(|(name, _)| name == header_name);
+            schemas.read(header.and_then(|(_, id)| id.as_deref()), bytes.as_ref()?)
+        };
         Contents {
             record,
-            key: read(&record.key),
-            value: read(&record.value),
+            key: read("__key_schema_id", &record.key),
+            value: read("__value_schema_id", &record.value),
         }
     }
 

@@ -57,8 +57,8 @@ function Value({ content }) {
   return html`<span class=${isReadable(content) ? '' : 'hex'}>${text(content)}</span>`;
 }
 
-/** By which schema something was written, and why it can't be shown. */
-const bySchema = (schema) => schema && `, schema ${schema.id}${schema.problem ? `: ${schema.problem}` : ''}`;
+/** The schema of a key or value, and why decoding failed. */
+const bySchema = (schema) => schema && `, schema ${schema.id ?? schema.guid ?? 'unknown'}${schema.problem ? `: ${schema.problem}` : ''}`;
 
 function Details({ topic, record }) {
   const [whole, setWhole] = useState(record);

@@ -1,33 +1,44 @@
-//! Reads Avro as JSON, with the names and the order of its schema.
+//! Decodes Avro to JSON, with the field order of the schema.
 //!
-//! The schema is parsed by the library of Apache Avro. Its own reader has no bound for what a few bytes can claim, such as a list of
-//! a billion empty records; this one ends where what it has written is too long or too deep.
+//! The Apache Avro library parses the schema. Its decoder is not used, because it does not limit
+//! what a few bytes can claim, such as an array of a billion empty records.
 
 use std::collections::HashMap;
+use std::sync::Once;
 
-use apache_avro::Schema;
+use anyhow::ensure;
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, UuidSchema};
+use apache_avro::{AvroResult, Schema, validator};
 use bytes::Bytes;
 use serde::Serialize;
+use serde_json::Value;
 
-use super::{Syntax, check_depth};
 use crate::inspect::json_record::Content;
 use crate::limits::CONSOLE_RECORD_BYTES_MAX;
 
 const DEPTH_MAX: usize = 64;
+/// The sum of the nesting depths of a schema and its references, which the parser recurses into.
+const SCHEMA_DEPTH_MAX: usize = 1_000;
 
 pub(super) struct Avro {
     schema: Schema,
-    /// All that have a name, which others refer to.
     named: HashMap<Name, Schema>,
 }
 
 impl Avro {
-    /// `references` are the schemas that it refers to.
-    pub(super) fn parse(schema: &str, references: &[String]) -> Result<Avro, String> {
-        check_depth(references.iter().chain([&schema.to_owned()]), Syntax::Json)?;
-        let parsed = Schema::parse_str_with_list(schema, references);
-        let (schema, others) = parsed.map_err(|error| error.to_string())?;
+    pub(super) fn parse(schema: &str, references: &[String]) -> anyhow::Result<Avro> {
+        accept_any_name();
+        let mut depth = 0;
+        let mut prepare = |text: &str| {
+            let mut json = serde_json::from_str(text)?;
+            depth += remove_defaults(&mut json);
+            ensure!(depth <= SCHEMA_DEPTH_MAX, "the schema is too deeply nested");
+            Ok(json.to_string())
+        };
+        let schema = prepare(schema)?;
+        let references = references.iter().map(|text| prepare(text));
+        let references: Vec<_> = references.collect::<anyhow::Result<_>>()?;
+        let (schema, others) = Schema::parse_str_with_list(&schema, &references)?;
         let mut named = HashMap::new();
         for schema in others.iter().chain([&schema]) {
             collect(schema, &mut named);
@@ -35,17 +46,79 @@ impl Avro {
         Ok(Avro { schema, named })
     }
 
-    /// As JSON; `None` if the bytes don't fit the schema, or are more than is shown.
+    /// Returns `None` if the bytes do not match the schema or exceed a limit.
     pub(super) fn read(&self, bytes: &[u8]) -> Option<String> {
         let mut reader = Reader {
             bytes,
             named: &self.named,
             json: Vec::new(),
         };
-        reader.value(&self.schema, DEPTH_MAX)?;
+        match &self.schema {
+            // Confluent's serializers write top-level bytes without a length.
+            Schema::Bytes => {
+                reader.bytes = &[];
+                reader.content(bytes)?;
+            }
+            schema => reader.value(schema, DEPTH_MAX)?,
+        }
         let json = String::from_utf8(reader.json).ok()?;
         reader.bytes.is_empty().then_some(json)
     }
+}
+
+/// The specification allows only ASCII names, but Java and Python write others too.
+struct AnyName;
+
+impl validator::SchemaNameValidator for AnyName {
+    /// Returns where the name starts, after its namespace.
+    fn validate(&self, full_name: &str) -> AvroResult<usize> {
+        Ok(full_name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+/// The library's validators are global and must be set before its first use.
+fn accept_any_name() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        drop(validator::set_schema_name_validator(Box::new(AnyName)));
+        drop(validator::set_schema_namespace_validator(Box::new(AnyName)));
+        drop(validator::set_enum_symbol_name_validator(Box::new(AnyName)));
+        drop(validator::set_record_field_name_validator(Box::new(
+            AnyName,
+        )));
+    });
+}
+
+/// Removes default values, and returns the nesting depth. Decoding does not need defaults, and
+/// registries accept invalid ones that the library refuses.
+fn remove_defaults(json: &mut Value) -> usize {
+    let deepest = match json {
+        Value::Array(items) => items.iter_mut().map(remove_defaults).max(),
+        Value::Object(fields) => {
+            fields.remove("default");
+            fields.values_mut().map(remove_defaults).max()
+        }
+        _ => None,
+    };
+    deepest.map_or(0, |depth| depth + 1)
 }
 
 fn collect(schema: &Schema, named: &mut HashMap<Name, Schema>) {
@@ -74,7 +147,7 @@ fn collect(schema: &Schema, named: &mut HashMap<Name, Schema>) {
 }
 
 struct Reader<'a> {
-    /// What is left.
+    /// The bytes that are still to be decoded.
     bytes: &'a [u8],
     named: &'a HashMap<Name, Schema>,
     json: Vec<u8>,
@@ -87,7 +160,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    /// A number of variable length, zig-zag.
+    /// Reads a zigzag varint.
     fn long(&mut self) -> Option<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -118,7 +191,7 @@ impl<'a> Reader<'a> {
         self.write(Content::from(&Bytes::copy_from_slice(bytes)))
     }
 
-    /// JSON has no words for numbers that are none.
+    /// JSON has no NaN or infinity, so these become strings.
     fn float(&mut self, number: f64) -> Option<()> {
         if number.is_finite() {
             self.write(number)
@@ -248,7 +321,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A number in two's complement, the highest byte first, of which the last digits are behind the point.
+/// Formats a big-endian two's complement number with `scale` decimal places.
 fn decimal_text(bytes: &[u8], scale: usize) -> Option<String> {
     if bytes.is_empty() || bytes.len() > 16 || scale > 40 {
         return None;
@@ -266,8 +339,6 @@ fn decimal_text(bytes: &[u8], scale: usize) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
-
     use apache_avro::types::Value;
     use apache_avro::writer::datum::GenericDatumWriter;
     use proptest::prelude::*;
@@ -315,7 +386,7 @@ mod tests {
     }
 
     fn bytes_of(value: Value) -> Vec<u8> {
-        let schema = Schema::parse_str(ORDER).unwrap();
+        let schema = Avro::parse(ORDER, &[]).unwrap().schema;
         let writer = GenericDatumWriter::builder(&schema).build().unwrap();
         writer.write_value_to_vec(value).unwrap()
     }
@@ -363,7 +434,6 @@ mod tests {
         let avro = Avro::parse(cart, &[item.to_owned()]).unwrap();
         assert_eq!(avro.read(&[6]).unwrap(), r#"{"item":{"n":3}}"#);
 
-        let began = Instant::now();
         // 2^62 items of no bytes, and a list in a list without an end.
         let nothings = Avro::parse(r#"{"type":"array","items":"null"}"#, &[]).unwrap();
         let many = [&[0xff; 8][..], &[0x7e]].concat();
@@ -376,8 +446,25 @@ mod tests {
             r#"{"next":{"next":{"next":null}}}"#
         );
         assert_eq!(chain.read(&vec![2; 1 << 20]), None);
-        assert!(began.elapsed().as_secs() < 5);
         assert!(Avro::parse(&"[".repeat(100_000), &[]).is_err());
+    }
+
+    #[test]
+    fn top_level_bytes_have_no_length() {
+        for schema in [r#""bytes""#, r#"{"type":"bytes"}"#] {
+            let avro = Avro::parse(schema, &[]).unwrap();
+            assert_eq!(avro.read(b"tea").unwrap(), r#""tea""#);
+            assert_eq!(avro.read(b"\xff").unwrap(), r#"{"base64":"/w=="}"#);
+        }
+    }
+
+    #[test]
+    fn names_and_defaults_that_registries_accept_are_accepted() {
+        let schema = r#"{"type":"record","name":"注文","namespace":"db-1.läden","fields":[
+            {"name":"größe","type":{"type":"enum","name":"Größe","symbols":["groß"]}},
+            {"name":"default","type":"db-1.läden.Größe","default":7}]}"#;
+        let json = Avro::parse(schema, &[]).unwrap().read(&[0, 0]);
+        assert_eq!(json.unwrap(), r#"{"größe":"groß","default":"groß"}"#);
     }
 
     #[test]

@@ -1,160 +1,222 @@
-//! Schemas of a registry that speaks as Confluent's does (Apicurio, Karapace and Redpanda do, too).
+//! A cached client for the REST API of Confluent Schema Registry, which Apicurio, Karapace and
+//! Redpanda implement too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use axum::http::{HeaderValue, Uri};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use drave_storage::Unpoisoned;
 use serde::Deserialize;
+use tokio::sync::oneshot;
 
 use super::Schema;
 use super::avro::Avro;
+use super::id::SchemaId;
 use super::protobuf::Protobuf;
+use crate::config::Config;
 use crate::limits::CONSOLE_SCHEMAS_MAX;
 use crate::text;
 use crate::web::Site;
 
-/// A schema never changes, but one that could not be had may come.
-const FAILED_FOR: Duration = Duration::from_secs(30);
-/// Any bytes can look as if they had a schema: so many unknown ones are looked up within [`FAILED_FOR`].
+const MEDIA_TYPES: &str = "application/vnd.schemaregistry.v1+json, application/json";
+/// How long a failure is cached. A schema never changes, so it is cached until it is evicted.
+const FAILURE_TTL: Duration = Duration::from_secs(30);
+/// Any bytes can look like a schema id, so lookups per [`FAILURE_TTL`] are limited.
 const LOOKUPS_MAX: usize = 100;
 const REFERENCES_MAX: usize = 100;
-/// For a schema with all that it refers to.
-const LOAD_MAX: Duration = Duration::from_secs(5);
-
-type Found = Result<Arc<Schema>, String>;
+/// For a schema and all its references.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The parsers recurse, within limits that `avro` and `protobuf` check first.
+const PARSER_STACK_BYTES: usize = 64 << 20;
 
 pub(super) struct Registry {
     site: Site,
-    known: Mutex<Known>,
+    cache: Mutex<Cache>,
 }
 
 #[derive(Default)]
-struct Known {
-    schemas: HashMap<u32, (Found, Instant)>,
+struct Cache {
+    schemas: HashMap<SchemaId, Arc<Schema>>,
+    failures: HashMap<SchemaId, String>,
     lookups: usize,
+    /// Whether a lookup has timed out, so that a page of records does not wait for each schema.
+    is_unresponsive: bool,
+    /// When everything but `schemas` was last reset.
     since: Option<Instant>,
 }
 
-/// What the registry says of a schema.
+impl Cache {
+    /// Returns `None` if the caller may look the schema up.
+    fn get(&mut self, id: SchemaId) -> anyhow::Result<Option<Arc<Schema>>> {
+        if let Some(schema) = self.schemas.get(&id) {
+            return Ok(Some(schema.clone()));
+        }
+        if self
+            .since
+            .is_none_or(|since| since.elapsed() >= FAILURE_TTL)
+        {
+            *self = Cache {
+                schemas: std::mem::take(&mut self.schemas),
+                since: Some(Instant::now()),
+                ..Cache::default()
+            };
+        }
+        if let Some(failure) = self.failures.get(&id) {
+            bail!("{failure}");
+        }
+        ensure!(
+            !self.is_unresponsive,
+            "the schema registry does not respond"
+        );
+        ensure!(
+            self.lookups < LOOKUPS_MAX,
+            "too many schema lookups: try again in 30 seconds"
+        );
+        self.lookups += 1;
+        Ok(None)
+    }
+}
+
+/// The registry's description of a schema.
 #[derive(Deserialize)]
-struct Described {
+struct Description {
     schema: String,
-    #[serde(rename = "schemaType", default)]
+    #[serde(rename = "schemaType")]
     kind: Option<String>,
-    #[serde(default)]
-    references: Vec<Reference>,
+    references: Option<Vec<Reference>>,
 }
 
 #[derive(Deserialize)]
 struct Reference {
-    /// Under which the schema refers to it.
+    /// The name under which the schema imports it.
     name: String,
     subject: String,
     version: i32,
 }
 
 impl Registry {
-    /// `user` is a file with NAME:PASSWORD.
-    pub(super) fn at(url: &str, user: Option<&str>) -> anyhow::Result<Registry> {
+    /// Returns `None` if no registry is configured.
+    pub(super) fn of(config: &Config) -> anyhow::Result<Option<Registry>> {
         const NAME: &str = "console.schema.registry.url";
+        let Some(url) = &config.console_schema_registry_url else {
+            return Ok(None);
+        };
         let uri: Uri = url.parse().context(NAME)?;
-        let mut site = Site::new(uri).context(NAME)?;
-        if let Some(file) = user {
+        let truststore = &config.console_schema_registry_ssl_truststore_location;
+        let mut site = Site::new(uri, truststore.as_deref(), MEDIA_TYPES).context(NAME)?;
+        if let Some(file) = &config.console_schema_registry_user_info_file {
             let path = Path::new(file);
             crate::security::files::check_private(path)?;
             let user = text::read_file(path).with_context(|| file.to_owned())?;
             let user = user.trim_end_matches(['\r', '\n']);
             ensure!(user.contains(':'), "{file}: NAME:PASSWORD is expected");
-            let said = format!("Basic {}", BASE64_STANDARD.encode(user));
-            let mut said = HeaderValue::from_str(&said)?;
-            said.set_sensitive(true);
-            site.authorization = Some(said);
+            let basic = format!("Basic {}", BASE64_STANDARD.encode(user));
+            let mut basic = HeaderValue::from_str(&basic)?;
+            basic.set_sensitive(true);
+            site.authorization = Some(basic);
         }
-        Ok(Registry {
-            site,
-            known: Mutex::default(),
-        })
+        let cache = Mutex::default();
+        Ok(Some(Registry { site, cache }))
     }
 
-    /// Returns a schema, or why there is none.
-    pub(super) async fn find(&self, id: u32) -> Found {
-        {
-            let mut known = self.known.lock().unpoisoned();
-            match known.schemas.get(&id) {
-                Some((Ok(schema), _)) => return Ok(schema.clone()),
-                Some((failed, since)) if since.elapsed() < FAILED_FOR => return failed.clone(),
-                _ => {}
-            }
-            if known
-                .since
-                .is_none_or(|since| since.elapsed() >= FAILED_FOR)
-            {
-                (known.since, known.lookups) = (Some(Instant::now()), 0);
-            }
-            known.lookups += 1;
-            if known.lookups > LOOKUPS_MAX {
-                return Err("too many schemas are asked for now".to_owned());
-            }
+    pub(super) async fn find(&self, id: SchemaId) -> anyhow::Result<Arc<Schema>> {
+        if let Some(schema) = self.cache.lock().unpoisoned().get(id)? {
+            return Ok(schema);
         }
-        let found = match tokio::time::timeout(LOAD_MAX, self.load(id)).await {
-            Ok(found) => found.map_err(|error| format!("{error:#}")),
-            Err(_) => Err("the registry answers too slowly".to_owned()),
+        let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.load(id)).await;
+        let mut cache = self.cache.lock().unpoisoned();
+        cache.is_unresponsive |= loaded.is_err();
+        let loaded =
+            loaded.unwrap_or_else(|_| Err(anyhow!("the schema registry does not respond")));
+        if cache.schemas.len() >= CONSOLE_SCHEMAS_MAX {
+            cache.schemas.clear();
+        }
+        match &loaded {
+            Ok(schema) => drop(cache.schemas.insert(id, schema.clone())),
+            Err(error) => drop(cache.failures.insert(id, format!("{error:#}"))),
+        }
+        loaded
+    }
+
+    async fn load(&self, id: SchemaId) -> anyhow::Result<Arc<Schema>> {
+        let described = self.get(&id.path()).await;
+        let Description {
+            schema,
+            kind,
+            references,
+        } = described.context("cannot fetch the schema")?;
+        let references = self.references(references.unwrap_or_default());
+        let schema = match kind.as_deref() {
+            None | Some("AVRO") => {
+                let references: Vec<_> = references.await?.into_values().collect();
+                Schema::Avro(isolated(move || Avro::parse(&schema, &references)).await?)
+            }
+            Some("PROTOBUF") => {
+                let references = references.await?;
+                Schema::Protobuf(isolated(move || Protobuf::parse(&schema, references)).await?)
+            }
+            Some("JSON") => Schema::Json,
+            Some(other) => bail!("schema type {other} is not supported"),
         };
-        let mut known = self.known.lock().unpoisoned();
-        if known.schemas.len() >= CONSOLE_SCHEMAS_MAX {
-            known.schemas.clear();
-        }
-        known.schemas.insert(id, (found.clone(), Instant::now()));
-        found
+        Ok(Arc::new(schema))
     }
 
-    async fn load(&self, id: u32) -> anyhow::Result<Arc<Schema>> {
-        let described = self.ask(&format!("schemas/ids/{id}")).await;
-        let described = described.with_context(|| format!("schema {id} of the registry"))?;
-        let mut references = BTreeMap::new();
-        let mut order = Vec::new();
-        let mut asked = described.references;
-        while let Some(reference) = asked.pop() {
-            ensure!(references.len() < REFERENCES_MAX, "too many references");
-            let Reference {
-                name,
-                subject,
-                version,
-            } = reference;
-            if references.contains_key(&name) {
+    /// Fetches references and their references. Returns the schemas by name.
+    async fn references(
+        &self,
+        mut pending: Vec<Reference>,
+    ) -> anyhow::Result<BTreeMap<String, String>> {
+        let mut schemas = BTreeMap::new();
+        while let Some(Reference {
+            name,
+            subject,
+            version,
+        }) = pending.pop()
+        {
+            if schemas.contains_key(&name) {
                 continue;
             }
-            let path = format!("subjects/{}/versions/{version}", escaped(&subject));
-            let other = (self.ask(&path).await).with_context(|| format!("reference {name}"))?;
-            asked.extend(other.references);
-            order.push(other.schema.clone());
-            references.insert(name, other.schema);
+            ensure!(
+                schemas.len() < REFERENCES_MAX,
+                "the schema has too many references"
+            );
+            // Records outlive the soft deletion of their schemas.
+            let path = format!(
+                "subjects/{}/versions/{version}?deleted=true",
+                escaped(&subject)
+            );
+            let described = self.get(&path).await;
+            let described = described.with_context(|| format!("cannot fetch reference {name}"))?;
+            pending.extend(described.references.unwrap_or_default());
+            schemas.insert(name, described.schema);
         }
-        let schema = match described.kind.as_deref() {
-            None | Some("AVRO") => Avro::parse(&described.schema, &order).map(Schema::Avro),
-            Some("PROTOBUF") => {
-                Protobuf::parse(&described.schema, references).map(Schema::Protobuf)
-            }
-            Some("JSON") => Ok(Schema::Json),
-            Some(other) => Err(format!("schemas of type {other} are not known here")),
-        };
-        schema.map(Arc::new).map_err(anyhow::Error::msg)
+        Ok(schemas)
     }
 
-    async fn ask(&self, path: &str) -> anyhow::Result<Described> {
-        let answer = self.site.get(path).await?;
-        let answer = String::from_utf8(answer)?;
-        Ok(serde_json::from_str(&answer)?)
+    async fn get(&self, path: &str) -> anyhow::Result<Description> {
+        Ok(serde_json::from_slice(&self.site.get(path).await?)?)
     }
 }
 
-/// A name as a part of an address.
+/// Runs a parser on its own thread, which has a large stack and may panic.
+async fn isolated<T: Send + 'static>(
+    parse: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let (sender, receiver) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("schema-parser".to_owned());
+    (thread.stack_size(PARSER_STACK_BYTES)).spawn(move || drop(sender.send(parse())))?;
+    let parsed = receiver
+        .await
+        .unwrap_or_else(|_| Err(anyhow!("the parser failed")));
+    parsed.context("cannot parse the schema")
+}
+
+/// Percent-encodes one segment of a path.
 fn escaped(name: &str) -> String {
     let bytes = name.bytes().map(|byte| match byte {
         b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
@@ -171,62 +233,99 @@ mod tests {
     use axum::extract::Path;
     use axum::http::{HeaderMap, StatusCode};
     use axum::routing::get;
-    use bytes::Bytes;
     use serde_json::{Value, json};
     use tokio::net::TcpListener;
 
     use super::super::Schemas;
     use super::*;
 
-    /// Schema 7 refers to another one; 8 is JSON.
-    async fn answer(Path(path): Path<String>, headers: HeaderMap) -> Result<String, StatusCode> {
+    const GUID: &str = "61616161-6161-6161-6161-616161616161";
+
+    async fn respond(Path(path): Path<String>, headers: HeaderMap) -> Result<String, StatusCode> {
         if headers.get("authorization").is_none() {
             return Err(StatusCode::UNAUTHORIZED);
         }
         let item = r#"{"type":"record","name":"Item","fields":[{"name":"n","type":"int"}]}"#;
         let cart = r#"{"type":"record","name":"Cart","fields":[{"name":"item","type":"Item"}]}"#;
+        let proto = "message A {} message B { optional int32 n = 1; }";
         let described: Value = match path.as_str() {
             "schemas/ids/7" => json!({ "schema": cart, "references": [
                 { "name": "Item", "subject": "a/item", "version": 2 }
             ] }),
-            "subjects/a/item/versions/2" => json!({ "schema": item, "id": 3, "subject": "a/item" }),
+            "subjects/a/item/versions/2" => json!({ "schema": item, "references": null }),
             "schemas/ids/8" => json!({ "schema": "{}", "schemaType": "JSON" }),
+            path if path == format!("schemas/guids/{GUID}") => {
+                json!({ "schema": proto, "schemaType": "PROTOBUF" })
+            }
             _ => return Err(StatusCode::NOT_FOUND),
         };
         Ok(described.to_string())
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn records_are_shown_by_the_schema_that_they_name() {
+    async fn records_are_decoded_with_the_schema_that_they_name() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("http://{}", listener.local_addr().unwrap());
-        let router = Router::new().route("/{*path}", get(answer));
-        let serving = tokio::spawn(async { axum::serve(listener, router).await });
-        let mut registry = Registry::at(&url, None).unwrap();
-        let schemas = |registry| Schemas(Some(Arc::new(registry)));
-        let read = |schemas: &Schemas, bytes: &'static [u8]| {
-            tokio::task::block_in_place(|| schemas.read(&Bytes::from_static(bytes)))
+        let config = Config {
+            console_schema_registry_url: Some(format!("http://{}", listener.local_addr().unwrap())),
+            ..Config::default()
         };
-        let refused = read(
-            &schemas(Registry::at(&url, None).unwrap()),
-            b"\0\0\0\0\x07\x06",
-        );
-        let refused = refused.unwrap();
+        let router = Router::new().route("/{*path}", get(respond));
+        let serving = tokio::spawn(async { axum::serve(listener, router).await });
+        let read = |schemas: &Schemas, header: Option<&[u8]>, bytes: &[u8]| {
+            tokio::task::block_in_place(|| schemas.read(header, bytes))
+        };
+        let refused = read(&Schemas::of(&config).unwrap(), None, b"\0\0\0\0\x07\x06").unwrap();
         assert!(refused.json.is_none() && refused.by.problem.unwrap().contains("401"));
 
+        let mut registry = Registry::of(&config).unwrap().unwrap();
         registry.site.authorization = Some(HeaderValue::from_static("Basic YTpi"));
-        let schemas = schemas(registry);
-        let json = |bytes| read(&schemas, bytes).unwrap().json.unwrap();
-        assert_eq!(json(b"\0\0\0\0\x07\x06"), r#"{"item":{"n":3}}"#);
-        assert_eq!(json(b"\0\0\0\0\x08{\"a\":1}"), r#"{"a":1}"#);
-        assert!(read(&schemas, b"plain text").is_none());
-        let unknown = read(&schemas, b"\0\0\0\0\x09\x06").unwrap();
-        assert!(unknown.json.is_none() && unknown.by.problem.unwrap().contains("404"));
+        let schemas = Schemas(Some(Arc::new(registry)));
+        let guid = Some(&b"\x01aaaaaaaaaaaaaaaa\x02\x02"[..]);
+        for (header, bytes, json, by) in [
+            (
+                None,
+                &b"\0\0\0\0\x07\x06"[..],
+                r#"{"item":{"n":3}}"#,
+                json!({ "id": 7 }),
+            ),
+            (None, b"\0\0\0\0\x08[1]", "[1]", json!({ "id": 8 })),
+            (
+                Some(&b"\0\0\0\0\x08"[..]),
+                b"[1]",
+                "[1]",
+                json!({ "id": 8 }),
+            ),
+            (guid, b"\x08\x05", r#"{"n":5}"#, json!({ "guid": GUID })),
+            (guid, b"", "{}", json!({ "guid": GUID })),
+        ] {
+            let read = read(&schemas, header, bytes).unwrap();
+            assert_eq!(json!(read.by), by);
+            assert_eq!(read.json.unwrap(), json);
+        }
+        for (header, bytes, reason) in [
+            (None, &b"\0\0\0\0\x09\x06"[..], "404"),
+            (None, b"\0\0\0\0\x08[1", "does not match"),
+            (Some(&b"\x01short"[..]), b"[1]", "header is malformed"),
+        ] {
+            let read = read(&schemas, header, bytes).unwrap();
+            assert!(read.json.is_none() && json!(read.by).to_string().contains(reason));
+        }
+        assert!(read(&schemas, None, b"plain text").is_none());
+        assert!(read(&schemas, None, &42_u64.to_be_bytes()).is_none());
         serving.abort();
     }
 
+    #[tokio::test]
+    async fn a_panic_of_a_parser_is_an_error() {
+        let error = isolated::<()>(|| panic!("on purpose")).await.unwrap_err();
+        assert_eq!(
+            format!("{error:#}"),
+            "cannot parse the schema: the parser failed"
+        );
+    }
+
     #[test]
-    fn names_of_subjects_stay_one_part_of_the_address() {
+    fn a_subject_stays_one_segment_of_the_path() {
         assert_eq!(escaped("a/b c-ü.1"), "a%2Fb%20c-%C3%BC.1");
     }
 }
