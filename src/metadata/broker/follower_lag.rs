@@ -44,18 +44,41 @@ struct Behind {
     out_of_sync: bool,
 }
 
+/// State of a follower's broker between two checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Presence {
+    /// It is down, or has restarted between the checks.
+    Down,
+    /// It was down at the last check.
+    Returned,
+    Up,
+}
+
+impl Presence {
+    /// The arguments are the incarnations of the live process at the two checks.
+    fn of(before: Option<u64>, now: Option<u64>) -> Presence {
+        match (before, now) {
+            (None, Some(_)) => Presence::Returned,
+            (Some(before), Some(now)) if before == now => Presence::Up,
+            _ => Presence::Down,
+        }
+    }
+}
+
 /// Returns a follower's new lag; `None` if it has all entries.
 fn check(
     known: Option<Behind>,
     (stored_end, log_end): (u64, u64),
-    alive: bool,
+    presence: Presence,
     now: Instant,
     lag_max: Duration,
 ) -> Option<Behind> {
+    let alive = presence != Presence::Down;
     if alive && stored_end >= log_end {
         return None;
     }
-    let reached = |behind: &Behind| alive && stored_end >= behind.end;
+    // A follower that returns may have had the end of the last check before it went down.
+    let reached = |behind: &Behind| presence == Presence::Up && stored_end >= behind.end;
     Some(match known.filter(|behind| !reached(behind)) {
         Some(behind) => {
             let late = now.duration_since(behind.since) >= lag_max;
@@ -228,14 +251,14 @@ impl Followers {
                         out_of_sync: true,
                     })
                 });
-                // A restart between two checks counts as downtime.
-                let process = process_of(&nodes, replica);
-                let before = process_of(&self.nodes, replica);
-                let alive = process.is_some() && (before.is_none() || before == process);
-                if alive && stored_end < log_end {
+                let presence = Presence::of(
+                    process_of(&self.nodes, replica),
+                    process_of(&nodes, replica),
+                );
+                if presence != Presence::Down && stored_end < log_end {
                     checked.incomplete.push((follower, stored_end));
                 }
-                if let Some(lag) = check(known, ends, alive, now, lag_max) {
+                if let Some(lag) = check(known, ends, presence, now, lag_max) {
                     behind.insert(follower, lag);
                     (checked.lagging).extend(lag.out_of_sync.then_some((id.0, *replica)));
                 }
@@ -255,6 +278,7 @@ impl Followers {
 
 #[cfg(test)]
 mod tests {
+    use super::Presence::{Down, Returned, Up};
     use super::*;
 
     const MAX: Duration = Duration::from_secs(30);
@@ -266,28 +290,39 @@ mod tests {
         for second in 0..40 {
             let now = start + Duration::from_secs(second);
             let end = 1_000 * (second + 2);
-            keeps = check(keeps, (end - 1_000, end), true, now, MAX);
-            stands = check(stands, (500, end), true, now, MAX);
+            keeps = check(keeps, (end - 1_000, end), Up, now, MAX);
+            stands = check(stands, (500, end), Up, now, MAX);
             assert!(keeps.is_some_and(|behind| !behind.out_of_sync));
             let out = stands.is_some_and(|behind| behind.out_of_sync);
             assert_eq!(out, second >= 30, "after {second} s");
         }
         // It comes back: in sync once it has reached the end that the log had at the last check.
         let now = start + Duration::from_secs(41);
-        stands = check(stands, (30_000, 42_000), true, now, MAX);
+        stands = check(stands, (30_000, 42_000), Up, now, MAX);
         assert!(stands.is_some_and(|behind| behind.out_of_sync));
-        stands = check(stands, (42_000, 43_000), true, now, MAX);
+        stands = check(stands, (42_000, 43_000), Up, now, MAX);
         assert!(stands.is_some_and(|behind| !behind.out_of_sync));
-        assert_eq!(check(stands, (43_000, 43_000), true, now, MAX), None);
+        assert_eq!(check(stands, (43_000, 43_000), Up, now, MAX), None);
     }
 
     #[test]
     fn a_dead_follower_is_out_of_sync_until_it_has_caught_up() {
         let now = Instant::now();
-        let dead = check(None, (10, 10), false, now, MAX);
+        let dead = check(None, (10, 10), Down, now, MAX);
         assert!(dead.is_some_and(|behind| behind.out_of_sync));
-        let back = check(dead, (5, 20), true, now, MAX);
+        let back = check(dead, (5, 20), Up, now, MAX);
         assert!(back.is_some_and(|behind| behind.out_of_sync));
-        assert_eq!(check(back, (20, 20), true, now, MAX), None);
+        assert_eq!(check(back, (20, 20), Up, now, MAX), None);
+    }
+
+    #[test]
+    fn a_follower_that_returns_needs_the_entries_since_the_last_check() {
+        let now = Instant::now();
+        let dead = check(None, (10, 10), Down, now, MAX);
+        let back = check(dead, (10, 20), Returned, now, MAX);
+        assert!(back.is_some_and(|behind| behind.out_of_sync));
+        let later = check(back, (10, 20), Up, now, MAX);
+        assert!(later.is_some_and(|behind| behind.out_of_sync));
+        assert_eq!(check(dead, (20, 20), Returned, now, MAX), None);
     }
 }
