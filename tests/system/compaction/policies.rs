@@ -88,10 +88,12 @@ fn a_topic_that_is_compacted_and_deleted_keeps_new_records_of_each_key() {
         let (from, left) = (start(&kafka), read(&kafka, &topic, 0));
         let offsets = left.iter().map(|left| left.offset);
         let expected = (from..120).filter(|offset| is_left(*offset));
-        (from > 0 && start(&kafka) == from && offsets.eq(expected)).then_some(left)
+        // Retention may have acted only on the first records so far.
+        let is_trimmed = from > 0 && left.len() * 5_000 < 150_000;
+        (is_trimmed && start(&kafka) == from && offsets.eq(expected)).then_some(left)
     });
     let bytes: usize = left.len() * 5_000;
-    assert!((50_000..250_000).contains(&bytes), "{bytes} bytes are left");
+    assert!(bytes >= 50_000, "{bytes} bytes are left");
     for record in left {
         assert_eq!(record.pair, written[record.offset as usize]);
     }
