@@ -79,6 +79,16 @@ impl Levels {
     }
 }
 
+/// Suppresses the errors that openraft logs for calls that are under way when a replica closes, as
+/// at a shutdown, a topic deletion or a reassignment. The callers receive these errors.
+pub(crate) fn without_false_errors(filter: EnvFilter) -> EnvFilter {
+    let modules = ["stream_append", "raft_inner"].into_iter();
+    let directives = modules.map(|module| format!("openraft::raft::{module}=off").parse());
+    directives.fold(filter, |filter, directive| {
+        filter.add_directive(directive.expect("a valid directive"))
+    })
+}
+
 /// Notes the filter that is in force, and how to replace it.
 pub(crate) fn start(filter: &str, reload: Reload) {
     *LEVELS.lock().unpoisoned() = Some((Levels::parse(filter), reload));
@@ -105,7 +115,7 @@ pub(crate) fn alter(changes: Vec<(String, Option<LevelFilter>)>) {
         };
     }
     let filter = levels.filter();
-    reload(EnvFilter::new(&filter));
+    reload(without_false_errors(EnvFilter::new(&filter)));
     info!(filter, "log levels altered");
 }
 

@@ -109,7 +109,8 @@ fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
             bail!("log: `{word}` is no level: error, warn, info, debug, trace or off");
         }
     }
-    EnvFilter::try_new(text).with_context(|| format!("log: `{text}` is no filter"))
+    let filter = EnvFilter::try_new(text).with_context(|| format!("log: `{text}` is no filter"))?;
+    Ok(log_levels::without_false_errors(filter))
 }
 
 /// SIGHUP has the files with keys and certificates read again. It also comes when a terminal is closed: then the broker stops that
