@@ -166,6 +166,7 @@ impl Parts {
             index,
             runs_options: families.runs,
             groups: RwLock::default(),
+            drops: AtomicU64::new(0),
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
             corrupt: Mutex::default(),

@@ -4,7 +4,7 @@
 //! ahead of the database, and whatever is not in a group's tail cache is in the database.
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     /// Options of the column family of the runs.
     pub(crate) runs_options: Options,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<GroupLog>>>,
+    /// Counts the drops of groups, so that a load can tell whether its result is stale.
+    pub(crate) drops: AtomicU64,
     /// Ends of the groups that have not been loaded since the last clean stop.
     pub(crate) unloaded_ends: Mutex<HashMap<GroupId, LogEnd>>,
     /// Bytes that garbage collection has moved.
@@ -52,6 +54,16 @@ pub(crate) struct Shared {
 impl Shared {
     /// Returns a group, loading it if it is not open.
     pub(crate) fn group(&self, id: GroupId) -> Result<Arc<GroupLog>, StorageError> {
+        loop {
+            if let Some(group) = self.try_load(id)? {
+                return Ok(group);
+            }
+        }
+    }
+
+    /// Returns `None` if another thread may have loaded and dropped the group during the load.
+    fn try_load(&self, id: GroupId) -> Result<Option<Arc<GroupLog>>, StorageError> {
+        let drops = self.drops.load(Ordering::SeqCst);
         let known = self.groups.read().unpoisoned().get(&id).cloned();
         if let Some(group) = known {
             let drop_ticket = {
@@ -59,7 +71,7 @@ impl Shared {
                 inner.dropped.then_some(inner.state_ticket)
             };
             match drop_ticket {
-                None => return Ok(group),
+                None => return Ok(Some(group)),
                 // Until the drop is written, the database still has the old data.
                 Some(ticket) => self.writer.wait_written(ticket),
             }
@@ -74,10 +86,11 @@ impl Shared {
         let mut groups = self.groups.write().unpoisoned();
         match groups.get(&id) {
             // Another thread has loaded it meanwhile.
-            Some(loaded) if !loaded.lock().dropped => Ok(loaded.clone()),
+            Some(loaded) if !loaded.lock().dropped => Ok(Some(loaded.clone())),
+            _ if self.drops.load(Ordering::SeqCst) != drops => Ok(None),
             _ => {
                 groups.insert(id, group.clone());
-                Ok(group)
+                Ok(Some(group))
             }
         }
     }
@@ -326,6 +339,7 @@ impl Shared {
                 }
             }
             Write::Drop => {
+                self.drops.fetch_add(1, Ordering::SeqCst);
                 inner.dropped = true;
                 inner.truncations += 1;
                 inner.tail.clear();
