@@ -5,9 +5,13 @@
 //! matching, an entry of the same index and term is the same on every replica. A group has one such task,
 //! and one more for each entry that no peer has, which stays refused and holds up no other. The tasks belong to [`Repairs`], and
 //! end with their group or the node.
+//!
+//! A replica is *blocked* while Raft itself waits for an entry that no peer has. It can neither serve
+//! nor replicate that entry, so it transfers its leadership and accepts no more entries.
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -48,17 +52,42 @@ enum Phase {
 
 /// Phase of an open group, shared by its log and by whoever opens and closes it.
 #[derive(Clone, Debug)]
-pub(crate) struct Lifecycle(Arc<watch::Sender<Phase>>);
+pub(crate) struct Lifecycle {
+    phase: Arc<watch::Sender<Phase>>,
+    /// Readers of Raft that wait for an entry which no peer has.
+    blocked_readers: Arc<AtomicUsize>,
+}
+
+/// Counts a reader as blocked until it is dropped.
+struct BlockedReader<'a>(&'a AtomicUsize);
+
+impl<'a> BlockedReader<'a> {
+    fn new(count: &'a AtomicUsize) -> BlockedReader<'a> {
+        count.fetch_add(1, Ordering::Relaxed);
+        BlockedReader(count)
+    }
+}
+
+impl Drop for BlockedReader<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 impl Lifecycle {
+    /// Whether Raft waits for a corrupt entry that no peer has.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked_readers.load(Ordering::Relaxed) > 0
+    }
+
     /// Notes that the group is open. From now on, its readers wait for a repair as long as it takes.
     pub(crate) fn opened(&self) {
-        self.0.send_replace(Phase::Open);
+        self.phase.send_replace(Phase::Open);
     }
 
     /// Waits until a reader has to give up, and returns why.
     async fn reader_must_end(&self) -> io::Error {
-        let mut phase = self.0.subscribe();
+        let mut phase = self.phase.subscribe();
         let leaves = phase.wait_for(|phase| *phase != Phase::Opening);
         let opened = tokio::time::timeout(OPENING_TIMEOUT, leaves).await.is_ok();
         if !opened {
@@ -122,7 +151,10 @@ impl Repairs {
 
     /// Registers a group that is being opened.
     pub(crate) fn opening(&self, group: GroupId) -> Lifecycle {
-        let lifecycle = Lifecycle(Arc::new(watch::Sender::new(Phase::Opening)));
+        let lifecycle = Lifecycle {
+            phase: Arc::new(watch::Sender::new(Phase::Opening)),
+            blocked_readers: Arc::default(),
+        };
         self.lock().open.insert(group, lifecycle.clone());
         lifecycle
     }
@@ -131,7 +163,7 @@ impl Repairs {
     pub(crate) fn close(&self, group: GroupId) {
         let mut state = self.lock();
         if let Some(lifecycle) = state.open.remove(&group) {
-            lifecycle.0.send_replace(Phase::Closed);
+            lifecycle.phase.send_replace(Phase::Closed);
         }
         for repair in state.repairs.remove(&group).into_iter().flatten() {
             repair.task.abort();
@@ -198,7 +230,9 @@ impl Repairs {
             }
         }
         if repairs.len() >= REPAIRS_PER_GROUP_MAX {
-            return repairs.first().map(|repair| repair.progress.clone());
+            let mut progress = repairs.first()?.progress.clone();
+            progress.mark_unchanged();
+            return Some(progress);
         }
         let (sender, progress) = watch::channel(Progress::Running);
         let task = Task {
@@ -249,12 +283,14 @@ impl Repairs {
         damage: &StorageError,
         lifecycle: &Lifecycle,
     ) -> io::Result<()> {
-        if *lifecycle.0.borrow() == Phase::Closed {
+        if *lifecycle.phase.borrow() == Phase::Closed {
             return Err(io::Error::other("the group is closed on this node"));
         }
         let Some(mut progress) = self.join(damage) else {
             return Err(io::Error::other(damage.to_string()));
         };
+        let is_stuck = matches!(*progress.borrow(), Progress::Stuck(_));
+        let _blocked = is_stuck.then(|| BlockedReader::new(&lifecycle.blocked_readers));
         tokio::select! {
             _ = progress.changed() => Ok(()),
             error = lifecycle.reader_must_end() => Err(error),
@@ -333,7 +369,7 @@ impl Task {
                 reported = Some(Instant::now());
                 match obstacle {
                     Obstacle::NoPeerHasIt => {
-                        warn!(%group, index = next, "no live replica has the damaged entry, trying again");
+                        warn!(%group, index = next, "no live replica has the damaged entry, trying again; see \"Corrupt records\" in docs/MAINTENANCE.md");
                     }
                     Obstacle::DiskFull => {
                         warn!(%group, index = next, "no room on the disk to repair a damaged entry, trying again");

@@ -1,15 +1,16 @@
 //! Leadership transfer: to the preferred leader when it is back, to a replica with disk space when
-//! this node has none, and to any voter when this node stops.
+//! this node has none, to any voter when this node stops, and away from a replica that is blocked by
+//! a corrupt entry.
 //!
 //! Once openraft was asked to transfer leadership, this leader takes no more writes, whether the
-//! other replica takes over or not. So a transfer is repeated, to each live voter in turn, until
-//! this replica no longer leads.
+//! other replica takes over or not. So a transfer is repeated, to the live voter with the longest
+//! log, until this replica no longer leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::limits::HAND_BACKS_PER_ROUND_MAX;
 use crate::log::activity::Selection;
@@ -99,6 +100,7 @@ pub(crate) async fn no_successor(node: &NodeInner, group: &ReplicaInner) {
 pub(crate) async fn run_balance(node: Arc<NodeInner>) {
     loop {
         drop(timeout(BALANCE_EVERY, node.disk_states.full_here.notified()).await);
+        transfer_blocked(&node);
         if node.elections.is_busy() {
             continue;
         }
@@ -116,6 +118,20 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
             groups => info!(groups, "handing leadership back to preferred replicas"),
         }
         for (successor, group) in due {
+            tokio::spawn(hand_over(node.clone(), group, successor));
+        }
+    }
+}
+
+/// Transfers the leaderships of replicas that wait for a corrupt entry which no peer has. A leader
+/// that still serves waits for a successor that has caught up.
+fn transfer_blocked(node: &Arc<NodeInner>) {
+    for group in node.blocked_leaders() {
+        let successor = group.raft.successor(|it| node.is_calm(it, BALANCE_CALM));
+        let serves = group.leadership.ready_term().is_some();
+        if let Some(successor) = successor.filter(|it| !serves || has_caught_up(node, &group, *it))
+        {
+            warn!(group = %group.id, %successor, "transferring leadership away from a corrupt entry");
             tokio::spawn(hand_over(node.clone(), group, successor));
         }
     }

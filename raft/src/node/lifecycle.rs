@@ -167,6 +167,7 @@ async fn open(
         learners: learners.clone(),
         votes: votes.clone(),
         pace: inner.learner_pace.clone(),
+        lifecycle: lifecycle.clone(),
     };
     let replica = spec.replica;
     assert!(
@@ -195,6 +196,7 @@ async fn open(
         leadership: LeadershipCell::new(record),
         is_sole_voter_here: false.into(),
         refused: None.into(),
+        lacks_space: false.into(),
         floor,
         learners,
         pace: inner.learner_pace.clone(),
@@ -205,6 +207,7 @@ async fn open(
         log: stored,
         past,
         repairs: inner.repairs.clone(),
+        lifecycle,
         progress,
         transport: inner.transport.clone(),
         leaders: inner.leaders.clone(),

@@ -77,6 +77,14 @@ impl NodeInner {
         led.map(|(_, group)| group.clone()).collect()
     }
 
+    /// Replicas that won an election and wait for a corrupt entry which no peer has.
+    pub(crate) fn blocked_leaders(&self) -> Vec<Arc<ReplicaInner>> {
+        let open = self.groups.read().unpoisoned();
+        let blocked = open.values().filter(|group| group.lifecycle.is_blocked());
+        let leaders = blocked.filter(|group| group.raft.leading_term().is_some());
+        leaders.cloned().collect()
+    }
+
     /// Leader of a group as clients are told, who may reach a leader that this node does not.
     pub(crate) fn leadership(&self, group: GroupId) -> Option<Leadership> {
         let open = self.group(group);

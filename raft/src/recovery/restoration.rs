@@ -15,7 +15,7 @@ use crate::log::lineage::Lineage;
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 
-/// Key of the floor: term and index, in the key space that the log shares with its state machine.
+/// Key of the floor: index and term, in the key space that the log shares with its state machine.
 const KEY: &[u8] = b"raft/floor";
 const VERSION: u8 = 1;
 

@@ -191,6 +191,12 @@ impl Replica {
         (moved || self.purge_boundary().is_some_and(is_pending)) && inner.raft.purge().await
     }
 
+    /// Whether this replica refuses its leader's entries for lack of disk space. That leader has
+    /// every entry that was committed here.
+    pub fn refuses_entries(&self) -> bool {
+        self.inner.lacks_space.load(Ordering::Relaxed) && self.inner.past.is_compared()
+    }
+
     /// Index of the last entry that is purged or about to be purged.
     pub fn purge_boundary(&self) -> Option<u64> {
         self.inner.progress.checkpoints.boundary()

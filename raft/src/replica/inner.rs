@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::log::entry::{EntryId, entry_id};
-use crate::log::repairs::Repairs;
+use crate::log::repairs::{Lifecycle, Repairs};
 use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
 use crate::node::election_schedule::Elections;
@@ -42,6 +42,8 @@ pub(crate) struct ReplicaInner {
     pub(crate) is_sole_voter_here: AtomicBool,
     /// Index of the last uncommitted entry that was refused for lack of disk space, and since when.
     pub(crate) refused: std::sync::Mutex<Option<(u64, tokio::time::Instant)>>,
+    /// Whether the last append with entries was refused for lack of disk space.
+    pub(crate) lacks_space: AtomicBool,
     /// Entry that a leader must have; see `crate::recovery::restoration`.
     pub(crate) floor: Option<EntryId>,
     /// Replicas that catch up, while this one leads; none of a group whose learners are there to stay.
@@ -59,6 +61,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) log: SharedLog,
     pub(crate) past: ReplicaPast,
     pub(crate) repairs: Arc<Repairs>,
+    pub(crate) lifecycle: Lifecycle,
     pub(crate) progress: Arc<Progress>,
     pub(crate) transport: Arc<Transport>,
     pub(crate) leaders: Arc<Leaders>,

@@ -1,5 +1,6 @@
 //! What the replicas of a group tell each other.
 
+mod admission;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;

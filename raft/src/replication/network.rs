@@ -32,6 +32,7 @@ use crate::limits::{
     SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
 };
 use crate::log::entry::{EntryId, encode_membership};
+use crate::log::repairs::Lifecycle;
 use crate::node::election_schedule::Elections;
 use crate::node::learner_pace::{Gain, LearnerPace, Learners, OnItsWay};
 use crate::replica::votes::Votes;
@@ -58,6 +59,7 @@ pub(crate) struct Network {
     pub(crate) learners: Arc<Learners>,
     pub(crate) votes: Arc<Votes>,
     pub(crate) pace: Arc<LearnerPace>,
+    pub(crate) lifecycle: Lifecycle,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -74,6 +76,7 @@ impl RaftNetworkFactory<Types> for Network {
             learners: self.learners.clone(),
             votes: self.votes.clone(),
             pace: self.pace.clone(),
+            lifecycle: self.lifecycle.clone(),
             gain: Gain::default(),
         }
     }
@@ -90,6 +93,7 @@ pub(crate) struct Client {
     learners: Arc<Learners>,
     votes: Arc<Votes>,
     pace: Arc<LearnerPace>,
+    lifecycle: Lifecycle,
     gain: Gain,
 }
 
@@ -376,7 +380,9 @@ impl NetTransferLeader<Types> for Client {
         request: TransferLeaderRequest<Types>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let last: Option<EntryId> = request.last_log_id().copied();
+        // A blocked leader may be unable to send its last entry, so the successor does not wait for it.
+        let last = request.last_log_id().copied();
+        let last: Option<EntryId> = last.filter(|_| !self.lifecycle.is_blocked());
         let header = messages::TransferHeader {
             from: request.from_leader().into(),
             to: *request.to_node_id(),

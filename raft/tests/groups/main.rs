@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
 mod cluster;
+mod corruption;
 
 use std::time::Duration;
 
