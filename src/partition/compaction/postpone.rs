@@ -23,6 +23,8 @@ const ESTIMATE_LIFETIME_MIN: Duration = Duration::from_secs(10);
 const ESTIMATE_LIFETIME_RATIO: u32 = 10;
 /// A log that does not grow gets another dry run after this time, since its tombstones expire.
 const ESTIMATE_AGE_MS_MAX: i64 = 600_000;
+/// This fraction of a follower's disk is not counted as free.
+const MARGIN_FRACTION: u64 = 50;
 
 /// Reports that a round or a copy waits for `needed_bytes` of disk space.
 pub(super) fn postpone(partitions: &Partitions, replica: &Partition, needed_bytes: u64) {
@@ -49,8 +51,14 @@ pub(super) enum Fit {
     Unknown,
 }
 
-/// The space that enough followers for a majority have for a round. Their reports are a second old
-/// and include a part of the reserve that a round may not use, so half of it counts.
+/// The space that a follower has for a round. Its report is a second old, and includes a part of the
+/// reserve that a round may not use.
+fn room_on(disk: &Disk) -> u64 {
+    let free = disk.total.saturating_sub(disk.used);
+    free - (free / 2).min(disk.total / MARGIN_FRACTION)
+}
+
+/// The space that enough live followers for a majority have for a round.
 fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
     let (voters, disks) = (
         replica.group.voters(),
@@ -59,9 +67,12 @@ fn followers_room(partitions: &Partitions, replica: &Partition) -> u64 {
     let followers = voters
         .iter()
         .filter(|voter| voter.broker != partitions.broker());
-    let room = |disk: &Disk| disk.total.saturating_sub(disk.used) / 2;
     let mut rooms: Vec<u64> = followers
-        .map(|voter| disks.get(&voter.broker).map_or(u64::MAX, room))
+        .map(|voter| match partitions.count_alive(&[*voter]) {
+            0 => 0,
+            // An earlier version sends no report.
+            _ => disks.get(&voter.broker).map_or(u64::MAX, room_on),
+        })
         .collect();
     rooms.sort_unstable();
     let needed = rooms.into_iter().rev().take(voters.len() / 2);
@@ -132,4 +143,22 @@ pub(super) async fn check_fit(
         check(&estimate)
     });
     checked.await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_half_full_follower_has_room_for_a_prefix_of_a_quarter_of_its_disk() {
+        let disk = |used| Disk {
+            used,
+            total: 1_000,
+            load_max: 0.9,
+            is_full: false,
+        };
+        let room = |used| room_on(&disk(used));
+        assert!(room(500) >= on_disk(250));
+        assert_eq!([500, 980, 1_000, 1_001].map(room), [480, 10, 0, 0]);
+    }
 }
