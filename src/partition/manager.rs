@@ -323,10 +323,16 @@ impl Manager {
                 )
             });
             let partition = match partition {
-                Ok(partition) => {
-                    let prefix = partition.open_prefix().await;
-                    prefix.map(|()| partition).map_err(anyhow::Error::from)
-                }
+                Ok(partition) => match partition.open_prefix().await {
+                    Ok(()) => Ok(partition),
+                    Err(error) => {
+                        // A group that stays open would not take the next attempt's state machine.
+                        partition.close();
+                        drop(partition);
+                        raft.close_group(group, DataAfterClose::Kept).await;
+                        Err(error.into())
+                    }
+                },
                 Err(error) => Err(error),
             };
             Finished::Opened(group, partition)
