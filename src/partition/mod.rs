@@ -23,6 +23,7 @@ pub(crate) mod log;
 pub(crate) mod machine;
 mod manager;
 mod min_insync;
+mod obsolete;
 mod producer_bounds;
 pub(crate) mod producers;
 mod purge;
@@ -103,6 +104,7 @@ pub(crate) struct Partition {
     pub shares: Shares,
     clock: Arc<Clock>,
     retention: retention::Progress,
+    obsolete: obsolete::Obsolete,
     compaction: compaction::progress::Progress,
     /// Bytes and records of clients, for metrics.
     pub traffic: Traffic,
@@ -143,6 +145,7 @@ impl Partition {
             shares,
             clock,
             retention: retention::Progress::default(),
+            obsolete: obsolete::Obsolete::default(),
             compaction: compaction::progress::Progress::default(),
             readers: Readers::default(),
             unread_times: unread::Times::default(),

@@ -22,7 +22,7 @@ use tracing::warn;
 use super::log::ReadError;
 use super::log::retained::FirstEntry;
 use super::machine::PartitionMachine;
-use super::{Partition, Partitions};
+use super::{Partition, Partitions, obsolete};
 use crate::disk::Disk;
 use crate::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
 
@@ -32,8 +32,9 @@ const REBUILDS_MAX: usize = 4;
 /// The last purge of a replica.
 struct Purged {
     replica: Weak<Partition>,
-    /// Log start offset and round of the compacted prefix, which determine `first`.
-    inputs: (i64, u64),
+    /// Log start offset or end of the obsolete records, round of the compacted prefix, and whether
+    /// the purge is ahead of this replica's log start offset.
+    inputs: (i64, u64, bool),
     first: FirstEntry,
     slack_bytes: u64,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
@@ -47,6 +48,10 @@ pub(super) struct Purger {
     purged: BTreeMap<GroupId, Purged>,
     /// At most one task, which returns the groups that it has rebuilt checkpoints for.
     rebuilding: JoinSet<Vec<GroupId>>,
+    /// Followers that the present full check has found refusing entries.
+    refusing: Vec<Arc<Partition>>,
+    /// At most one task, which returns the groups that have more obsolete records.
+    requesting: JoinSet<Vec<GroupId>>,
     /// Some slack has changed since the total was last compared with the limit.
     has_changed: bool,
 }
@@ -63,12 +68,22 @@ impl Purger {
         // Read first: a round that is ordered after the next check starts at this offset or later.
         let start = replica.view.log_start_offset();
         let group = replica.group();
-        if replica.needs_log_before_prefix() {
+        if is_full && replica.group.refuses_entries() {
+            self.refusing.push(Arc::clone(replica));
+        }
+        let obsolete_end = replica.obsolete.end();
+        let is_early = obsolete_end > start.max(replica.log.prefix().end.base_offset.0);
+        let (start, is_needed) = if is_early {
+            (obsolete_end, replica.compaction.holds_log())
+        } else {
+            (start, replica.needs_log_before_prefix())
+        };
+        if is_needed {
             self.purged.remove(&group);
             return Ok(());
         }
-        let inputs = (start, replica.log.prefix().round);
-        if inputs == (0, 0) {
+        let inputs = (start, replica.log.prefix().round, is_early);
+        if inputs == (0, 0, false) {
             return Ok(());
         }
         let weak = Arc::downgrade(replica);
@@ -84,7 +99,10 @@ impl Purger {
             None => {
                 let log = Arc::clone(&replica.log);
                 let first = partitions.run_blocking(move || {
-                    log.trim_prefix(start)?;
+                    // A prefix or an index with a gap would be misread instead of failing.
+                    if !is_early {
+                        log.trim_prefix(start)?;
+                    }
                     log.first_entry(start)
                 });
                 first.await?
@@ -97,7 +115,7 @@ impl Purger {
             _ => {
                 let log = Arc::clone(&replica.log);
                 let slack_bytes = partitions.run_blocking(move || {
-                    if is_purging {
+                    if is_purging && !is_early {
                         log.delete_index_before(first)?;
                     }
                     log.slack_bytes(first)
@@ -117,17 +135,31 @@ impl Purger {
         Ok(())
     }
 
-    /// Returns the groups that have got a new checkpoint. They are to be purged again.
-    pub(super) fn take_rebuilt(&mut self) -> Vec<GroupId> {
-        let groups = match self.rebuilding.try_join_next() {
-            Some(Ok(groups)) => groups,
-            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            _ => Vec::new(),
-        };
-        for group in &groups {
+    /// Returns the groups that have a new checkpoint or more obsolete records. They are to be purged
+    /// again.
+    pub(super) fn take_due(&mut self) -> Vec<GroupId> {
+        let mut due = Vec::new();
+        for tasks in [&mut self.rebuilding, &mut self.requesting] {
+            match tasks.try_join_next() {
+                Some(Ok(groups)) => due.extend(groups),
+                Some(Err(error)) if error.is_panic() => {
+                    std::panic::resume_unwind(error.into_panic())
+                }
+                _ => {}
+            }
+        }
+        for group in &due {
             self.purged.remove(group);
         }
-        groups
+        due
+    }
+
+    /// Starts to find out which records of the followers that refuse entries are obsolete.
+    pub(super) fn request_obsolete(&mut self, partitions: &Arc<Partitions>) {
+        let followers = std::mem::take(&mut self.refusing);
+        if !followers.is_empty() && self.requesting.is_empty() {
+            (self.requesting).spawn(obsolete::request_all(Arc::clone(partitions), followers));
+        }
     }
 
     /// Starts to rebuild checkpoints if the total slack is above the limit.

@@ -123,7 +123,7 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
         } else {
             partitions.raft.active_groups()
         };
-        groups.add(purger.take_rebuilt());
+        groups.add(purger.take_due());
         let registry = partitions.registry();
         for topic in registry.topics() {
             for replica in topic.replicas_among(&groups) {
@@ -151,6 +151,7 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
             }
         }
         purger.limit_slack(&partitions.disk);
+        purger.request_obsolete(&partitions);
     }
 }
 

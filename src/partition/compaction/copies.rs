@@ -16,6 +16,7 @@ use super::space::{Allowance, on_disk};
 use crate::limits::PREFIX_WRITE_BYTES;
 use crate::partition::log::prefix::Prefix;
 use crate::partition::log::{PartitionLog, ReadError};
+use crate::partition::obsolete::make_room_for_copy;
 use crate::partition::{Partition, Partitions};
 use crate::planted_bugs::{MIX_ROUNDS, end_after, last_step};
 
@@ -321,13 +322,16 @@ impl SideData for PrefixCopies {
                 return false;
             };
             let copied = copy_from_others(&partitions, &replica, Some(leader.broker), theirs.round);
-            copied.await.unwrap_or_else(|error| {
-                match error {
-                    ReadError::NoRoom { bytes } => postpone(&partitions, &replica, bytes),
-                    error => warn!(%group, %error, "a compacted log can't be copied now"),
+            match copied.await {
+                Ok(is_copied) => return is_copied,
+                Err(ReadError::NoRoom { bytes }) => {
+                    postpone(&partitions, &replica, bytes);
+                    let end = theirs.end.base_offset.0;
+                    make_room_for_copy(&partitions, &replica, end, bytes).await;
                 }
-                false
-            })
+                Err(error) => warn!(%group, %error, "a compacted log can't be copied now"),
+            }
+            false
         })
     }
 

@@ -19,7 +19,7 @@
 //!
 //! Rounds are never mixed: a value from an older round would come back to life after a newer one has dropped its tombstone. So a
 //! replica that is too far behind copies a whole prefix from its leader before it starts from the leader's checkpoint, and gives up
-//! nothing of what it has until then.
+//! nothing of what it has until then, unless the copy needs that space ([`super::obsolete`]).
 //!
 //! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
 //! blocks purging, so the leader orders only rounds that fit on its own disk and on a majority.

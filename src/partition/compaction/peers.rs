@@ -39,6 +39,8 @@ enum Question {
     Batches { round: u64, position: u64 },
     /// What is the log start offset? Versions without this question respond with `Nothing`.
     StartOffset,
+    /// Before which offset does no replica need its Raft log? The response is a `StartOffset`.
+    ObsoleteEnd,
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -102,6 +104,15 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
             }
         },
         Question::StartOffset => Response::StartOffset(replica.view.log_start_offset()),
+        Question::ObsoleteEnd => {
+            // Read first: a round that is ordered after the next check starts at this offset or later.
+            let start = replica.view.log_start_offset();
+            match replica.view.read().rounds.unconfirmed() {
+                // A majority has yet to run it, from the log start offset of its time.
+                Some(_) => Response::Nothing,
+                None => Response::StartOffset(start),
+            }
+        }
         Question::Batches { round, position } => {
             // Lending blocks purges, so it begins only when batches are copied.
             if round == prefix.round {
@@ -202,6 +213,18 @@ pub(super) async fn start_offset(
     match ask(partitions, replica, broker, Question::StartOffset).await? {
         Response::StartOffset(offset) => Some(Some(offset)),
         _ => Some(None),
+    }
+}
+
+/// Returns the offset before which another replica knows the Raft log to be obsolete.
+pub(in crate::partition) async fn obsolete_end(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<i64> {
+    match ask(partitions, replica, broker, Question::ObsoleteEnd).await? {
+        Response::StartOffset(offset) => Some(offset),
+        _ => None,
     }
 }
 

@@ -1,14 +1,76 @@
-//! Full disks of a majority of followers do not block the deletion that frees them.
+//! Followers with full disks do not block the deletion that frees them, and catch up afterwards.
+
+use std::time::{Duration, Instant};
 
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::noise;
-use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::{start_move, wait_moved};
+use crate::cluster::filler::{Filler, Shape};
+use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::moves::{partitions, start_move, wait_moved};
 use crate::cluster::small_disk::{self, FileSystem, MIB, SmallDisk};
+use crate::topics::configs::alter;
 
 const DISK: FileSystem = FileSystem::Tmpfs(128 * MIB);
 const TOPIC: &str = "filled";
 const VALUE_BYTES: usize = 100_000;
+/// Includes a round of compaction, which limits its own CPU use.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
+
+fn make_broker_1_the_leader(kafka: &Kafka) {
+    start_move(kafka, TOPIC, 1, &[1, 2, 3]);
+    wait_moved(kafka, TOPIC);
+    eventually("the large broker to lead", || {
+        (kafka.leaders(TOPIC).ok()?.get(&0) == Some(&1)).then_some(())
+    });
+}
+
+/// Writes more than the disk of broker 3 can store, and lets `free` make most of it obsolete. Broker 3
+/// must then catch up, and have the same records as the others.
+fn check_full_follower_catches_up(shape: Shape, free: impl FnOnce(&Kafka)) {
+    let flags = [
+        "--replica-lag-time-max-ms=1000",
+        "--log-cleaner-backoff-ms=100",
+    ];
+    let Some((cluster, _disk)) = small_disk::prepare(3, 3, DISK, &flags) else {
+        return;
+    };
+    let cluster = cluster.start_all();
+    let kafka = cluster.kafka();
+    let mut filler = Filler::create(&cluster, TOPIC, shape, &[]);
+    make_broker_1_the_leader(&kafka);
+    filler.write(160 * MIB);
+    let is_in_sync = || partitions(&kafka, TOPIC)[&0].isr_nodes.contains(&3.into());
+    eventually("broker 3 to lag", || (!is_in_sync()).then_some(()));
+    free(&kafka);
+    let deadline = Instant::now() + CATCH_UP_LIMIT;
+    while !is_in_sync() {
+        assert!(Instant::now() < deadline, "broker 3 does not catch up");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    super::drave(&cluster, &["cluster", "verify", TOPIC]);
+}
+
+#[test]
+fn a_full_follower_purges_deleted_records_before_the_deletion_reaches_it() {
+    // The follower has about 1,200 records, so the leader sends no snapshot.
+    check_full_follower_catches_up(Shape::LARGE, |kafka| {
+        assert_eq!(kafka.delete_before(TOPIC, 1_000).0, code::NONE);
+    });
+}
+
+#[test]
+fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
+    let shape = Shape {
+        keys: 100,
+        ..Shape::LARGE
+    };
+    check_full_follower_catches_up(shape, |kafka| {
+        assert_eq!(
+            alter(kafka, TOPIC, "cleanup.policy", "compact").0,
+            code::NONE
+        );
+    });
+}
 
 #[test]
 fn records_can_be_deleted_when_both_followers_are_full() {
@@ -19,11 +81,7 @@ fn records_can_be_deleted_when_both_followers_are_full() {
     let cluster = cluster.start_all();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
-    start_move(&kafka, TOPIC, 1, &[1, 2, 3]);
-    wait_moved(&kafka, TOPIC);
-    eventually("the large broker to lead", || {
-        (kafka.leaders(TOPIC).ok()?.get(&0) == Some(&1)).then_some(())
-    });
+    make_broker_1_the_leader(&kafka);
     let batch = Batch::of(&[("k", &noise(1, VALUE_BYTES))]).encode();
     let produce = || kafka.produce(TOPIC, 0, batch.clone());
     let mut answers = (0..128 * MIB / VALUE_BYTES as u64).map(|_| produce());

@@ -1,0 +1,95 @@
+//! Lets a follower with a full disk purge records that its leader no longer has in its Raft log.
+//!
+//! A deletion or a round of compaction reaches a follower as a log entry. A full follower can't store
+//! the entries before that one, so it would keep exactly the data that fills its disk. It therefore
+//! learns from the leader which records are *obsolete*:
+//!
+//! - those before the leader's log start offset, if the follower refuses entries and no round of
+//!   compaction is open;
+//! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy of
+//!   that prefix fits only in their place.
+//!
+//! Both facts are committed. A read of purged entries fails until the follower has applied the
+//! deletion or copied the prefix. It copies the result of a round that needs those entries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use drave_raft::GroupId;
+use futures_util::StreamExt;
+
+use super::compaction::peers;
+use super::{Partition, Partitions};
+
+/// Requests to leaders that are in flight at the same time.
+const REQUESTS_MAX: usize = 16;
+
+/// The offset before which a replica's records are known to be obsolete.
+#[derive(Debug, Default)]
+pub(super) struct Obsolete(AtomicI64);
+
+impl Obsolete {
+    pub(super) fn end(&self) -> i64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether more records are obsolete than before.
+    pub(super) fn extend(&self, end: i64) -> bool {
+        self.0.fetch_max(end, Ordering::Relaxed) < end
+    }
+}
+
+/// Requests the log start offsets of `followers` from their leaders. Returns the groups that have
+/// more obsolete records.
+pub(super) async fn request_all(
+    partitions: Arc<Partitions>,
+    followers: Vec<Arc<Partition>>,
+) -> Vec<GroupId> {
+    let requests: Vec<_> = (followers.into_iter())
+        .map(|replica| request(&partitions, replica))
+        .collect();
+    let responses = futures_util::stream::iter(requests).buffer_unordered(REQUESTS_MAX);
+    let groups: Vec<_> = responses.collect().await;
+    groups.into_iter().flatten().collect()
+}
+
+async fn request(partitions: &Partitions, replica: Arc<Partition>) -> Option<GroupId> {
+    let end = deleted_end(partitions, &replica).await?;
+    let is_extended = replica.group.refuses_entries() && replica.obsolete.extend(end);
+    is_extended.then(|| replica.group())
+}
+
+/// Called when the copy of the leader's prefix, which ends at `prefix_end`, lacks `bytes` of disk
+/// space. The leader's snapshot is going to replace the log here.
+pub(super) async fn make_room_for_copy(
+    partitions: &Partitions,
+    replica: &Partition,
+    prefix_end: i64,
+    bytes: u64,
+) {
+    let log = Arc::clone(&replica.log);
+    let freed = partitions.run_blocking(move || Ok(log.store().size_on_disk()));
+    let free = partitions.disk.room().free;
+    if freed.await.is_ok_and(|freed| free + freed >= bytes) {
+        // The last record stays, so that the log reaches the end of the copy.
+        let end = replica.view.high_watermark().min(prefix_end);
+        replica.obsolete.extend(end - 1);
+    }
+}
+
+/// The end of the records here that the leader has deleted.
+async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64> {
+    let leader = partitions.leadership(replica.group())?.leader;
+    let start = peers::obsolete_end(partitions, replica, leader.broker).await?;
+    Some(start.min(replica.view.high_watermark()))
+}
+
+#[cfg(feature = "simulation")]
+impl Partitions {
+    /// Does what a follower does when it refuses entries. Simulated disks are never full.
+    pub(crate) async fn find_obsolete(&self, replica: &Partition) {
+        if let Some(end) = deleted_end(self, replica).await {
+            replica.obsolete.extend(end);
+        }
+    }
+}
