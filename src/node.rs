@@ -420,7 +420,7 @@ pub(crate) async fn start_parts(
     Ok((broker, tasks))
 }
 
-fn health(broker: &Broker, readiness: Readiness) -> Health {
+pub(crate) fn health(broker: &Broker, readiness: Readiness) -> Health {
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id);
     let controller_id = broker.metadata.controller();

@@ -16,9 +16,10 @@ use crate::broker::Broker;
 use crate::config::Config;
 use crate::disk::Disk;
 use crate::handlers::dispatch::Handlers;
+use crate::http::Readiness;
 use crate::metadata::state::feature_level::KNOWN;
 use crate::metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
-use crate::node::start_parts;
+use crate::node::{health, start_parts};
 use crate::partition::Partition;
 use crate::partition::isolation::Isolation;
 use crate::partition::log::read::ReadRange;
@@ -159,6 +160,25 @@ impl SimulatedBroker {
         let open = (0..PARTITION_GROUP_MIN).filter_map(|id| self.broker.raft.group(GroupId(id)));
         open.map(|group| (group.id().0, group.status().applied))
             .collect()
+    }
+
+    /// The last applied and the last stored index of a partition's replica.
+    pub fn applied_and_stored(&self, topic: &str, partition: i32) -> Option<[Option<u64>; 2]> {
+        let replica = self.open_replica(topic, partition).ok()?;
+        let status = self.broker.raft.group(replica.group())?.status();
+        Some([status.applied, status.last_index])
+    }
+
+    /// Lets a replica purge the records that its leader has deleted, as it does on a full disk.
+    pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
+        if let Ok(replica) = self.open_replica(topic, partition) {
+            self.broker.partitions.find_obsolete(&replica).await;
+        }
+    }
+
+    /// Whether `/health?in-sync` returns 200.
+    pub fn reports_in_sync(&self) -> bool {
+        health(&self.broker, Readiness::InSync).ready
     }
 
     /// Stops the broker in good order.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use drave::simulated_broker::ReplicaState;
@@ -48,6 +48,15 @@ const IDLE_MS_MAX: u64 = 1_200;
 /// Groups per topic with large offset metadata, which makes a coordinator's state exceed a frame.
 const LARGE_GROUPS: usize = 20;
 const METADATA_BYTES: usize = 4_000;
+/// `retention.ms` while [`Operator::check_retention_by_time`] runs.
+const RETENTION_MS: u64 = 3_000;
+/// An expired record is deleted within this time.
+const EXPIRY_MS_MAX: u64 = 1_800;
+/// Duration of that check, without its requests.
+pub(crate) const RETENTION_CHECK_MS: u64 = 2 * RETENTION_MS + EXPIRY_MS_MAX;
+const NO_TIMESTAMP: i64 = -1;
+/// Less than `message.timestamp.after.max.ms`.
+const FUTURE_MS: i64 = 30 * 60 * 1_000;
 
 /// Name and value.
 type Config = (&'static str, &'static str);
@@ -118,6 +127,11 @@ impl AgeingLog {
     }
 }
 
+/// The time of the brokers' simulated clock.
+fn clock_ms() -> i64 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
+}
+
 /// The client of one topic.
 struct Operator {
     cluster: Arc<Cluster>,
@@ -176,12 +190,76 @@ impl Operator {
     /// broker that is down needs snapshots.
     async fn outrun_stopped_broker(&mut self, producer: &mut Producer) -> Result<(), String> {
         self.commit_large_offsets().await?;
+        if self.place == EXPIRING {
+            self.check_retention_by_time(producer).await?;
+        }
         for _ in 0..2 {
             self.write(producer).await?;
             self.write(producer).await?;
             self.delete_records().await?;
         }
         self.write(producer).await
+    }
+
+    /// On a slow topic, each record is kept for `retention.ms` and no longer. That also holds after a
+    /// record from the future was deleted, and for a record without a timestamp.
+    async fn check_retention_by_time(&mut self, producer: &mut Producer) -> Result<(), String> {
+        let configs = vec![
+            ("cleanup.policy", "delete"),
+            ("retention.bytes", "-1"),
+            ("retention.ms", "3000"),
+        ];
+        self.alter_configs(configs).await?;
+        if self.cluster.random(0..2) == 0 {
+            self.write_one(producer, clock_ms() + FUTURE_MS).await?;
+        }
+        // The leader may still know an earlier `cleanup.policy`.
+        while self.with_log(|log| log.deleted_before) < self.end_offset() {
+            self.delete_before(self.end_offset()).await?;
+            sleep(POLL).await;
+        }
+        let older = self.write_one(producer, clock_ms()).await?;
+        sleep(Duration::from_millis(RETENTION_MS)).await;
+        let (sent_ms, has_timestamp) = (now_ms(), self.cluster.random(0..2) == 0);
+        let timestamp = if has_timestamp {
+            clock_ms()
+        } else {
+            NO_TIMESTAMP
+        };
+        let newer = self.write_one(producer, timestamp).await?;
+        sleep(Duration::from_millis(EXPIRY_MS_MAX)).await;
+        if self.is_retained(older).await {
+            return Err(format!("offset {older} outlives retention.ms"));
+        }
+        if !self.is_retained(newer).await && now_ms() < sent_ms + RETENTION_MS {
+            return Err(format!("offset {newer} is deleted before retention.ms"));
+        }
+        sleep(Duration::from_millis(RETENTION_MS)).await;
+        if self.is_retained(newer).await {
+            return Err(format!("offset {newer} outlives retention.ms"));
+        }
+        Ok(())
+    }
+
+    async fn is_retained(&mut self, offset: i64) -> bool {
+        let fetched = fetch(&mut self.client, self.place, offset).await;
+        !matches!(fetched, Err(ResponseError::OffsetOutOfRange))
+    }
+
+    /// Writes one small record. Returns its offset.
+    async fn write_one(&mut self, producer: &mut Producer, timestamp: i64) -> Result<i64, String> {
+        let offset = self.end_offset();
+        let records = [Outgoing {
+            id: offset as u64,
+            key: Bytes::from(format!("only{offset}")),
+            value: Some(Vec::new()),
+        }];
+        self.with_log(|log| log.keys.push(records[0].key.clone()));
+        let sent = producer.send_dated(&mut self.client, self.place, &records, None, timestamp);
+        match sent.await {
+            Ok(_) => Ok(offset),
+            Err(error) => Err(format!("the record for offset {offset} got {error}")),
+        }
     }
 
     fn with_log<T>(&self, access: impl FnOnce(&mut AgeingLog) -> T) -> T {
@@ -222,6 +300,10 @@ impl Operator {
             0 => end,
             _ => self.cluster.random(start as u64..end as u64 + 1) as i64,
         };
+        self.delete_before(offset).await
+    }
+
+    async fn delete_before(&mut self, offset: i64) -> Result<(), String> {
         self.with_log(|log| log.requested_before = log.requested_before.max(offset));
         let partition = DeleteRecordsPartition::default().with_offset(offset);
         let topic = DeleteRecordsTopic::default()

@@ -16,6 +16,7 @@ use tracing::info;
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::disk::{Breakage, Disk};
+use super::in_sync::{self, CatchingUp};
 use super::nodes::{Nodes, Shape};
 use super::oracle::Oracle;
 
@@ -71,6 +72,8 @@ pub(crate) struct Cluster {
     pub(crate) writing: AtomicBool,
     /// Node that is kept down after most clients have finished.
     outage: Mutex<Option<usize>>,
+    /// Set at the end of the outage, until that node reports that it is in sync.
+    catching_up: Mutex<Option<CatchingUp>>,
     /// Clients that have not finished their work.
     pub(crate) busy: AtomicUsize,
     /// Whether what is left in the end is to be read.
@@ -97,6 +100,7 @@ impl Cluster {
             is_mended: AtomicBool::new(false),
             writing: AtomicBool::new(true),
             outage: Mutex::default(),
+            catching_up: Mutex::default(),
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
             brokers: Mutex::default(),
@@ -111,6 +115,10 @@ impl Cluster {
 
     pub(crate) fn outage(&self) -> MutexGuard<'_, Option<usize>> {
         self.outage.lock().unwrap()
+    }
+
+    pub(crate) fn catching_up(&self) -> MutexGuard<'_, Option<CatchingUp>> {
+        self.catching_up.lock().unwrap()
     }
 
     pub(crate) fn is_writing(&self) -> bool {
@@ -180,6 +188,10 @@ pub(crate) async fn run_node(
     let broker = SimulatedBroker::start(cluster.config(node), directory, peers).await?;
     let broker = Arc::new(broker);
     cluster.brokers.lock().unwrap().insert(node, broker.clone());
+    tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));
+    if cluster.random(0..2) == 0 {
+        tokio::spawn(purge_obsolete(cluster.clone(), broker.clone()));
+    }
     let serving = broker.clone();
     tokio::spawn(async move {
         while let Ok((connection, from)) = clients.accept().await {
@@ -191,6 +203,16 @@ pub(crate) async fn run_node(
     broker.stop().await;
     info!(target: "simulation", node, "stopped");
     std::future::pending().await
+}
+
+/// Lets replicas that lag purge ahead of their log start offset.
+async fn purge_obsolete(cluster: Arc<Cluster>, broker: Arc<SimulatedBroker>) {
+    loop {
+        for (topic, partition) in AGEING {
+            broker.purge_obsolete(topic, partition).await;
+        }
+        tokio::time::sleep(cluster.random_ms(20, 200)).await;
+    }
 }
 
 /// Answers the requests of one client, until it has gone or sends something malformed.

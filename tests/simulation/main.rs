@@ -24,6 +24,7 @@ mod disk;
 mod faults;
 mod group_history;
 mod history;
+mod in_sync;
 mod members;
 mod mover;
 #[path = "../../raft/tests/simulation/nodes.rs"]

@@ -123,6 +123,19 @@ impl Producer {
         records: &[Outgoing],
         within: Option<Within>,
     ) -> Result<Option<i64>, ResponseError> {
+        let timestamp = now_ms() as i64;
+        (self.send_dated(client, place, records, within, timestamp)).await
+    }
+
+    /// As [`Producer::send`], with the timestamp of the records.
+    pub(crate) async fn send_dated(
+        &mut self,
+        client: &mut Client,
+        place: Place,
+        records: &[Outgoing],
+        within: Option<Within>,
+        timestamp: i64,
+    ) -> Result<Option<i64>, ResponseError> {
         let mut builder = BatchBuilder::with_capacity(0);
         if within.is_some() {
             builder.set_transactional();
@@ -130,7 +143,7 @@ impl Producer {
         for Outgoing { id, key, value } in records {
             let header = Bytes::copy_from_slice(&id.to_be_bytes());
             let headers = [(ID_HEADER.to_owned(), Some(header))];
-            builder.push_with_headers(now_ms() as i64, Some(key), value.as_deref(), &headers);
+            builder.push_with_headers(timestamp, Some(key), value.as_deref(), &headers);
         }
         let sequence = self.sequences.entry(place).or_default();
         let batch = builder.finish(Compression::None, self.id, self.epoch, *sequence);

@@ -22,6 +22,7 @@ use super::cluster::{
     all_places, choose_shape, run_node,
 };
 use super::faults::Faults;
+use super::in_sync::CatchingUp;
 use super::nodes::{name, step};
 use super::{
     ageing, consumer, copiers, history, members, mover, producer, replicas, sharers, trace,
@@ -277,19 +278,27 @@ impl Run<'_> {
         self.settle(&settled).map(drop)
     }
 
-    /// Keeps one broker down while the others write, delete and purge.
+    /// Keeps one broker down while the others write, delete and purge. In half of the runs the others
+    /// restart when it returns, so that no broker remembers its lag.
     fn outage(&mut self, faults: &mut Faults) -> Result<(), String> {
         let cluster = self.cluster.clone();
         let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
         faults.crash(&mut self.sim, node, u64::MAX);
         *cluster.outage() = Some(node);
-        self.until(FINISH_MS_MAX, "two brokers complete nothing", || {
+        let ms_max = FINISH_MS_MAX + ageing::RETENTION_CHECK_MS;
+        self.until(ms_max, "two brokers complete nothing", || {
             cluster.busy.load(Ordering::Relaxed) == 0
         })?;
         self.run_for(PURGE_MS)?;
         *cluster.outage() = None;
+        *cluster.catching_up() = Some(CatchingUp::new(&cluster, node));
+        if cluster.random(0..2) == 0 {
+            (0..cluster.shape.nodes).for_each(|node| faults.crash(&mut self.sim, node, 0));
+        }
         faults.mend(&mut self.sim, u64::MAX);
-        Ok(())
+        self.until(SETTLED_MS_MAX, "a broker is not in sync", || {
+            cluster.catching_up().is_none()
+        })
     }
 
     /// Restarts all brokers, each gracefully or by a crash, so that they read their logs from disk.
