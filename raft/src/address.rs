@@ -1,4 +1,4 @@
-//! [`HostPort`]: the address of a listener, as people and configurations write it.
+//! [`HostPort`]: the address of a listener, as written in a configuration or on the command line.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};

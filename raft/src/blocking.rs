@@ -1,4 +1,4 @@
-//! Work that may wait for the disk, off the async threads.
+//! Runs work that may block on disk I/O outside the async threads.
 
 use std::io;
 

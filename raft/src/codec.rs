@@ -1,14 +1,14 @@
-//! Encoding of persisted records and peer messages: bincode, behind a version byte where it is
-//! persisted.
+//! Encodes persisted records and peer messages with bincode. A persisted record starts with a
+//! version byte.
 //!
-//! Integers have a variable length; a fixed width, big-endian, in a few records that were defined
-//! like that, and in those that are sorted by their bytes.
+//! Integers have a variable length. They are fixed-width and big-endian in records that are sorted
+//! by their bytes, and in a few records that were originally defined that way.
 //!
-//! Every persisted command and checkpoint, and every header between brokers, is decoded here, so
-//! that no claimed length is trusted. bincode allocates a string's memory by the length that the
-//! bytes claim, before it checks that they are there: nine bytes can ask for any size. Its limit
-//! prevents that, but is a compile-time constant, while records may have any size. So the limit is
-//! chosen by the size of the input.
+//! Every persisted command, every checkpoint and every inter-broker header is decoded here, so that
+//! no length prefix is trusted. bincode allocates a string from its length prefix before it checks
+//! that the bytes exist, so nine bytes of input can request any size. bincode's size limit prevents
+//! this, but the limit is a compile-time constant and records may have any size. This module
+//! therefore selects the limit by the size of the input.
 
 use bincode::config::{BigEndian, Config, Configuration, Fixint, Limit, standard};
 use bincode::serde::{borrow_decode_from_slice, encode_into_std_write};

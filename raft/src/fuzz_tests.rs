@@ -1,4 +1,4 @@
-//! The decoders of this crate accept or refuse whatever a peer sends or the disk holds; they never panic.
+//! Fuzz tests: the decoders of this crate never panic on input from a peer or from disk.
 
 #[path = "../../tests/corpus/mod.rs"]
 mod corpus;

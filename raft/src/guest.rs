@@ -1,8 +1,9 @@
-//! Requests to the cluster from a process that has no data directory to run on.
+//! Sends requests to the cluster from a *guest*: a process without a usable data directory.
 //!
-//! Such a process introduces itself as its broker on no directory, and sends the request before any
-//! heartbeat. So the peer answers, but takes the broker neither for alive nor for a new replica. It
-//! refuses if another process runs as that broker.
+//! In the handshake, a guest presents its broker id without a directory id. It then sends its
+//! request before any heartbeat. The peer therefore responds, but does not consider the broker
+//! alive or a new replica. The peer rejects the guest if another process is running with that
+//! broker id.
 
 use std::sync::Arc;
 

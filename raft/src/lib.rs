@@ -1,8 +1,8 @@
-//! Many Raft groups on one node, behind the [`StateMachine`] trait.
+//! Multi-Raft: runs many Raft groups on one node, behind the [`StateMachine`] trait.
 //!
-//! This crate is the only user of openraft. It knows groups, commands and nodes, and nothing of Kafka.
-//! Start reading at [`RaftNode`], which owns everything that runs, then [`Group`], one replica
-//! of one log.
+//! This crate is the only user of openraft. It deals with groups, commands and nodes, and is
+//! independent of Kafka. Start reading at [`RaftNode`], which owns all tasks, and then at
+//! [`Group`], which is one replica of one log.
 
 // Tasks of simulated nodes can stand still.
 #[cfg(feature = "simulation")]

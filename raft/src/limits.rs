@@ -1,5 +1,5 @@
-//! All fixed limits of this crate on bytes and counts, with assertions between those that depend on
-//! each other. Timeouts and intervals are where they are used.
+//! All fixed limits of this crate on bytes and counts, with assertions for the limits that depend
+//! on each other. Timeouts and intervals are defined where they are used.
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

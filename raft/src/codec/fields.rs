@@ -1,8 +1,8 @@
-//! Records that grow: each version has the fields of the one before, and more behind them.
+//! Encodes extensible records: each version appends fields to those of the previous version.
 //!
-//! A program writes the lowest version that has all there is to say, so that earlier programs read whatever they can know.
-//! A new field is one more line where the record is written, and one where it is read; a version that a program doesn't know
-//! is refused.
+//! A broker writes the lowest version that can represent the value, so that older binaries can read
+//! every record that needs no newer field. A new field takes one line in the record's encoder and
+//! one in its decoder. A record with an unknown version is rejected.
 
 use bincode::config::standard;
 use bytes::Bytes;

@@ -1,7 +1,8 @@
-//! Which groups are active: their logs have grown, or more of them was committed, in the last seconds.
+//! Tracks the active groups: those whose log or commit index has advanced in the last few seconds.
 //!
-//! Tasks that check replicas several times a second look only at those, so that a group at rest costs next to nothing. Each of them
-//! also checks all groups now and then: what becomes due by time alone shows in no log.
+//! Tasks that check replicas frequently visit only active groups, so that an idle group costs
+//! almost nothing. Each such task also checks all groups at a longer interval, because work that
+//! becomes due by time alone does not change a log.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};

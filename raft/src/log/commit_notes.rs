@@ -1,7 +1,9 @@
-//! Notes on disk how far logs are committed, so that a replica knows after a restart what no leader may take from it.
+//! Persists the commit index of each log, so that a restarted replica knows which entries no leader
+//! may truncate.
 //!
-//! The notes are not synced, and a log has at most one in [`INTERVAL`]: what was committed after the last one that the disk has
-//! is not protected.
+//! One task per node writes the commit indexes, at most once per log and [`INTERVAL`]. Nothing
+//! waits for these writes to be synced. Entries after the last commit index that reached the disk
+//! are not protected.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

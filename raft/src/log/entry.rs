@@ -1,4 +1,4 @@
-//! Log entries and memberships: openraft's types, in the formats of the store.
+//! Converts log entries and memberships between openraft's types and the store's formats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

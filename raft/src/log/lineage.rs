@@ -1,7 +1,8 @@
-//! [`Lineage`]: the terms of a log's entries, by which two logs are compared without reading them.
+//! [`Lineage`]: the term history of a log, used to compare two logs without reading their entries.
 //!
-//! By Raft's log matching, two logs with the same term at an index are the same up to there. A log forgets
-//! the terms of purged entries, so they are kept beside it, for replicas that come back after a long time.
+//! By Raft's Log Matching Property, two logs with the same term at an index are identical up to
+//! that index. A purge removes the terms of the purged entries from the log. They are therefore
+//! stored separately, for comparisons with replicas that return after a long absence.
 
 use bytes::Bytes;
 use drave_storage::{GroupState, SharedLog};

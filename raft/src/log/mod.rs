@@ -1,4 +1,4 @@
-//! The log of a replica, on the store that all groups of a node share.
+//! The Raft log of a replica, kept in the store that all groups of a node share.
 
 pub(crate) mod activity;
 pub(crate) mod commit_notes;

@@ -1,8 +1,9 @@
-//! Notes in a log which of this node's replicas it is of.
+//! Records in each log the id of the replica that owns it.
 //!
-//! After a start, the metadata may at first name a replica that has left this node, while the log here is already that
-//! of its successor. The former one must not be opened with it: in a part of the log it finds the memberships of its own
-//! time, and may be the only voter.
+//! After a restart, stale metadata may name a replica that has left this node, while the local log
+//! already belongs to that replica's successor. The former replica must not be opened on this log.
+//! A partial log can end with a membership from the former replica's time, in which that replica
+//! may be the only voter.
 
 use bytes::Bytes;
 use drave_storage::{SharedLog, Write};

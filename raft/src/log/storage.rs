@@ -1,7 +1,7 @@
-//! The log and vote of one group for openraft, on the node's shared store.
+//! Implements openraft's log and vote storage for one group, on the node's shared store.
 //!
-//! `append` only submits: entries can be read from the tail cache when it returns, and the store's
-//! sync thread tells openraft when they are durable.
+//! `append` only submits the write. The entries are readable from the tail cache when it returns,
+//! and the store's committer thread notifies openraft when they are durable.
 
 use std::fmt::Debug;
 use std::io;

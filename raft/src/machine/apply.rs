@@ -1,14 +1,15 @@
 //! openraft's state machine: applies entries to a [`crate::StateMachine`] and stores its
 //! checkpoints.
 //!
-//! The state lives in memory. A checkpoint is stored and retained for every `checkpoint_bytes` of
-//! applied log. Restart checkpoints in between each replace the one before. They are not synced: a
-//! crash loses them only together with entries that follow them. A restart restores the newest
-//! checkpoint, and applies the entries after it again as they become committed.
+//! The state is held in memory. A retained checkpoint is stored after every `checkpoint_bytes` of
+//! applied entries. Between two retained checkpoints, each restart checkpoint replaces the previous
+//! one. The state machine does not wait for a checkpoint to be synced: a crash loses a checkpoint
+//! only together with the entries written after it. A restart restores the newest checkpoint, and
+//! reapplies the later entries as they become committed.
 //!
-//! The snapshot for another replica is the checkpoint *at the purge boundary*, not the newest one:
-//! a replica that starts from it still gets every entry that this one has. A state that is stored
-//! in parts exists only as it is now, and is sent like that.
+//! The snapshot sent to another replica is the checkpoint *at the purge boundary*, not the newest
+//! checkpoint. The receiver therefore still gets every entry that this replica has. A state that is
+//! stored in parts exists only in its current version, so that version is sent instead.
 
 use std::io;
 use std::sync::Arc;

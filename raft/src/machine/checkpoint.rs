@@ -1,10 +1,10 @@
-//! Format of a checkpoint, as it is stored and sent: the membership of the group and the state of
-//! its machine.
+//! The storage and wire format of a checkpoint: the group's membership and the state of its state
+//! machine.
 //!
-//! The state is in the record, or in parts in the group's own key space
-//! ([`crate::StateMachine::take_parts`]). Parts are written together with the record that they
-//! belong to, so they are the state of the newest checkpoint only. An older record then still tells
-//! its last entry and the membership. Other replicas are always sent a whole state.
+//! The state is stored either in the checkpoint record or in parts, in the group's own key space
+//! ([`crate::StateMachine::take_parts`]). Parts are written atomically with their record, so they
+//! hold the state of the newest checkpoint only. An older record then still provides its last entry
+//! and the membership. Other replicas always receive the whole state.
 
 use bytes::Bytes;
 use drave_storage::{Checkpoint, GroupState, SharedLog};

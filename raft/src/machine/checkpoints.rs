@@ -1,9 +1,9 @@
-//! The checkpoints of one group, and its purge boundary: the checkpoint that is the group's
-//! snapshot, and up to which the log may be purged.
+//! Tracks the checkpoints of one group and its *purge boundary*. The boundary is the checkpoint
+//! that serves as the group's snapshot, and the log may be purged up to it.
 //!
-//! Shared by the state machine, which adds checkpoints, and by retention, which moves the boundary
-//! and inserts rebuilt checkpoints from another task. The newest one may be a restart checkpoint,
-//! which the next one replaces.
+//! Two tasks share this state. The state machine adds checkpoints. Retention advances the boundary
+//! and inserts rebuilt checkpoints. The newest checkpoint may be a restart checkpoint, which the
+//! next checkpoint replaces.
 
 use std::sync::{Mutex, MutexGuard};
 

@@ -1,4 +1,4 @@
-//! What a log is applied to, and the checkpoints of that.
+//! The state machine that a log is applied to, and its checkpoints.
 
 pub(crate) mod apply;
 pub(crate) mod checkpoint;

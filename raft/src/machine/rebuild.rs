@@ -1,9 +1,9 @@
-//! Rebuilds the checkpoint of an earlier state, so that a log can be purged between two of its
-//! regular checkpoints.
+//! Rebuilds the checkpoint of an earlier state, so that a log can be purged between two regular
+//! checkpoints.
 //!
-//! State machines are deterministic: the checkpoint before plus the entries since then give the
-//! checkpoint that the group would have stored at that index. The live state machine is not
-//! involved, and the key-value pairs of these entries are already in the store.
+//! State machines are deterministic. Applying the following entries to the previous checkpoint
+//! therefore yields the checkpoint that the group would have stored at that index. The live state
+//! machine is not involved, and the key-value pairs of these entries are already in the store.
 
 use std::io;
 

@@ -1,8 +1,9 @@
-//! [`SideData`]: what the replicas of a group have besides log and checkpoints, such as a compacted log.
+//! [`SideData`]: replica data outside the log and the checkpoints, such as a compacted prefix.
 //!
-//! A replica that needs entries which the leader has purged starts from the leader's checkpoint. If the leader has
-//! purged them because the side data replaces them, the replica needs that too. It is copied first: until the replica
-//! has all of it, it keeps what it has, and counts for no majority.
+//! A replica that needs entries that the leader has purged starts from the leader's checkpoint. If
+//! the leader purged those entries because side data replaces them, the replica needs the side data
+//! too. The side data is copied first. Until the copy is complete, the replica keeps its existing
+//! data and does not count towards a majority.
 
 use std::pin::Pin;
 use std::sync::OnceLock;

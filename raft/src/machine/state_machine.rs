@@ -1,4 +1,4 @@
-//! [`StateMachine`]: what a group's log is applied to.
+//! [`StateMachine`]: the interface through which a group's committed entries are applied.
 
 use std::any::Any;
 

@@ -1,9 +1,10 @@
-//! Announces leaderships to the other nodes, and resumes with peers that have come up.
+//! Announces this node's leaderships to the other nodes, and resumes replication to peers that come
+//! back up.
 //!
-//! A leadership that is won is announced at once to every live peer. A peer that may have missed
-//! some is sent all of them: one with a new connection, and one that can't reach a leader that this
-//! node reaches. Some time later its replicas are also sent the commit index again (see
-//! `crate::node::nudge`).
+//! A new leadership is announced immediately to every live peer. A peer that may have missed
+//! announcements receives all leaderships again. This applies to a peer with a new connection, and
+//! to a peer that cannot reach a leader that this node reaches. Shortly afterwards, the commit
+//! index is also sent to that peer's replicas again (see `crate::node::nudge`).
 
 use std::sync::Arc;
 use std::time::Duration;

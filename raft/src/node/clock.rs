@@ -1,11 +1,14 @@
-//! [`Clock`]: the time that the live nodes agree on.
+//! [`Clock`]: the cluster time, on which the live nodes agree.
 //!
-//! Whatever is deleted or expires by age asks it instead of the system clock, so that one clock
-//! that is days ahead deletes nothing. Heartbeats carry the sender's wall clock, and no time is
-//! taken that a majority of the live nodes calls future. The liveness task sets the clock at every
-//! heartbeat. In between it goes on with monotonic time, so that a jump of this node's own clock is
-//! judged first. As long as the own clock is about right it is the one that counts, since the times
-//! of others arrive late.
+//! All deletion and expiry by age uses this clock instead of the system clock, so that a single
+//! clock that is days ahead deletes nothing. Heartbeats carry the sender's wall clock. The agreed
+//! time is the median of the live nodes' clocks, so a majority never considers it to be in the
+//! future. A node uses its own wall clock while that is within 5 s of the median, because the
+//! readings of its peers arrive with a delay.
+//!
+//! The liveness task sets the clock at every heartbeat. Between heartbeats the clock advances with
+//! monotonic time, so a jump of the local wall clock is compared with the peers before it takes
+//! effect.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

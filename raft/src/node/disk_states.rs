@@ -1,8 +1,9 @@
-//! Which brokers refuse producers for lack of disk space, and who should lead in their place.
+//! Tracks which brokers reject produce requests for lack of disk space, and which voters may take
+//! over their leaderships.
 //!
-//! A follower writes as much as a leader, so moving leadership frees no space. It helps only
-//! because the leader alone decides whether producers are accepted, and only if a majority can
-//! still store their records.
+//! A follower writes as much as a leader, so a leadership transfer frees no space. It helps only
+//! because the leader alone decides whether to accept produce requests, and only if a majority can
+//! still store the records.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,11 +1,12 @@
-//! When each group checks for a leader, and how many of them stand for election at once.
+//! Schedules each group's leader checks, and limits the number of concurrent elections.
 //!
-//! Shared by all groups of the node; one task, `run_elections`, takes the groups that are due. openraft's own
-//! timers are off: a group checks for a leader when there is a reason to, which `crate::replica::leadership` knows.
+//! All groups of the node share the schedule. One task, `run_elections`, takes the groups that are
+//! due. openraft's own timers are disabled: a group checks for a leader only when
+//! `crate::replica::leadership` finds a reason to.
 //!
-//! Thousands of groups may need a leader at the same moment. Only [`CAMPAIGNS_MAX`] stand at once: an
-//! election that takes longer than the candidate waits for votes is wasted, and all of them together
-//! would take that long.
+//! Thousands of groups may need a leader at the same moment, but at most [`CAMPAIGNS_MAX`] campaign
+//! at once. An election is wasted if it outlasts the candidate's wait for votes, which would happen
+//! if all groups campaigned together.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};

@@ -1,8 +1,8 @@
-//! Who leads which group, in the whole cluster: nodes announce their leaderships to each other.
+//! Tracks the leader of every group in the cluster, from the announcements that nodes exchange.
 //!
-//! A leadership is announced when its leader may serve. The highest term wins. It belongs to one
-//! process and counts only while that one lives, so nothing has to be forgotten in the right order
-//! when a broker goes down or restarts.
+//! A leadership is announced once its leader may serve requests. The highest term wins. A
+//! leadership belongs to one process and is valid only while that process is alive. No ordered
+//! cleanup is therefore needed when a broker fails or restarts.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,11 +1,13 @@
-//! How fast replicas that catch up get entries. Voters get theirs at once: producers wait for them.
+//! Throttles replication to learners. Voters are not throttled, because producers wait for them.
 //!
-//! A learner may need a whole log. Sent at full speed, it would fill the disk queue of its node, in which the
-//! entries of other groups wait too. So only so many bytes at a time are on their way to the learners on one
-//! node: the longer it takes to write them, the fewer it gets. An operator can bound the bytes per second as well.
+//! A learner may need a whole log. At full speed, that log would fill the disk queue of the
+//! learner's node and delay the entries of other groups. The bytes in flight to the learners on one
+//! node are therefore bounded, so a slower disk receives less. An operator can also set a limit in
+//! bytes per second.
 //!
-//! Where all voters are there, nobody is in danger: somebody moves a replica, and producers are not to notice. Then each
-//! append is followed by a rest that is longer than it took, as long as others write.
+//! If a group has all its voters, its durability is not at risk: the learner is part of a
+//! reassignment, which should not affect producers. While producers are writing, each append to
+//! such a learner is followed by a pause that is longer than the append took.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::pin::pin;

@@ -1,4 +1,5 @@
-//! All groups of one node: which are open, who leads them and who should, and what happens when other nodes come and go.
+//! Manages all groups of one node: the open groups, their current and preferred leaders, and the
+//! reaction to peers that fail or return.
 
 pub(crate) mod announcements;
 pub(crate) mod clock;

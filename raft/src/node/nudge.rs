@@ -1,9 +1,10 @@
-//! Restarts replication that has stalled because openraft waits for a heartbeat.
+//! Restarts replication that has stalled because openraft is waiting for a heartbeat.
 //!
 //! After a replica has installed a snapshot, openraft's leader sometimes sends it nothing more
-//! until the next write or heartbeat. Heartbeats are off (see `crate::node::election_schedule`), so a leader
-//! writes a blank entry if a live replica stays behind without moving: that restarts replication to
-//! every replica.
+//! until the next write or heartbeat. openraft's heartbeats are disabled (see
+//! `crate::node::election_schedule`). One task per node therefore looks for live replicas that lag
+//! and make no progress. Their leader writes a blank entry, which restarts replication to every
+//! replica.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! [`RaftNode`]: the groups of one node, their transport and background tasks.
+//! [`RaftNode`]: the groups of one node, with their transport and background tasks.
 //!
-//! It owns every task of this crate; [`RaftNode::shutdown`] ends them.
+//! The node owns every task of this crate, and [`RaftNode::shutdown`] stops them.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;

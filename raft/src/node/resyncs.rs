@@ -1,5 +1,5 @@
-//! Brokers that have to be sent all leaderships again. Kept by broker, so that no burst of events
-//! can overflow it.
+//! The brokers to which all leaderships must be announced again. There is at most one entry per
+//! broker, so a burst of events cannot overflow the set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};

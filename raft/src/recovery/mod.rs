@@ -1,4 +1,4 @@
-//! Changes to the groups of stopped nodes, after more was lost than Raft can bear.
+//! Offline recovery: modifies the groups of stopped nodes after more failures than Raft tolerates.
 
 pub mod quorum_loss;
 pub mod restoration;

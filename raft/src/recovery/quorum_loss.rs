@@ -1,8 +1,8 @@
-//! Recovery of a group that has lost most of its voters for good: a survivor becomes its only
-//! voter.
+//! Recovers a group that has permanently lost a majority of its voters, by making a surviving
+//! replica the only voter.
 //!
 //! Raft never does this, because the lost voters may have acknowledged entries that the survivor
-//! lacks. An operator decides it, and it is carried out on the store of a stopped node.
+//! lacks. An operator makes the decision, and the change is applied to the store of a stopped node.
 
 use std::collections::BTreeSet;
 

@@ -1,9 +1,11 @@
-//! Restores a group from copies of its replicas' disks that were made at different times.
+//! Restores a group from backups of its replicas' disks that were taken at different times. It
+//! operates on the stores of stopped nodes.
 //!
-//! The copy that reaches furthest has to lead, but a majority of the others could elect a leader without it. So
-//! each copy gets a *floor*, the last entry of the furthest one: a replica neither stands for election nor votes for
-//! anybody without that entry. It stays for good, since every later leader has the entry. What a copy has that the
-//! furthest one lacks is removed, as an operator has decided. Works on the stores of stopped nodes.
+//! The most up-to-date backup must lead, but a majority of the other replicas could elect a leader
+//! without it. Each replica therefore gets a *floor*: the last entry of the most up-to-date backup.
+//! A replica does not campaign until it has that entry, and does not vote for a candidate that
+//! lacks it. The floor is permanent, since every later leader has the entry. Entries that the most
+//! up-to-date backup lacks are removed from the other replicas, by the operator's decision.
 
 use bytes::Bytes;
 use drave_storage::{GroupId, SharedLog, SharedStore, Write};

@@ -1,7 +1,7 @@
-//! Changes the state of a group on the store of a stopped node, as if it had always been so.
+//! Rewrites the state of a group in the store of a stopped node, without appending a log entry.
 //!
-//! The beginning of the log is replaced by a checkpoint of the changed state. Replicas of which each is changed alike
-//! stay alike, wherever their logs begin.
+//! A checkpoint of the modified state replaces the committed prefix of the log. Replicas that all
+//! receive the same modification stay consistent, wherever their logs begin.
 
 use drave_storage::{Checkpoint, GroupId, SharedStore, Write};
 

@@ -1,4 +1,4 @@
-//! [`Group`]: a replica whose state machine is known, so that commands can be proposed.
+//! [`Group`]: a replica that is typed by its state machine, so that commands can be proposed to it.
 
 use std::marker::PhantomData;
 use std::ops::Deref;

@@ -1,7 +1,7 @@
-//! The leadership record of a replica, shared by its tasks.
+//! Shares a replica's leadership record between its tasks.
 //!
-//! The record is locked when something happens to the leadership. What every request reads and
-//! every append writes is kept beside it in atomics.
+//! The record is locked to handle a leadership event. The values that every request reads and every
+//! append writes are kept outside the lock, in atomics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

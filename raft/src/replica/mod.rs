@@ -1,4 +1,4 @@
-//! One replica of one group: its leadership, and what its users ask of it.
+//! One replica of one group: its leadership state and its public operations.
 
 pub(crate) mod group;
 pub(crate) mod handle;

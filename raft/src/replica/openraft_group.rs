@@ -1,5 +1,5 @@
-//! [`OpenraftGroup`]: what this crate asks openraft about the leadership of a group, and requests from
-//! it.
+//! [`OpenraftGroup`]: wraps the leadership queries and commands that this crate sends to a group's
+//! openraft instance.
 
 use std::future::Future;
 

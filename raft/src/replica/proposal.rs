@@ -1,4 +1,4 @@
-//! A proposed command on its way through openraft, and its outcome.
+//! Tracks a proposed command through openraft, and reports its outcome.
 
 use std::future::Future;
 use std::marker::PhantomData;

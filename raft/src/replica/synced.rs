@@ -1,4 +1,4 @@
-//! [`Synced`]: how much of a group's log its voters have on disk, as their leader learns it.
+//! [`Synced`]: the leader's view of how far each voter has synced the group's log.
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;

@@ -1,7 +1,8 @@
-//! [`Tenure`]: the leadership of a replica in one term, and the changes of the members that it can make.
+//! [`Tenure`]: a replica's leadership in one term, and the membership changes that it can make.
 //!
-//! Whoever changes the members has first found out what they should be. If another replica has led in between, that may be
-//! out of date, although this one leads again: so a change is refused in any other term.
+//! A caller first determines the desired membership and then changes it. If another replica has led
+//! in between, that decision may be stale, even if this replica is the leader again. A change is
+//! therefore rejected in any other term.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! [`Votes`]: how much of a group's log its voters had when they elected this replica.
+//! [`Votes`]: where the log of each voter ended when it voted for this replica.
 
 use std::sync::{Mutex, MutexGuard};
 

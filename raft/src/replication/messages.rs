@@ -1,7 +1,8 @@
-//! Messages between the replicas of a group: headers in bincode, payloads as they are.
+//! Messages between the replicas of a group. Headers are encoded with bincode, and payloads are
+//! sent unchanged.
 //!
-//! Part of the peer protocol, whose version the transport's handshake compares. The order of fields
-//! and variants is part of the format.
+//! These messages are part of the peer protocol, whose version the transport checks in the
+//! handshake. The order of fields and variants is part of the format.
 
 use bytes::{Bytes, BytesMut};
 use drave_storage::Entry;

@@ -1,7 +1,8 @@
-//! openraft's network on the node's transport: the sending half of `crate::replication::peer_requests`.
+//! Implements openraft's network interface on the node's transport.
+//! `crate::replication::peer_requests` is the receiving side.
 //!
-//! One client per group and target. Appends are pipelined: up to [`APPENDS_IN_FLIGHT_MAX`] are in
-//! flight.
+//! There is one client per group and target replica. Appends are pipelined, with up to
+//! [`APPENDS_IN_FLIGHT_MAX`] in flight.
 
 use std::collections::VecDeque;
 use std::future::{Future, ready};

@@ -1,9 +1,10 @@
-//! Holds back commit notices that the next append makes superfluous.
+//! Delays commit notices, so that the next append can replace them.
 //!
-//! openraft's leader tells every follower of every commit by an append without entries, unless
-//! entries go out at that moment. Under load the next entries follow within milliseconds and carry
-//! the same commit index, and a notice costs both sides as much as a small entry. So a notice waits
-//! for a short while, and the next append on the stream replaces it.
+//! A *commit notice* is an append without entries. openraft's leader sends one to every follower
+//! after every commit, unless it is sending entries at that moment. Under load, the next entries
+//! follow within milliseconds and carry the same commit index, and a notice costs both sides as
+//! much as a small entry. A notice therefore waits briefly, and the next append on the stream
+//! replaces it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Large appends in parts. While a learner gets a log, what producers wait for is sent, read and written between two of them.
+//! Splits a large append to a learner into parts. While the learner catches up, the appends that
+//! producers wait for can be sent, read and written between two parts.
 
 use crate::log::entry::entry_id;
 use crate::replication::messages::Append;

@@ -1,12 +1,16 @@
-//! What a replica demands of a leader: all that was committed here.
+//! Detects divergence: checks that a leader has every entry that this replica knows to be
+//! committed. The code calls this committed history the replica's *past*.
 //!
-//! By Raft every leader has that. But a disk that was put back from a copy has forgotten what it promised, and may
-//! have helped to elect one that has not; openraft takes such a leader at its word, and gives up what differs. The
-//! past of a cluster can change only when a process starts. So after each start, of this node or of a peer, a replica
-//! compares its log with that of its leader before it takes anything from it.
+//! Raft's Leader Completeness Property normally guarantees this. However, a disk that was restored
+//! from a backup has lost votes and acknowledged entries, and may have helped to elect a leader
+//! that lacks committed entries. openraft trusts such a leader and truncates the conflicting
+//! entries. The committed history of a cluster can change only when a process starts. After each
+//! start of this node or of a peer, a replica therefore compares its log with the leader's before
+//! it accepts any data from that leader.
 //!
-//! Terms alone don't tell logs apart: a restored cluster counts its terms on from where they were, and may use one that
-//! had another leader in the past that it has lost. So the last command is compared too.
+//! Terms alone do not distinguish two logs. A restored cluster continues from the term in its
+//! backup, and may reuse a term that had another leader in the lost history. The last committed
+//! command is therefore compared too.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! Asks leaders for the past of their groups, and answers such questions; see [`crate::replication::past`].
+//! Requests the committed history of groups from their leaders, and serves such requests. See
+//! [`crate::replication::past`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! A leader that is played by hand, against a real follower.
+//! Tests a real follower against a scripted leader.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! Transfers a snapshot in pieces, so that its size is not limited by that of a frame, and appends
-//! of other groups are sent between the pieces.
+//! Transfers a snapshot in pieces. The frame size then does not limit the snapshot size, and
+//! appends of other groups can be sent between the pieces.
 //!
-//! Pieces arrive in order. Each names its snapshot, with the size and the checksum of the whole.
-//! The first piece starts a task that collects them in memory, where the state machine will have
-//! the state anyway. The reply to the last piece is the reply to the installation. A missing piece
-//! fails the transfer, and the leader starts again from the first one.
+//! Pieces arrive in order. Each piece identifies its snapshot and carries the snapshot's total size
+//! and checksum. The first piece starts a task that assembles the snapshot in memory, where the
+//! state machine will hold the state anyway. The reply to the last piece carries the result of the
+//! installation. A missing piece fails the transfer, and the leader restarts from the first piece.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

@@ -1,8 +1,8 @@
-//! Accepts connections of peers, and runs them.
+//! Accepts and runs connections from peers.
 //!
-//! One task, which owns the tasks of all accepted connections. Before a sender has proved to be a
-//! peer, only its hello and a first frame are read, and only [`PEER_HANDSHAKES_MAX`] such
-//! connections are open.
+//! One acceptor task owns the tasks of all accepted connections. Until the remote side is accepted
+//! as a peer, only its hello and its first frame are read. At most [`PEER_HANDSHAKES_MAX`]
+//! connections are in that state at once.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Decides where a peer is dialed, from all that is known of its address.
+//! Chooses which of a peer's known addresses to dial.
 
 use crate::address::HostPort;
 

@@ -1,8 +1,9 @@
-//! Runs one established connection, in either direction.
+//! Runs one established connection, outgoing or incoming.
 //!
-//! In the dialer's task, or in the task of the accepted connection: it reads there, and owns a
-//! writer task and, if dialed, the timer of its requests. When any of them ends the connection
-//! ends, and pending requests fail; so they do when the task is aborted.
+//! The read loop runs in the dialer's task or in the task of the accepted connection. That task
+//! owns a writer task and, for an outgoing connection, the request timer. When any of them stops,
+//! the connection is closed and its pending requests fail. The same happens when the task is
+//! aborted.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Dials the peers again and again, and runs the connections.
+//! Dials the peers, runs the outgoing connections, and reconnects after a failure.
 //!
-//! One task for each peer, and one that starts them. The process of a peer is gone if its
-//! connections have ended and two dials in a row, 50 ms apart, are refused.
+//! There is one dialer task per peer, and one task that starts the dialers. A peer's process is
+//! considered to have exited if its connections are closed and two dials have been refused. The
+//! backoff between dials starts at 50 ms.
 
 use std::io;
 use std::sync::atomic::Ordering;

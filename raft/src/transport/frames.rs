@@ -1,6 +1,6 @@
-//! Format of the frames between peers, version 2.
+//! The format of frames between peers, version 2.
 //!
-//! Every frame is, big-endian:
+//! A frame has this layout, with big-endian integers:
 //!
 //! ```text
 //! length u32   of all that follows
@@ -8,10 +8,10 @@
 //! header bytes | payload bytes
 //! ```
 //!
-//! The header of a heartbeat is `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since
-//! 1970)`, and `broker u32 | directory u128 | incarnation u64` for each broker that the sender
-//! reaches. Tags are never reused; a change of the layout raises
-//! [`super::handshake::PROTOCOL_VERSION`].
+//! The header of a heartbeat is
+//! `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since 1970)`, followed by
+//! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Tags
+//! are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The handshake that opens every connection, in which both sides say who they are.
+//! The handshake that opens every connection, in which both sides identify themselves.
 //!
-//! Runs in the task of the dialer or of the accepted connection, under a time-out. Both sides send
-//! one hello, the dialer first; big-endian:
+//! The handshake runs under a timeout, in the dialer's task or in the task of the accepted
+//! connection. Each side sends one hello, the dialer first. Integers are big-endian:
 //!
 //! ```text
 //! magic 8 | version u16 | flags u16 (1: cluster id known) | cluster id u128
@@ -9,9 +9,10 @@
 //! length of all fields u16 | fields, each: tag u8 | length u16 | value
 //! ```
 //!
-//! The subject is the broker that the dialer wants to reach; in the answer, it is 0 or the code of
-//! a refusal. Magic and version stay where they are in every version, so that an unknown version
-//! can be refused with a reason. Fields with an unknown tag are skipped.
+//! In the dialer's hello, the subject is the id of the broker that it wants to reach. In the
+//! response, the subject is 0 or a refusal code. The magic and the version keep their positions in
+//! every version, so that an unknown version can be rejected with a reason. Fields with an unknown
+//! tag are skipped.
 
 use std::future::Future;
 use std::time::Duration;

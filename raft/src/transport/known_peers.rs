@@ -1,7 +1,7 @@
-//! What the data directory keeps of the peers: their last incarnations and addresses.
+//! Persists the last incarnation and address of each peer in the data directory.
 //!
-//! After all brokers were down, each begins with these addresses: the configuration may name few
-//! brokers, or addresses that they have left.
+//! After a full cluster restart, each broker dials these addresses first. The configuration may
+//! list only some brokers, or addresses that are out of date.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! The two connections between a pair of nodes, as their senders hold them.
+//! The sending handles of the two connections between a pair of nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

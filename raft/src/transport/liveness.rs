@@ -1,12 +1,12 @@
-//! Decides which peers are alive: sends heartbeats, judges silence and reports changes.
+//! The failure detector: sends heartbeats, decides which peers are alive, and reports changes.
 //!
-//! One task per node. It wakes for every heartbeat, and when a connection comes or goes. It alone
-//! decides that a peer is up or down, and reports that in order. A heartbeat names the brokers that
-//! its sender reaches: one that is only cut off from this node is *down* here, since nothing can be
-//! sent to it, but *present*.
+//! There is one liveness task per node. It wakes for every heartbeat, and when a connection opens
+//! or closes. Only this task declares a peer up or down, and it reports these changes in order. A
+//! heartbeat lists the brokers that its sender reaches. A broker that is partitioned only from this
+//! node is *down* here, since nothing can be sent to it, but it is still *present*.
 //!
-//! Silence counts only while this node itself is on time: after a stall of its own, peers get extra
-//! time to be heard.
+//! Missed heartbeats count only while this node itself runs on time. After a local stall, peers get
+//! extra time before they are declared down.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,13 +1,15 @@
-//! Connections to peers: one for each pair of nodes and direction, which carries all groups.
+//! Connections to peers. Each pair of nodes has one connection per direction, shared by all groups.
 //!
-//! The transport knows frames, not their meaning: a kind, a group, a small header, and payload
-//! bytes that are never copied. Requests to one peer arrive in the order in which they were sent.
+//! The transport does not interpret frames. A frame has a kind, a group, a small header and a
+//! payload, and large payloads are not copied. Requests to one peer arrive in the order in which
+//! they were sent, except that control frames overtake bulk frames.
 //!
-//! A node sends its requests on the connection that it dialed, and gets the replies on it; the peer
-//! dials its own for the other direction. Tasks: one acceptor, one dialer per peer, a reader and a
-//! writer per connection, and one liveness task. All belong to [`Transport`] and end with it.
+//! A node sends its requests on the connection that it dialed, and receives the replies on the same
+//! connection. The peer dials its own connection for the other direction. The tasks are one
+//! acceptor, one dialer per peer, a reader and a writer per connection, and one liveness task.
+//! [`Transport`] owns all of them, and they stop with it.
 //!
-//! Only `addresses` decides where a peer is dialed.
+//! Only `addresses` chooses the address at which a peer is dialed.
 
 mod accept;
 mod addresses;

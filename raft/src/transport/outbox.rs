@@ -1,11 +1,12 @@
-//! The queue of one connection, and the task that writes it to the socket.
+//! The send queue of one connection, and the task that writes it to the socket.
 //!
-//! Any task pushes frames; one writer task takes them in batches. Frames leave in the order of the
-//! pushes, except that control frames overtake bulk frames. The queue is bounded in bytes, which
-//! count until the socket has taken them.
+//! Any task can push frames, and one writer task takes them in batches. Frames are sent in FIFO
+//! order, except that control frames overtake bulk frames. The queue is bounded in bytes. A frame
+//! counts against the bound until it has been written to the socket.
 //!
-//! Large appends first wait for a [`Share`] of a much smaller bound, one after the other. So groups that have much to send take
-//! turns on a link that is slower than they are, and the small appends of all others wait behind little.
+//! A large append first waits, in FIFO order, for a [`Share`] of a much smaller budget. Groups with
+//! a backlog therefore take turns on a saturated link, and little data is queued ahead of the small
+//! appends of other groups.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,9 +1,9 @@
-//! One peer: its addresses, its connections and its signs of life.
+//! The state of one peer: its addresses, its connections and its liveness.
 //!
-//! Shared by the peer's dialer, the tasks of its connections and the liveness task. The process of
-//! the peer that shook hands last is the present one. Signs of life count only on connections of
-//! the current epoch, which changes when another process takes over and when the peer is declared
-//! down.
+//! The peer's dialer, its connection tasks and the liveness task share this state. The peer's
+//! current process is the one that most recently completed a handshake. Received bytes prove
+//! liveness only on connections of the current epoch. The epoch changes when another process takes
+//! over, and when the peer is declared down.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

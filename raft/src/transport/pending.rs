@@ -1,7 +1,8 @@
-//! Requests of one connection that wait for their replies, and their time-outs.
+//! Tracks the in-flight requests of one connection and their timeouts.
 //!
-//! One timer per connection, in steps of [`TICK`], serves all its requests, and sleeps while there
-//! are none. When the connection ends, the remaining requests fail as lost.
+//! One timer per connection serves all its requests, with a resolution of [`TICK`]. The timer
+//! sleeps while there are no requests. When the connection closes, the remaining requests fail as
+//! lost.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Mutex;

@@ -1,8 +1,8 @@
-//! Cuts the bytes of a connection into frames.
+//! Splits the byte stream of a connection into frames.
 //!
-//! Owned by the connection's reader task. Small frames are slices of a shared buffer; a large frame
-//! gets a buffer of exactly its size, so that a small message that is kept never holds more than
-//! [`READ_BUFFER_BYTES`]. Of the size that a peer announces, no more than
+//! The connection's reader task owns this state. Small frames are slices of a shared buffer, and a
+//! large frame gets a buffer of exactly its size. A small message that is retained therefore never
+//! pins more than [`READ_BUFFER_BYTES`]. Whatever size a peer announces, at most
 //! [`FRAME_PREALLOCATED_BYTES_MAX`] is allocated before the bytes arrive.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

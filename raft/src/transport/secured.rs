@@ -1,7 +1,8 @@
-//! What a connection to a peer runs over: TCP, or what the application makes of it.
+//! The byte stream of a peer connection: plaintext TCP, or a secured stream such as TLS.
 //!
-//! The application brings the keys as a [`Security`]; this crate knows neither files nor TLS. A secured connection has
-//! proved which brokers the peer may speak for before a byte of its hello is read.
+//! The application supplies the security layer and its keys as a [`Security`]. This crate neither
+//! reads key files nor implements TLS. On a secured connection, authentication establishes which
+//! broker ids the peer may claim before any byte of its hello is read.
 
 use std::fmt::{Debug, Formatter};
 use std::io;

@@ -1,5 +1,5 @@
-//! The sockets of the transport: tokio's, or under the feature `simulation` those of
-//! turmoil's simulated network, which have the same names and calls.
+//! The socket types of the transport. They are tokio's, or with the feature `simulation` those of
+//! turmoil's simulated network, which have the same API.
 
 use std::io;
 

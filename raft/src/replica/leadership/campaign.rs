@@ -1,4 +1,4 @@
-//! When a replica checks for a leader, and when it stands for election.
+//! Decides when a replica checks for a leader, and when it starts an election.
 
 use std::time::Duration;
 

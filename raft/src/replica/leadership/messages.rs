@@ -1,4 +1,4 @@
-//! Events that a leadership record handles, and the actions that it asks for.
+//! The events that a leadership record handles, and the actions that it returns.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! The leadership record: what a replica knows of its group's leadership, as a pure state machine.
+//! The leadership record: a pure state machine that tracks a replica's view of its group's
+//! leadership.
 //!
-//! [`Record::step`] takes an event and returns the actions to carry out. The state of openraft, the
-//! other nodes and the time are arguments, so the same events always have the same outcome:
-//! `scripts/` has them written out. `crate::replica::inner` owns the record and carries out its actions.
+//! [`Record::step`] takes an event and returns the actions to execute. The state of openraft, the
+//! state of the other nodes and the time are arguments, so the same events always have the same
+//! outcome. The tests in `scripts/` list such events with their outcomes. `crate::replica::inner`
+//! owns the record and executes its actions.
 
 mod campaign;
 mod messages;

@@ -1,8 +1,10 @@
-//! Runs the scripts in `scripts/`. A line that begins with `>` is an event for the replicas that it names;
-//! the indented lines after it are the actions that their records return and, in brackets, what these
-//! know then. `UPDATE_SCRIPTS=1` writes the indented lines anew.
+//! Runs the test scripts in `scripts/`.
 //!
-//! Replicas are named by their broker; times are in milliseconds since the start of the script.
+//! A line that begins with `>` is an event for the replicas that it names. The indented lines after
+//! it are the actions that their leadership records return and, in brackets, the resulting state.
+//! `UPDATE_SCRIPTS=1` regenerates the indented lines.
+//!
+//! Replicas are named by their broker id. Times are in milliseconds since the start of the script.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

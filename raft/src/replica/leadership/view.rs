@@ -1,4 +1,4 @@
-//! State of a group as a replica sees it at the moment of a step.
+//! A replica's view of its group, which is the input to one step of the leadership record.
 
 use tokio::time::Instant;
 

@@ -1,4 +1,5 @@
-//! Stories with real sockets on loopback; here between two whole transports.
+//! Transport tests with real sockets on loopback. The tests in this file connect two complete
+//! transports.
 
 mod strangers;
 

@@ -1,4 +1,4 @@
-//! Stories in which the other end is odd: foreign, wrong, silent or slow.
+//! Transport tests in which the remote side is foreign, misbehaving, unresponsive or slow.
 
 use std::future::ready;
 
