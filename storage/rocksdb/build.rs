@@ -1,9 +1,11 @@
-//! Compiles RocksDB from the sources that librocksdb-sys brings, many files to a translation unit, as RocksDB's own
-//! `make unity.a` does. Every profile, every checkout and every set of features that shares a target directory shares
-//! the library: it lies in `rocksdb-KEY` there, where the key is a hash of all that it is made from.
+//! Compiles RocksDB from the sources in librocksdb-sys as a unity build, with many files per
+//! translation unit, like RocksDB's own `make unity.a`.
 //!
-//! `cargo install --git` does not read `.cargo/config.toml`. librocksdb-sys has then compiled RocksDB itself, and only what
-//! it lacks is added.
+//! All profiles, checkouts and feature sets that share a target directory share the library. It is
+//! stored in `rocksdb-KEY` in that directory, where the key is a hash of all build inputs.
+//!
+//! `cargo install --git` does not read `.cargo/config.toml`. In that case librocksdb-sys compiles
+//! RocksDB itself, and this script adds only what that build lacks.
 
 use std::error::Error;
 use std::fmt::Write;

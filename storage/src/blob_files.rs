@@ -1,7 +1,9 @@
-//! Finds the blob file of a damaged payload, for the log message: RocksDB does not name it.
+//! Finds the blob file that holds a corrupt payload, for the log message. RocksDB's error does not
+//! name the file.
 //!
-//! A blob file is a header followed by records of header, key and payload, which can be skipped
-//! over. The search is bounded and gives up on truncated or damaged files.
+//! A blob file consists of a header and records. Each record has a header, a key and a payload, so
+//! the search can skip from record to record. The search is bounded, and gives up on truncated or
+//! corrupt files.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

@@ -1,7 +1,8 @@
-//! Garbage collection of the blob files that versions without a journal wrote.
+//! Garbage collection of the blob files that were written by versions without a journal.
 //!
 //! RocksDB deletes a blob file when none of its payloads is live, but all groups that wrote at the
-//! same time share it. So when a drop leaves much garbage, the live payloads are moved out.
+//! same time share a file. When dropping a group leaves much garbage, the live payloads are
+//! therefore moved out of the blob files.
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, Error, ReadOptions};
 

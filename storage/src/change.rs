@@ -1,4 +1,5 @@
-//! A [`Change`] on its way to the database, and the records that it puts there.
+//! A [`Change`] is a queued write. This module converts it to journal payloads and database
+//! records.
 
 use std::sync::Arc;
 

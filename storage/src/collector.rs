@@ -1,15 +1,17 @@
-//! Garbage collection of the journal: frees the dead parts of segments that still have live payloads.
+//! Garbage collection of the journal: frees the dead parts of segments that still have live
+//! payloads. It runs on the housekeeping thread.
 //!
-//! Groups share segments, so a topic that is kept would hold the space of others that were deleted.
-//! While the disk has space, the collector moves the live payloads of a mostly dead segment to the
-//! end of the journal, sorted by group, and the whole file is reused.
+//! Groups share segments, so a retained topic would otherwise pin the space of deleted topics.
+//! While the disk has enough free space, the collector moves the live payloads of a segment with
+//! enough garbage to the end of the journal, sorted by group. The whole file is then reused.
 //!
-//! Under pressure it first punches holes into the dead ranges, which needs no space. Then it moves
-//! payloads from the end of the file and truncates the file after each chunk. So it never needs
-//! more space than one chunk, whatever the size of a segment.
+//! Under disk pressure, the collector first punches holes in the dead ranges, which needs no free
+//! space. It then moves payloads from the end of the file, and truncates the file after each chunk.
+//! It therefore never needs more free space than one chunk, whatever the size of a segment.
 //!
 //! A range is freed only when the index no longer refers to it, and the record that removed the
-//! reference is under the watermark. A crash at any step leaves the old place or the new one.
+//! reference is below the watermark. After a crash at any step, a payload is readable at either its
+//! old or its new location.
 
 use std::collections::BTreeMap;
 use std::io;

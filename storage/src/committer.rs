@@ -1,9 +1,12 @@
 //! Group commit.
 //!
-//! One thread takes what all groups have queued, writes it to the journal as one record, syncs that, completes the writes, and
-//! then has the database know where everything is. Meanwhile the queue fills again, so that the busier a store is, the more a sync
-//! covers. The first failure ends the process: a failed fsync may have dropped the pages it was asked to write, so neither a
-//! retry nor serving after it is sound.
+//! The committer thread takes the queued writes of all groups, writes them to the journal as one
+//! record, and syncs it. It then updates the index. A record that holds only appends completes its
+//! writes right after the sync, and any other record after the index update. Meanwhile the queue
+//! fills again, so one sync covers more writes as the load rises.
+//!
+//! The first failure aborts the process. A failed fsync may have dropped the dirty pages, so it is
+//! not safe to retry or to keep serving.
 
 use std::collections::VecDeque;
 use std::fs::File;

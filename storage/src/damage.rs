@@ -1,8 +1,9 @@
-//! Finds out what a damaged entry was, and plans its repair.
+//! Reconstructs the key of a corrupt entry, and plans the entry's repair.
 //!
-//! The header of an entry is in its key, in a table; its payload is in the journal, or in a blob file that an earlier version wrote. RocksDB's
-//! iterator stops at a payload that it can't read and returns no key either. The key is then
-//! derived from the neighbouring entries and from the same entry of another replica.
+//! An entry's header is part of its key, in a RocksDB table. Its payload is in the journal, or in a
+//! blob file that an earlier version wrote. RocksDB's iterator stops at an unreadable payload
+//! without returning the key. The key is then derived from the neighbouring entries and from
+//! another replica's copy of the entry.
 
 use bytes::Bytes;
 

@@ -1,13 +1,14 @@
-//! A data directory: its identity, and the lock that keeps other processes out.
+//! A data directory: its identity, and the lock that excludes other processes.
 //!
-//! A directory is formatted once, for one broker, and keeps its id for life. A broker whose disk
-//! was wiped comes back with another directory id and is a new replica: an empty disk never votes
-//! as its predecessor. A directory that does not match is refused before anything is written.
+//! A directory is formatted once, for one broker, and its id never changes. A broker whose disk was
+//! wiped returns with a new directory id and is a new replica, so an empty disk never votes as its
+//! predecessor. A directory whose identity does not match is rejected before anything is written.
 //!
-//! A directory that was restored from an older copy has the same id, but lacks what it acknowledged
-//! since. The other brokers recognise it: each stores the last incarnation that it met of every
-//! other directory ([`crate::incarnations`]), and its address, so that brokers find each other
-//! after all of them were down.
+//! A directory that was restored from a backup has the same id, but lacks the writes that it
+//! acknowledged after the backup. The other brokers detect this, because each broker stores the
+//! last incarnation that it has seen of every other directory ([`crate::incarnations`]). Each
+//! broker also stores the addresses of its peers, so that the brokers find each other after a full
+//! cluster restart.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,7 +1,7 @@
-//! A histogram of durations, without a lock.
+//! A lock-free histogram of durations.
 //!
-//! An observation is two relaxed additions. A reader may see only one of them, which is harmless
-//! for counters that only grow.
+//! An observation is two relaxed atomic additions. A reader may see only one of them, which is
+//! harmless for monotonic counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Bounds the bytes in the tail caches of all groups together.
+//! Bounds the total size of the tail caches of all groups.
 //!
-//! Owned by the writer thread, which tells it of every append that was written: an entry is never
-//! evicted before it is in the database. Evicts in the order of writing, over all groups.
+//! The committer thread owns the evictor, and reports each append once it is in the database. An
+//! entry is therefore never evicted before it can be read from disk. Entries are evicted in write
+//! order, across all groups.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

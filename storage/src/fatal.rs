@@ -1,4 +1,4 @@
-//! Ends the process when it can't go on.
+//! Aborts the process after an unrecoverable error.
 
 use std::fmt::Display;
 use std::io::Write as _;

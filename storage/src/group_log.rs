@@ -1,7 +1,7 @@
 //! The in-memory part of one group: its state and its tail cache.
 //!
-//! One lock per group guards both, and the order of its submissions. Lock order: the group, then
-//! the writer's queue.
+//! One lock per group guards both, and orders the group's submissions. The lock order is the group
+//! first, then the writer's queue.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

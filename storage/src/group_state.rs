@@ -1,7 +1,8 @@
-//! How a write changes the state of a group. Pure, and shared by every [`crate::LogStore`].
+//! Applies a write to the state of a group. The code is pure, and shared by every
+//! [`crate::LogStore`].
 //!
-//! Misuse by the caller (a hole, a term that goes back, an index written twice) is a bug: it panics
-//! here, before anything reaches the disk.
+//! A gap in the log, a decreasing term or an index that is written twice is a bug in the caller. It
+//! causes a panic here, before anything reaches the disk.
 
 use crate::group_id::GroupId;
 use crate::log::{GroupState, TermStart, Write};

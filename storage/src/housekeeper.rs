@@ -1,9 +1,11 @@
-//! The mailbox of the background threads ([`crate::upkeep`], [`crate::reclaim`]), and the watermark.
+//! The mailbox of the background threads ([`crate::upkeep`], [`crate::reclaim`]), and the writer of
+//! the watermark.
 //!
-//! The watermark says how far the journal is known to be synced, in a small file of its own. A recovery that
-//! ends below it has lost synced data, and such a replica must not vote.
+//! The watermark is a small separate file that records how far the journal is known to be synced.
+//! If recovery ends below the watermark, synced data was lost, and the replica must not vote.
 //!
-//! A thread sleeps until there is work, then pauses to collect more before it acts.
+//! A background thread sleeps until there is work, and then pauses so that more work can
+//! accumulate.
 
 use std::io;
 use std::path::PathBuf;

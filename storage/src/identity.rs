@@ -1,4 +1,5 @@
-//! The file `identity.json`: who a data directory belongs to, and which peers it has met.
+//! The file `identity.json`: the broker and cluster that a data directory belongs to, and its known
+//! peers.
 
 use std::fs;
 use std::io;

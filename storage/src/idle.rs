@@ -1,5 +1,5 @@
-//! When a store has become idle, and gives back what only the load before has needed: memory, and files of the journal that nobody
-//! has anything in.
+//! Detects that the store has become idle. The housekeeping thread then flushes the index, which
+//! releases the memtables and allows journal segments without live payloads to be freed.
 
 use std::time::{Duration, Instant};
 

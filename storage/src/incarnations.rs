@@ -1,18 +1,19 @@
-//! The incarnations of a data directory: one for each start of a process on it.
+//! The incarnations of a data directory. Each start of a process on the directory adds one.
 //!
-//! A directory that was restored from a copy lacks the incarnations that came after the copy was
-//! made. A broker that has met one of those recognises the copy by that: it has the last one of every other directory on disk
-//! before a handshake is complete, and those that it has not met from the registrations in the metadata. The copy is told, and
-//! stops.
+//! A directory that was restored from a backup lacks the incarnations that were added after the
+//! backup. A broker that has seen one of those incarnations can therefore detect the restore. Each
+//! broker persists the latest incarnation of every other directory before it completes a handshake.
+//! It learns the incarnations of brokers that it has not connected to from their registrations in
+//! the metadata. The restored broker is notified and exits.
 //!
-//! An incarnation is a counter of starts and a random number, so that two copies of one directory
-//! differ from their first start on:
+//! An incarnation consists of a start counter and a random number, so that two copies of one
+//! directory differ from their first start:
 //!
 //! ```text
 //! 0 u16 | start u24 | random u24
 //! ```
 //!
-//! Earlier versions used 64 random bits; those have no start number.
+//! Earlier versions used 64 random bits. Those incarnations have no start counter.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

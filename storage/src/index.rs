@@ -1,8 +1,9 @@
-//! [`Index`]: the database, which knows where everything in the journal is.
+//! [`Index`]: the RocksDB database that stores the location of every payload in the journal.
 //!
-//! It has no log of its own. A record of the journal is applied to it once that is on the disk, and a start applies those that it
-//! lacks ([`crate::journal`]). [`Index::flush`] bounds how many these are. A startup never reads
-//! segments before the flushed position, so only those may be freed.
+//! The index has no write-ahead log of its own. A journal record is applied to the index once the
+//! record is durable, and startup replays the records that the index lacks ([`crate::journal`]).
+//! [`Index::flush`] bounds the length of that replay. Startup never replays segments before the
+//! flushed position, so only those segments may be freed.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

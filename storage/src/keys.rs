@@ -1,11 +1,13 @@
-//! Layouts of all keys and values in the database.
+//! The layouts of all keys and values in the database.
 //!
 //! Integers are big-endian, so that RocksDB's byte order is numeric order. The header of an entry
-//! is part of its key, so that headers can be read without payloads. The price: an index must be
-//! deleted before an entry of another term is written there. The value is the payload itself if that
-//! is small, or if version 1 wrote it; else the key has one byte more, and the value says where in
-//! the journal the payload lies. Layouts are fixed by golden-bytes tests; a change needs a new
-//! [`FORMAT_VERSION`].
+//! is part of its key, so that headers can be read without payloads. As a consequence, the entry at
+//! a log index must be deleted before an entry of another term is written at that index.
+//!
+//! The value is the payload itself if the payload is small, or if format version 1 wrote it.
+//! Otherwise the key has one more byte, and the value is the payload's location in the journal.
+//!
+//! Golden-bytes tests fix the layouts. A change needs a new [`FORMAT_VERSION`].
 
 use crate::group_id::GroupId;
 use crate::log::{Entry, TermStart};

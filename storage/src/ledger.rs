@@ -1,11 +1,12 @@
-//! The space ledger: the one owner of the broker's free disk space.
+//! The space ledger: the single owner of the broker's free disk space accounting.
 //!
-//! Every bulk writer takes its bytes from the ledger before it writes. A writer of lower
-//! [`Priority`] must leave more of the reserve. Votes, metadata, deletions and garbage collection
-//! do not ask: the rest of the reserve is theirs.
+//! Every bulk writer claims its bytes from the ledger before it writes. A writer with a lower
+//! [`Priority`] must leave more of the reserve free. Votes, metadata, deletions and garbage
+//! collection bypass the ledger, and may use the rest of the reserve.
 //!
-//! A measurement replaces the estimates with the file system's figure. It subtracts the bytes that
-//! are accepted but not yet written, and the space that the store needs to stay operable.
+//! A measurement replaces the estimates with the free space that the file system reports. It
+//! subtracts the bytes that are accepted but not yet written, and the space that the store needs to
+//! keep operating.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
 //! Storage for many replicated logs on one node.
 //!
-//! The crate knows groups, indexes and bytes, but neither Raft nor Kafka, and is the only user of
-//! RocksDB. [`LogStore`] and [`Log`] are its interface; [`engine`] implements them on disk,
-//! [`memory`] for the simulation.
+//! This crate deals with groups, indexes and bytes, and is independent of Raft and Kafka. It is the
+//! only user of RocksDB. [`LogStore`] and [`Log`] are its interface. [`engine`] implements them on
+//! disk, and [`memory`] implements them for the simulation.
 
 pub mod directory;
 pub mod durations;

@@ -1,6 +1,6 @@
-//! All fixed limits of the store, with assertions between those that depend on each other.
+//! All fixed limits of the store, with assertions for the limits that depend on each other.
 //!
-//! Sizes that a broker may configure are in [`crate::EngineOptions`]; their defaults are here.
+//! Configurable sizes are in [`crate::EngineOptions`], and their defaults are defined here.
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

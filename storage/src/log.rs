@@ -1,11 +1,12 @@
-//! The interface of one log: what a Raft group needs from the disk.
+//! The interface of one log: the storage operations that a Raft group needs.
 //!
-//! Writes are submitted, not awaited. Appended entries are in the tail cache before `submit`
-//! returns, so they can be read at once. The completion runs on a thread of the store when the
-//! write is durable; completions of one group run in the order of submission.
+//! Writes are asynchronous. Appended entries are in the tail cache before `submit` returns, so they
+//! are readable immediately. A write's completion callback runs on a thread of the store once the
+//! write is durable. The callbacks of one group run in submission order.
 //!
-//! Besides its entries, a group has *runs*: sorted records that its owner writes from the first to the last and deletes
-//! from the start on, or as a whole. They take no part in the log.
+//! Besides its entries, a group has *runs*. A run is a sorted sequence of records that is
+//! independent of the log. The group's owner appends to a run in order, and deletes either a prefix
+//! or the whole run.
 
 use std::io;
 use std::path::PathBuf;

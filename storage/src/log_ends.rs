@@ -1,8 +1,9 @@
-//! Where each log ended at a clean stop.
+//! Stores the end of each log at a clean shutdown, to speed up the next startup.
 //!
-//! The last entry of a log says where it ends, but RocksDB reads its payload along with the key:
-//! hundreds of megabytes for thousands of groups, before any can serve. So the last write of a
-//! clean stop stores all ends. They are valid only while the journal ends where it did then.
+//! The last entry of a log gives its end, but RocksDB reads a payload that it stores along with the
+//! key. For thousands of groups, that can mean reading hundreds of megabytes before any group can
+//! serve. The last write of a clean shutdown therefore stores all log ends. They are valid only
+//! while the journal still ends at the same position.
 
 use std::collections::HashMap;
 

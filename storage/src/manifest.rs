@@ -1,9 +1,9 @@
-//! Checks the database's manifest, which lists the files of the database.
+//! Verifies RocksDB's manifest, which lists the files of the database.
 //!
-//! RocksDB opens a manifest that was cut off, or whose last record looks cut off, as if its last
-//! changes had never been made: it returns to an older state without an error, and may miss files
-//! or bring deleted ones back. So the known length of the manifest and the checksum of that much
-//! are stored with the watermark. Only what follows may be new.
+//! RocksDB opens a truncated manifest, or one whose last record appears truncated, as if the last
+//! changes had never been made. It silently reverts to an older state, and may miss files or
+//! resurrect deleted ones. The synced length of the manifest and the checksum of that prefix are
+//! therefore stored with the watermark. At startup, the manifest must still begin with that prefix.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,10 +1,10 @@
-//! [`MemoryDisk`], the disk of the simulation: it loses unsynced writes when the power is cut.
+//! [`MemoryDisk`], the in-memory store of the simulation. It loses unsynced writes in a power cut.
 //!
-//! Writes are visible at once in a volatile view. A sync applies them to the durable view and then
-//! completes them. A power cut returns a disk with the durable view and, as on real disks, perhaps
-//! a prefix of the unsynced writes. Completions that were pending are dropped: the process that
-//! waited for them is gone. Completions run inside `sync`, or with [`Sync::Always`] inside
-//! `submit`, with no lock held.
+//! Writes are visible immediately in a volatile view. A sync applies them to the durable view and
+//! then completes them. A power cut returns a disk with the durable view and, as on a real disk,
+//! possibly a prefix of the unsynced writes. Pending completions are dropped, because the process
+//! that waited for them has died. Completions run with no lock held, inside `sync`, or inside
+//! `submit` with [`Sync::Always`].
 
 mod log;
 

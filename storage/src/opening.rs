@@ -1,10 +1,11 @@
-//! Opens the database of a store, and tells damage from errors that pass.
+//! Opens the store's database, and distinguishes corruption from transient errors.
 //!
-//! Besides a whole database, a start can find
+//! Besides a complete database, startup handles two cases:
 //!
-//! - nothing, or a database without a log, a table or a blob file: the start that was to create it was interrupted. It is
-//!   created now. Nobody is answered before it is complete, which the watermark shows that is written last;
-//! - write-ahead logs that an earlier version used again ([`recycled_logs`]).
+//! - There is no database, or it has no write-ahead log, table or blob file. If there is no
+//!   watermark either, the first startup was interrupted, and the database is created now. The
+//!   watermark is written last, and no request is served before that.
+//! - The database has write-ahead logs that an earlier version recycled ([`recycled_logs`]).
 
 use std::ffi::OsStr;
 use std::fs;

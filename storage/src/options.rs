@@ -1,4 +1,4 @@
-//! Options of the engine and of RocksDB, with reasons.
+//! The options of the engine and of RocksDB, with the reasons for their values.
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,

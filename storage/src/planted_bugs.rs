@@ -1,8 +1,9 @@
-//! Deliberate bugs, which prove that the tests detect them.
+//! Deliberate bugs, used to prove that the tests detect them.
 //!
-//! A build with the feature `planted-bugs` has the bug that `DRAVE_PLANTED_BUG` names. Any other
-//! build has none, nor their names: [`PlantedBug::is_planted`] is a constant there. Each crate
-//! declares its own bugs in a file like this one. This crate's unit tests plant a bug on one thread.
+//! A build with the feature `planted-bugs` enables the bug that `DRAVE_PLANTED_BUG` names. Any
+//! other build contains neither the bugs nor their names, because [`PlantedBug::is_planted`] is a
+//! constant there. Each crate declares its own bugs in a file like this one. This crate's unit
+//! tests enable a bug for a single thread.
 
 /// Completes writes when the operating system has them, without a sync.
 pub const ACKNOWLEDGE_BEFORE_SYNC: PlantedBug = PlantedBug::named("acknowledge-before-sync");

@@ -1,7 +1,8 @@
-//! A poisoned lock ends the process.
+//! Aborts the process when a lock is poisoned.
 //!
-//! A panic while the lock was held may have left the state half changed. A process that went on
-//! could acknowledge data that it does not have; the other replicas have the whole state.
+//! A panic while the lock was held may have left the state partially updated. A process that
+//! continued could acknowledge data that it does not have. The other replicas still have the
+//! complete state.
 
 use std::panic::Location;
 use std::sync::LockResult;

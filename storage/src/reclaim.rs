@@ -1,9 +1,10 @@
-//! Returns the space of deleted keys in RocksDB's tables to the file system, on a thread of its own.
+//! Returns the space of deleted keys in RocksDB's tables to the file system. The reclaimer runs on
+//! its own thread.
 //!
-//! A deletion only writes a tombstone. The reclaimer finds the gaps between the live keys, asks
-//! RocksDB how many bytes the tables hold there, and compacts the gaps when that frees enough for
-//! the bytes that it rewrites. It keeps no list of deletions, so a restart forgets nothing. A
-//! compaction never loses a live key, so a stale gap is harmless.
+//! A deletion only writes a tombstone. The reclaimer finds the gaps between the live keys, and
+//! queries RocksDB for the table bytes in those gaps. It compacts the gaps when the space freed
+//! justifies the bytes rewritten. It keeps no list of deletions, so a restart loses no work. A
+//! compaction never drops a live key, so a stale gap is harmless.
 //!
 //! The reclaimer also suspends RocksDB's own compactions while the disk has no space for them.
 

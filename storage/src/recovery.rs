@@ -1,4 +1,5 @@
-//! Brings database and journal together at a start, whatever state the last one left them in.
+//! Crash recovery: makes the database consistent with the journal at startup, however the previous
+//! process stopped.
 
 use std::io;
 use std::sync::Arc;

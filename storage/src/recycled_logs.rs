@@ -1,8 +1,11 @@
-//! Write-ahead logs that earlier versions used again: behind its own records, such a log has old ones.
+//! Truncates the RocksDB write-ahead logs that earlier versions recycled. A recycled log has stale
+//! records after its own.
 //!
-//! RocksDB goes on behind an old record only if the next log has the next sequence number. A table that was ingested
-//! between the two may have taken that one, and a sound database does not open. The next log begins with a record of where the
-//! one before it ended. Cut there, it has no old records, and everything that RocksDB checks is still checked.
+//! RocksDB continues recovery after a stale record only if the next log starts with the next
+//! sequence number. A table that was ingested between the two logs may have taken that number, and
+//! an intact database then fails to open. The next log begins with a record of the previous log's
+//! length. Truncating the previous log to that length removes the stale records without disabling
+//! any of RocksDB's checks.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -1,7 +1,8 @@
-//! [`RunTable`]: many records of a run, as a table of their own that the database takes as it is.
+//! [`RunTable`]: writes many records of a run as a separate table file, which RocksDB ingests
+//! unchanged.
 //!
-//! So they are written once. Other records are written to the journal, where producers would wait for them, and then by
-//! flushes and compactions.
+//! These records are therefore written only once. On the normal write path they would go to the
+//! journal, where they would delay producers, and then be rewritten by flushes and compactions.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! The sizes of the store's files and buffers, which follow the size of the disk at startup.
+//! The sizes of the store's files and buffers, which are derived from the disk size at startup.
 //!
 //! They bound the temporary space of every background job to a small fraction of any disk.
 

@@ -1,4 +1,4 @@
-//! Measures the disk for the ledger.
+//! Measures free disk space for the ledger.
 
 use std::io;
 

@@ -1,10 +1,10 @@
 //! The tail cache: the newest entries of every group, in memory.
 //!
-//! A [`Tail`] is guarded by its group's lock. Entries are in it before `submit` returns. A small
-//! log is cached when its group is opened, since thousands of idle groups are opened at once.
+//! A [`Tail`] is guarded by its group's lock. Entries are added before `submit` returns. A small
+//! log is cached when its group is opened, because thousands of idle groups are opened at once.
 //!
-//! Entries keep the `Bytes` they came with. Those may pin a larger receive buffer, but only the
-//! entry's own weight is counted.
+//! A cached entry keeps its original `Bytes`, which may pin a larger receive buffer. Only the
+//! entry's own weight counts against the limit.
 
 use std::collections::VecDeque;
 

@@ -1,9 +1,9 @@
-//! A data directory that is damaged or outdated: locked while its broker asks whether the others
-//! have all data, then set aside.
+//! Quarantines a corrupt or outdated data directory. The directory stays locked while the broker
+//! checks that the other brokers have all its data.
 //!
-//! Nothing in it is deleted. It is renamed to `data.damaged-TIME` beside the new one. If it can't
-//! be renamed, since it is a mount point or its parent isn't writable, its files are moved into
-//! `damaged-TIME` within the new one.
+//! Nothing is deleted. The directory is renamed to `data.damaged-TIME`, next to the new directory.
+//! If it cannot be renamed, because it is a mount point or its parent is not writable, its files
+//! are moved to `damaged-TIME` inside the new directory.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,7 +1,8 @@
 //! The housekeeping thread: writes the watermark, flushes the index, frees empty segments, and
 //! runs garbage collection ([`crate::collector`]).
 //!
-//! Each job is a step function without a clock. [`run`] gives the steps their time.
+//! Each job is a step function that does not read a clock. [`run`] schedules the steps and limits
+//! their time.
 
 use std::io;
 use std::time::{Duration, Instant};

@@ -1,9 +1,10 @@
-//! The durable watermark: how far the journal is known to be synced, with the manifest of RocksDB at that moment.
+//! The durable watermark: the position up to which the journal is known to be synced, and the state
+//! of RocksDB's manifest at that moment.
 //!
-//! The file has two slots of one page each, written in turn and in place. It never grows or moves,
-//! so a write syncs one page and leaves the file system's journal alone: on ext4, replacing a small
-//! file every second stalled our own journal's syncs for over 100 ms. A torn write leaves the
-//! other slot intact.
+//! The file has two slots of one page each, which are overwritten alternately. A torn write leaves
+//! the other slot intact. The file is never extended or replaced, so a write syncs one page and
+//! does not involve the file system's journal. On ext4, replacing a small file every second stalled
+//! the syncs of the store's journal for over 100 ms.
 
 use std::fs::{self, File};
 use std::io;

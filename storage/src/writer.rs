@@ -1,4 +1,4 @@
-//! The queue between the threads that submit writes and the one that commits them
+//! The queue between the threads that submit writes and the committer thread
 //! ([`crate::committer`]).
 
 use std::collections::VecDeque;

@@ -1,9 +1,11 @@
-//! The crate `rocksdb`, linked to a RocksDB that `build.rs` compiles.
+//! Re-exports the crate `rocksdb`, linked to the RocksDB library that `build.rs` compiles.
 //!
-//! librocksdb-sys would compile RocksDB itself, file by file, and each of its 340 files reads the same headers and makes
-//! the same inline functions again. `.cargo/config.toml` tells it (`ROCKSDB_LIB_DIR`) that the library comes from elsewhere.
-//! Where cargo does not read that file, `build.rs` takes the library that librocksdb-sys has compiled.
+//! By default librocksdb-sys compiles RocksDB file by file, and each of the 340 files parses the
+//! same headers and generates the same inline functions. `.cargo/config.toml` sets
+//! `ROCKSDB_LIB_DIR`, so that librocksdb-sys skips that build. If cargo does not read that file,
+//! `build.rs` uses the library that librocksdb-sys has compiled.
 //!
-//! `quiet_files.cc` adds an environment: with the option `env=quiet-files`, RocksDB frees the blocks of its files little by little.
+//! `quiet_files.cc` adds a RocksDB environment. With the option `env=quiet-files`, RocksDB frees
+//! the blocks of deleted files gradually.
 
 pub use rocksdb::*;

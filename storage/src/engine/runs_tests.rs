@@ -1,4 +1,5 @@
-//! Runs of an engine: their column family, their order among other writes, and their space.
+//! Tests of the engine's runs: their column family, their ordering with other writes, and their
+//! disk usage.
 
 use std::fs;
 use std::path::Path;

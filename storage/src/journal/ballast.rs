@@ -1,7 +1,7 @@
-//! The ballast: a file that holds disk space for the day another program fills the disk.
+//! The ballast: a file that reserves disk space in case another program fills the disk.
 //!
-//! The store deletes it only when it needs the space: at startup, or for a write that would fail.
-//! A deletion ahead of need would hand the space to the other program.
+//! The store deletes the ballast only when it needs the space: at startup, or for a write that
+//! would otherwise fail. An earlier deletion would give the space to the other program.
 
 use std::io;
 use std::path::PathBuf;

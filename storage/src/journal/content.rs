@@ -1,4 +1,5 @@
-//! What a record says of payloads, beside the changes to the database.
+//! The contents section of a journal record, which lists the record's payloads and the deletions of
+//! entries.
 
 use super::Place;
 use crate::group_id::GroupId;

@@ -1,8 +1,9 @@
-//! Bounds what is read from the disk, since every write waits behind it.
+//! Throttles disk reads, because they delay every write that is queued behind them.
 //!
-//! Only so much is read at a time. While there are writes, the disk is left to them for a while after each read, so that most syncs
-//! find no read before them. As much as is written, and as much again, is read without such pauses: who is behind catches up with
-//! producers at any speed. What is in memory is read without waiting for a turn.
+//! The bytes being read at any time are bounded. While the journal is being written, each read is
+//! followed by a pause, so that most syncs do not wait for a read. Up to twice as many bytes as are
+//! written can be read without pauses, so that a lagging reader catches up at any produce rate.
+//! Data in the page cache is read without throttling.
 
 use std::fs::File;
 use std::io::IoSliceMut;

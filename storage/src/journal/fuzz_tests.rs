@@ -1,4 +1,5 @@
-//! Whatever happens to the bytes of a segment, a replay gives what was written or says that the journal is damaged.
+//! Fuzz tests: after any corruption of a segment, replay either returns what was written or reports
+//! that the journal is corrupt.
 
 use std::fs;
 use std::sync::LazyLock;

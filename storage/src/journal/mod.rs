@@ -1,27 +1,38 @@
-//! The journal: every write of all groups, once, in the order in which it was made.
+//! The journal: an append-only log that holds every write of all groups once, in commit order.
 //!
-//! It consists of numbered [`segment`]s, files of one length that are used again. Each holds [`record`]s: the payloads of
-//! entries, and behind them the changes to the database, which says where each payload lies. [`Journal::write`] and
-//! [`Journal::sync`] are one thread's; anybody reads payloads by way of [`Segments`].
+//! The journal consists of numbered [`segment`]s, which are reusable files of equal size. A segment
+//! holds [`record`]s. A record contains entry payloads, followed by the changes to the database,
+//! which stores the location of each payload. Only the committer thread calls [`Journal::write`]
+//! and [`Journal::sync`]. Any thread can read payloads through [`Segments`].
 //!
-//! # What a crash leaves, and what the next start does with it
+//! # Crash recovery
 //!
-//! Nothing else is written before the last record is synced, so only the last one can be torn. The database is changed after
-//! that and has no log of its own: it is at least as old as the journal, and knows the position up to which it is complete.
+//! No record is written before the previous one is synced, so only the last record can be torn. The
+//! database is updated after the sync and has no write-ahead log of its own. It is therefore never
+//! ahead of the journal, and it stores the journal position up to which it is complete.
 //!
-//! | interrupted | what is left | the next start |
-//! | --- | --- | --- |
-//! | writing or syncing a record | a part of it, at the end of the last segment | ends there: nobody was told that it is durable |
-//! | changing the database | a record that the database lacks, wholly or in part | applies it again: all changes from that position on, in order, come to the same end |
-//! | a sync that fails | a record in the page cache that may not be on the disk | writes it again and syncs it before it is applied |
-//! | beginning a segment | an empty file, or one with the header of its last use | takes it for a spare file |
-//! | freeing a segment or a part of it | a file to which only the flushed database refers | replays the deletions and moves, and finds nothing live in it |
+//! The next startup handles each interrupted operation as follows:
 //!
-//! An unreadable record is corruption if a sound record or another segment follows it, or if the
-//! watermark ([`crate::watermark`]) is beyond it. A missing segment with live payloads is corruption too.
+//! - **Writing or syncing a record** leaves a partial record at the end of the last segment. The
+//!   journal ends before that record, which was never acknowledged as durable.
+//! - **Updating the database** leaves a record that the database lacks, wholly or in part. Startup
+//!   applies the record again. Replaying all changes in order from the stored position yields the
+//!   same state.
+//! - **A failed sync** leaves a record that is in the page cache but may not be on disk. Startup
+//!   rewrites and syncs the record before applying it.
+//! - **Starting a segment** leaves an empty file, or a file with the header from its previous use.
+//!   Startup treats it as a spare file.
+//! - **Freeing all or part of a segment** leaves a file that only the flushed database refers to.
+//!   Startup replays the deletions and moves, and finds no live payload in the freed range.
 //!
-//! Of the disk is assumed: what fdatasync has reported stays, and a write to a page leaves those of its bytes as they were that
-//! it does not change. Bytes of a former use are never taken for new ones, since checksums begin with a segment's own random seed.
+//! An unreadable record is corruption if a valid record or another segment follows it, or if the
+//! watermark ([`crate::watermark`]) is beyond it. A missing segment with live payloads is
+//! corruption too.
+//!
+//! The journal makes two assumptions about the disk. Data is durable once fdatasync has returned,
+//! and a write to a page preserves the bytes of that page that it does not change. Bytes from a
+//! previous use of a file are never mistaken for new records, because each segment seeds its
+//! checksums with its own random value.
 
 mod ballast;
 mod content;

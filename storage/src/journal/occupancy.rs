@@ -1,8 +1,10 @@
-//! Who has payloads in which segment, so that segments without any are used again.
+//! Tracks which groups have payloads in each segment, so that segments without live payloads can be
+//! reused.
 //!
-//! A large broker has millions of such pairs, so only those of the segments that are being written are in memory. The database has the
-//! others, as they were when the segment was complete; what has been deleted since is known of each group, and a segment is
-//! looked at again, one after the other, when something was.
+//! A large broker has millions of pairs of group and segment, so only the pairs of recently written
+//! segments are kept in memory. The database stores the other pairs as they were when the segment
+//! was sealed. Later deletions are tracked per group. After a deletion, the live bytes of the
+//! segments are estimated again, one segment at a time.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};

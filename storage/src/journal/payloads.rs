@@ -1,4 +1,5 @@
-//! Reads payloads: neighbours with one call, wherever they lie.
+//! Reads payloads from the journal. Payloads that are close together in a segment are read with one
+//! system call.
 
 use std::io;
 

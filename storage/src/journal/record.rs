@@ -1,4 +1,5 @@
-//! The bytes of a record: a header, payloads one behind the other, what they are, and the changes to the database.
+//! The format of a journal record: a header, the concatenated payloads, the contents section that
+//! describes them, and the changes to the database.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Reads the journal from a position on, as a startup does.
+//! Replays the journal from a given position at startup.
 
 use std::io;
 

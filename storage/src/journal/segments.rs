@@ -1,4 +1,4 @@
-//! All segments, as readers and the writer share them, and the spare files that wait for reuse.
+//! The set of segments that readers and the writer share, and the spare files that await reuse.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,7 +1,8 @@
-//! A [`Device`] in memory, with a page cache and the faults of a real one.
+//! An in-memory [`Device`] that simulates a page cache and disk faults.
 //!
-//! A power cut keeps any subset of the dirty sectors. A failed sync writes any subset of them and
-//! marks all of them clean, as Linux does. Names, truncations and holes are durable at once.
+//! A power cut keeps an arbitrary subset of the dirty sectors. A failed sync writes an arbitrary
+//! subset of them and marks all of them clean, as Linux does. File names, truncations and holes are
+//! durable immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

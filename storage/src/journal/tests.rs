@@ -1,4 +1,4 @@
-//! What crashes, power cuts and damage can leave of a journal, and what a replay makes of it.
+//! Tests the replay of a journal after crashes, power cuts and corruption.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! [`MemoryLog`], one log of a disk in memory.
+//! [`MemoryLog`], one log of the in-memory store.
 
 use std::path::PathBuf;
 

@@ -1,12 +1,13 @@
-//! Reads all stored data back from the device and verifies its checksums, one step at a time.
+//! The scrubber: reads all stored data from the device and verifies its checksums, one step at a
+//! time.
 //!
-//! A pass visits the column families one after the other, each in key order: log entries with their
-//! payloads, state (votes, checkpoints and the owner's pairs), then runs. The caller drives the
+//! A pass visits the column families in turn, each in key order: log entries with their payloads,
+//! state (votes, checkpoints and the owner's key-value pairs), then runs. The caller drives the
 //! steps, limits their rate and persists the [`ScrubCursor`].
 //!
 //! Payloads in the journal are read with direct I/O. RocksDB reads its tables through the page
 //! cache, so a table is evicted from the page cache when the pass reaches its first key. RocksDB
-//! has no read that bypasses its block cache: a block that is cached there is not read again.
+//! cannot bypass its block cache, so a block in that cache is not read from the device.
 
 pub(crate) mod cursor;
 mod device;

@@ -1,4 +1,4 @@
-//! Single schedules whose outcome the model alone does not decide.
+//! Fixed schedules for cases whose expected outcome the model alone does not determine.
 
 use bytes::Bytes;
 use rocksdb::WriteBatch;

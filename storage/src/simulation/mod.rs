@@ -1,9 +1,10 @@
-//! The real engine under a seeded scheduler, compared with the in-memory model.
+//! Deterministic simulation: runs the real engine under a seeded scheduler, and compares it with
+//! the in-memory model.
 //!
 //! One thread interleaves writes, the steps of every background job, crashes, failed syncs, bit
-//! flips and a full disk. The journal is on a simulated device. RocksDB is real, and flushes and
-//! compacts only as a step. Sizes are those of a 2 MiB disk, so a few hundred steps cross every
-//! boundary. The tail cache keeps nothing that is written.
+//! flips and a full disk. The journal is on a simulated device. RocksDB is real, but flushes and
+//! compacts only in a scheduled step. Sizes are scaled to a 2 MiB disk, so a few hundred steps
+//! cross every size threshold. The tail cache evicts every entry as soon as it is written.
 //!
 //! `DRAVE_SEEDS=FIRST..END` selects the seeds.
 

@@ -1,4 +1,4 @@
-//! What the engine must hold: the history of writes, applied to the in-memory model.
+//! The expected contents of the engine: the history of writes, applied to the in-memory model.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

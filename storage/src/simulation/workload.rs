@@ -1,4 +1,4 @@
-//! Random writes that fit the state of a group.
+//! Generates random writes that are valid for the current state of a group.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! The scheduler of one seed, and what must hold at its end.
+//! The scheduler for one seed, and the invariants that are checked at the end of its run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
