@@ -1,4 +1,4 @@
-//! Kafka's numbers of the served APIs. kafka-protocol lacks the newest ones.
+//! The API keys of the supported requests. kafka-protocol lacks the newest keys.
 
 use kafka_protocol::messages::ApiKey as Known;
 

@@ -1,5 +1,5 @@
-//! Served APIs and versions: the table that requests are
-//! checked against and that ApiVersions advertises.
+//! The table of supported APIs and versions. Requests are checked against it, and ApiVersions
+//! advertises it.
 
 use super::api_key::ApiKey;
 

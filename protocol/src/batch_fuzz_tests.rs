@@ -1,5 +1,5 @@
-//! Random and edited record batches are accepted or refused without panic, and the code behind the
-//! check can read the accepted ones.
+//! Fuzz tests: validation accepts or rejects random and mutated record batches without a panic, and
+//! every accepted batch can be read.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;

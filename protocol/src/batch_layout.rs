@@ -1,4 +1,4 @@
-//! Where the fields of a record batch of magic 2 lie: the only place in the broker that says so.
+//! The field offsets of a record batch (magic 2). No other module of the broker defines them.
 //!
 //! ```text
 //!  0 base offset        8 batch length     12 leader epoch   16 magic
@@ -6,8 +6,9 @@
 //! 27 base timestamp    35 max timestamp    43 producer id    51 producer epoch
 //! 53 base sequence     57 record count     61 records
 //! ```
-//! Invariant: the CRC covers byte 21 to the end, so base offset and leader
-//! epoch are written into a batch on its way out without touching the rest.
+//!
+//! Invariant: the CRC covers the bytes from 21 to the end. The base offset and the leader epoch can
+//! therefore be set when a batch is served, without changing any other byte.
 
 use std::marker::PhantomData;
 

@@ -1,6 +1,7 @@
 //! Iterates over the record batches in a log entry's payload, without copying them.
 //!
-//! Batches were validated when they were received. At bytes that are no batch the iteration ends.
+//! The batches were validated when they were received. The iteration ends at the first bytes that
+//! are not a batch.
 
 use super::batch_layout::{
     ATTRIBUTES, BASE_OFFSET, BASE_SEQUENCE, BASE_TIMESTAMP, BATCH_LENGTH, CHECKED_FROM, CRC,

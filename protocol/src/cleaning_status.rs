@@ -1,7 +1,8 @@
-//! How far the log of a partition is compacted, for `drave topic describe`.
+//! The compaction progress of a partition, for `drave topic describe`.
 //!
-//! Sent as a tagged field of each partition in DescribeLogDirsResponse, by the leader of a compacted partition. Other
-//! clients skip it. Format: one byte [`FORMAT`], then the fields in their order, big-endian.
+//! The leader of a compacted partition sends it as a tagged field of the partition in
+//! DescribeLogDirsResponse. Other clients ignore the field. Format: one byte [`FORMAT`], then the
+//! fields in declaration order, big-endian.
 
 use bytes::{Buf, BufMut, Bytes};
 

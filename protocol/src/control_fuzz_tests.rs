@@ -1,5 +1,5 @@
-//! Random and edited request bodies are decoded or refused without panic, and without allocating for
-//! counts that exceed the body.
+//! Fuzz tests: random and mutated request bodies are decoded or rejected without a panic, and
+//! without allocating for counts that exceed the body.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,8 @@
-//! Asks for all replicas of a broker to be moved to other brokers, for `drave cluster drain`.
+//! Requests the reassignment of all of a broker's replicas to other brokers, for
+//! `drave cluster drain`.
 //!
-//! Sent as a tagged field of AlterPartitionReassignmentsRequest that other brokers skip. Format: one byte [`FORMAT`],
-//! then the broker's id in four bytes, big-endian.
+//! Sent as a tagged field of AlterPartitionReassignmentsRequest, which other broker implementations
+//! ignore. Format: one byte [`FORMAT`], then the broker id as a big-endian u32.
 
 use bytes::Bytes;
 

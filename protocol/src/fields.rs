@@ -1,4 +1,4 @@
-//! Fields of messages as tables, and how a message is walked by them.
+//! Describes the fields of a message as a table, and traverses an encoded message with that table.
 
 use super::wire::{Malformed, Reader};
 

@@ -1,7 +1,8 @@
-//! Removes records from a batch as Kafka's log cleaner does. Those that stay keep their offsets, so the batch has holes.
+//! Removes records from a batch, as Kafka's log cleaner does. The retained records keep their
+//! offsets, so the batch has gaps.
 //!
-//! A batch is unpacked once to choose its records and once more to write those that stay, both times as a stream: a
-//! few bytes can unpack to a gigabyte.
+//! A batch is decompressed once to select the records, and again to write the retained ones. Both
+//! passes stream, because a few bytes can decompress to a gigabyte.
 
 use std::hash::Hasher;
 use std::io::{self, BufRead, ErrorKind, Read};

@@ -1,4 +1,4 @@
-//! kafka-protocol encodes the batches and reads back what is left of them.
+//! Tests the filter with batches that kafka-protocol encodes, and decodes again after filtering.
 
 use std::collections::hash_map::DefaultHasher;
 

@@ -1,8 +1,8 @@
-//! Checks the records of a batch, so that consumers can read every accepted batch. Compressed records
-//! are unpacked as a stream.
+//! Validates the records of a batch, so that consumers can read every accepted batch. Compressed
+//! records are decompressed as a stream.
 //!
-//! An accepted batch can be unpacked, has as many records as its header says,
-//! offset deltas that count up from 0, and timestamps that the topic accepts.
+//! An accepted batch can be decompressed, and has the record count that its header states. Its
+//! offset deltas are consecutive from 0, and its timestamps are valid for the topic.
 
 use std::io::{self, BufRead, ErrorKind};
 

@@ -1,9 +1,9 @@
-//! State of the groups that are no topic's, for `drave cluster status` and `health`: the coordinators, what the loss of
-//! one broker would stop, and the brokers that get no replicas.
+//! The state of the internal groups, for `drave cluster status` and `drave cluster health`: the
+//! coordinator groups, the single points of failure, and the cordoned brokers.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format: one byte
-//! [`FORMAT`], four counts as big-endian u32, the number of cordoned brokers as a u16 and each as a u32, then one sentence on
-//! each line.
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format,
+//! big-endian: one byte [`FORMAT`], four counts as u32, the number of cordoned brokers as u16, each
+//! of their ids as u32, then one line of text per single point of failure.
 
 use bytes::{Buf, BufMut, Bytes};
 

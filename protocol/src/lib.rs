@@ -1,8 +1,8 @@
 //! Encodes and decodes Kafka's wire protocol for the broker.
 //!
-//! [`control`] uses the types and codecs of the crate `kafka-protocol`, after [`request_guard`] has checked a
-//! request's counts and lengths. Produce, Fetch and record batches have codecs of their own, which
-//! don't copy records.
+//! [`control`] uses the types and codecs of the crate `kafka-protocol`, after [`request_guard`] has
+//! checked a request's counts and lengths. Produce, Fetch and record batches have their own codecs,
+//! which do not copy records.
 
 pub mod api_key;
 pub mod api_versions;

@@ -1,7 +1,7 @@
-//! What a broker's machine lets it do, for `drave doctor`.
+//! A broker's wall clock and file descriptor limit, for `drave doctor`.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format: one byte [`FORMAT`], then the clock and the
-//! limit as big-endian i64 and u64.
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format,
+//! big-endian: one byte [`FORMAT`], the time as i64, then the limit as u64.
 
 use bytes::{Buf, BufMut, Bytes};
 

@@ -1,7 +1,8 @@
 //! [`Marker`]: the control batch that ends a transaction in one partition.
 //!
-//! Kafka's `ControlRecordType` and `EndTransactionMarker`: the key of its only record has a version and the type,
-//! the value a version and the coordinator's epoch.
+//! The format is that of Kafka's `ControlRecordType` and `EndTransactionMarker`. The batch has one
+//! record. Its key holds a version and the marker type, and its value holds a version and the
+//! coordinator epoch.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

@@ -1,5 +1,5 @@
-//! Codec of messages that kafka-protocol lacks: [`structures!`] takes the fields of a structure once, for decoder and
-//! encoder. All versions of these messages are flexible.
+//! The codec for messages that kafka-protocol lacks. [`structures!`] generates both the decoder and
+//! the encoder from one list of fields. All versions of these messages are flexible versions.
 
 use std::collections::BTreeMap;
 

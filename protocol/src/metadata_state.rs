@@ -1,9 +1,9 @@
-//! State of a broker's metadata for `drave cluster status`: how current it is, who votes, and why
-//! there is no controller.
+//! The state of a broker's metadata, for `drave cluster status`: how current the metadata is, the
+//! voters, and the reason if there is no controller.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format: one byte
-//! [`FORMAT`], one byte `caught_up`, `age_ms` as a big-endian i64, -1 for none, the number
-//! of voters as a u16, each voter as a u32, and the reason as text to the end.
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format,
+//! big-endian: one byte [`FORMAT`], one byte `caught_up`, `age_ms` as i64 (-1 for none), the number
+//! of voters as u16, each voter as u32, then the reason as text up to the end.
 
 use bytes::{Buf, BufMut, Bytes};
 

@@ -1,11 +1,12 @@
-//! Versions that kafka-protocol does not know yet.
+//! Supports API versions that kafka-protocol does not implement yet.
 //!
-//! They differ from the newest one that it knows by single fields, so their messages are translated into that version
-//! and back. The tables say where the fields are: a row for each, in [`request_guard`] for requests
-//! and in [`RESPONSES`] for responses.
+//! These versions differ by only a few fields from the newest version that kafka-protocol
+//! implements, so their messages are translated to and from that version. Tables with one row per
+//! field drive the translation: [`request_guard`] has those for requests, and [`RESPONSES`] those
+//! for responses.
 //!
-//! - The id that takes the place of a topic's name is that name, as text.
-//! - Any other field that is added is a tagged field of its structure.
+//! - A topic id that replaces a topic name is translated to text in the name field.
+//! - Any other added field is translated to a tagged field of its structure.
 
 use std::collections::BTreeMap;
 

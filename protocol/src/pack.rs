@@ -1,4 +1,5 @@
-//! Compresses the records of a batch as a stream, as Kafka's broker does: every client reads these formats.
+//! Compresses the records of a batch as a stream. It uses the same formats as Kafka's broker, which
+//! every client can read.
 
 use std::io::{self, Read, Write};
 

@@ -1,8 +1,8 @@
-//! A broker's part in replica placement, for `drave cluster balance` and `drave cluster status`.
+//! A broker's replica placement state, for `drave cluster balance` and `drave cluster status`.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format, big-endian:
-//! one byte [`FORMAT`], `disk_load_max` as f64, `privileged_bytes` as u64, `is_emptied` as one byte,
-//! then one shortage on each line.
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format,
+//! big-endian: one byte [`FORMAT`], `disk_load_max` as f64, `privileged_bytes` as u64, `is_emptied`
+//! as one byte, then one line of text per capacity shortage.
 
 use bytes::{Buf, BufMut, Bytes};
 

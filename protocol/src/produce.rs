@@ -1,8 +1,7 @@
 //! Codec of Produce requests and responses.
 //!
-//! The crate `kafka-protocol` allocates by unchecked counts and copies
-//! record bytes; this codec does neither. Record bytes of a request are slices
-//! of its frame.
+//! The crate `kafka-protocol` allocates from unchecked counts and copies record bytes. This codec
+//! does neither: the record bytes of a request are slices of its frame.
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;

@@ -1,8 +1,9 @@
-//! Which clients fetch from a partition, for `drave group describe`.
+//! The clients that fetch from a partition, for `drave group describe`.
 //!
-//! Sent as a tagged field of each partition in DescribeLogDirsResponse, by its leader, if the request names the topic. Other
-//! clients skip it. Format: one byte [`FORMAT`], then the readers, each as its fields in their order: strings with a
-//! length of two bytes, numbers big-endian.
+//! The leader sends them as a tagged field of the partition in DescribeLogDirsResponse, if the
+//! request names the topic. Other clients ignore the field. Format, big-endian: one byte
+//! [`FORMAT`], then the fields of each reader in declaration order. Strings have a u16 length
+//! prefix.
 
 use bytes::{Buf, BufMut, Bytes};
 

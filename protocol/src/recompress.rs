@@ -1,4 +1,4 @@
-//! [`Recompression`]: puts the records of a batch into the compression that its topic asks for.
+//! [`Recompression`]: recompresses the records of a batch with the topic's compression type.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,4 @@
-//! Batches of kafka-protocol's encoder are compressed again, and read by its decoder.
+//! Tests recompression with batches that kafka-protocol encodes, and decodes again afterwards.
 
 use bytes::BytesMut;
 use kafka_protocol::protocol::StrBytes;

@@ -1,5 +1,5 @@
-//! Record batch of magic 2: its header, what a produced batch must be, and the few
-//! fields that the broker writes before it appends one.
+//! The record batch (magic 2): its header, the validation of a produced batch, and the few fields
+//! that the broker sets before it appends a batch.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;

@@ -1,4 +1,4 @@
-//! The times of single records inside a batch, for look-ups by time.
+//! Searches the record timestamps within a batch, for offset lookups by timestamp.
 
 use std::io::{self, BufRead};
 

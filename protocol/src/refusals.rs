@@ -1,7 +1,7 @@
-//! Reasons why a broker refuses records, for `drave cluster health`.
+//! The reasons why a broker rejects produce requests, for `drave cluster health`.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format: one byte
-//! [`FORMAT`], then one reason on each line.
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format: one byte
+//! [`FORMAT`], then one line of text per reason.
 
 use bytes::Bytes;
 

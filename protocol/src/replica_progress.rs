@@ -1,6 +1,7 @@
-//! How many of a broker's replicas are still being rebuilt, for `drave cluster status`.
+//! The number of replicas on a broker, and how many of them are still catching up, for
+//! `drave cluster status`.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. Format: one byte
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. Format: one byte
 //! [`FORMAT`], then both counts as big-endian u32.
 
 use bytes::{Buf, BufMut, Bytes};

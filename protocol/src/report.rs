@@ -1,8 +1,11 @@
 //! A broker's part of `drave doctor --bundle`.
 //!
-//! A DescribeClusterRequest with this tagged field asks for it, and the response has it in a field of the same tag: texts by the
-//! names of their files. Format: one byte [`FORMAT`], then for each file its name and its text, each behind its length as a
-//! big-endian u32. Other clients and brokers skip the fields.
+//! A client requests the report with this tagged field in DescribeClusterRequest. The response
+//! returns the report, a set of named text files, in a field with the same tag. Other clients and
+//! broker implementations ignore these fields.
+//!
+//! Format: one byte [`FORMAT`], then the name and the text of each file. Each string has a
+//! big-endian u32 length prefix.
 
 use std::collections::BTreeMap;
 

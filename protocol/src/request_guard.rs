@@ -1,8 +1,8 @@
-//! Checks requests before kafka-protocol decodes them.
+//! Checks the bounds of requests before kafka-protocol decodes them.
 //!
-//! kafka-protocol allocates an array by its count before it reads the elements, so a
-//! few bytes could make the process run out of memory. [`check`] walks a request by a table
-//! of its fields, and refuses it if a count, length or tagged field exceeds the request's bytes. It
+//! kafka-protocol allocates an array from its count before it reads the elements, so a few bytes
+//! could exhaust the process's memory. [`check`] traverses a request with a table of its fields. It
+//! rejects the request if a count, a length or a tagged field exceeds the request's size. The check
 //! allocates nothing.
 
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! Replicas that make no progress in the groups that a broker leads, for `drave cluster status`.
+//! The stalled replicas of the groups that a broker leads, for `drave cluster status`.
 //!
-//! Sent as a tagged field of DescribeClusterResponse that other clients skip. The content is a list
-//! of sentences in the format of [`super::refusals`].
+//! Sent as a tagged field of DescribeClusterResponse, which other clients ignore. The content is a
+//! list of sentences in the format of [`super::refusals`].
 
 pub use super::refusals::{decode, encode};
 

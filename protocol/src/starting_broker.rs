@@ -1,7 +1,8 @@
-//! A tagged field of MetadataRequest by which drave's own client says that it understands a response without brokers.
+//! A tagged field of MetadataRequest, with which drave's client declares that it accepts a response
+//! without brokers.
 //!
-//! That is how a broker that has just started answers at once that it knows nothing of the cluster yet. Other clients would
-//! take it for a cluster without brokers.
+//! A broker that is still starting can then report immediately that it has no cluster metadata yet.
+//! Other clients would interpret such a response as a cluster without brokers.
 
 /// Tag in MetadataRequest. The field is empty.
 pub const TAG: i32 = 7_287;

@@ -1,5 +1,5 @@
-//! Messages about streams groups (KIP-1071), which kafka-protocol lacks. They have its traits, so that they are used as
-//! all others are.
+//! The messages of streams groups (KIP-1071), which kafka-protocol lacks. They implement
+//! kafka-protocol's traits, so they are used like all other messages.
 
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{

@@ -1,4 +1,5 @@
-//! Writes into an encoded response how long its client should wait: quotas are decided when the response is there.
+//! Sets `throttle_time_ms` in an encoded response. Quotas are evaluated only after the response has
+//! been built.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,7 +1,7 @@
-//! Decompresses the records of a batch as a stream, without keeping unpacked bytes.
+//! Decompresses the records of a batch as a stream, without retaining the decompressed bytes.
 //!
-//! A few bytes can unpack to gigabytes. So [`records`] takes a limit; reading beyond it fails with
-//! [`TOO_MUCH`].
+//! A few bytes can decompress to gigabytes, so [`records`] takes a limit. Reading beyond the limit
+//! fails with [`TOO_MUCH`].
 
 use std::io::{self, BufReader, ErrorKind, Read};
 

@@ -1,9 +1,11 @@
-//! Kafka's primitive types: a checked [`Reader`] over one frame and a
-//! [`Writer`] that collects chunks.
+//! Kafka's primitive types: a bounds-checked [`Reader`] over one frame, and a [`Writer`] that
+//! collects chunks.
 //!
-//! Invariants: a reader checks every count and length against the remaining bytes before it
-//! allocates; the `Bytes` that it returns are slices of the frame. A writer doesn't copy large byte
-//! strings.
+//! Invariants:
+//!
+//! - A reader checks every count and length against the remaining bytes before it allocates.
+//! - The `Bytes` that a reader returns are slices of the frame.
+//! - A writer does not copy large byte strings.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::StrBytes;
