@@ -1,6 +1,8 @@
-//! Filters aborted transactions out of a fetch response. Brokers send their batches to
-//! `read_committed` consumers too, with a list of the aborted transactions: each begins at an
-//! offset and ends at its producer's next abort marker.
+//! Filters aborted transactions out of a Fetch response.
+//!
+//! Brokers send aborted batches to `read_committed` consumers too, with a list of the aborted
+//! transactions. Each transaction begins at the listed offset and ends at its producer's next abort
+//! marker.
 
 use std::collections::HashSet;
 

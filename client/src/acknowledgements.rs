@@ -1,4 +1,4 @@
-//! Acknowledgements of shared records (KIP-932), and their ranges in a request.
+//! Acknowledgements of records in a share group (KIP-932), and their offset ranges in a request.
 
 use std::collections::BTreeMap;
 

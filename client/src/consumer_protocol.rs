@@ -1,8 +1,9 @@
-//! A member of a consumer group with the consumer protocol (KIP-848): the coordinator assigns partitions, and tells the
-//! member by its heartbeats.
+//! A consumer group member that uses the consumer protocol (KIP-848). The coordinator assigns the
+//! partitions, and returns the assignment in heartbeat responses.
 //!
-//! The member owns what its caller reads. When the assignment differs from that, the caller stops reading, commits, and
-//! calls [`ConsumerMember::join`], which tells the coordinator what the member owns from then on.
+//! The member owns the partitions that its caller is reading. When the assignment differs from
+//! them, the caller stops reading, commits its offsets, and calls [`ConsumerMember::join`]. That
+//! call reports the member's new set of owned partitions to the coordinator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

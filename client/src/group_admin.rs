@@ -1,4 +1,4 @@
-//! Configs of single groups, and their deletion.
+//! Sets group configs and deletes groups.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A member of a consumer group, with the consumer protocol where the cluster has it and else with the classic one.
+//! A consumer group member that uses the consumer protocol if the cluster supports it, and the
+//! classic protocol otherwise.
 
 use std::collections::BTreeMap;
 

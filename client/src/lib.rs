@@ -1,11 +1,16 @@
 //! A Kafka client for the command line and the benchmarks.
 //!
-//! It works with any Kafka broker, not only drave's, and negotiates versions with ApiVersions.
-//! [`Connection`] pipelines requests over one socket, which [`Security`] may secure, [`Cluster`] finds brokers, leaders and
-//! coordinators, [`Producer`] batches records, [`Consumer`] reads the partitions of a topic,
-//! [`GroupMember`] joins a consumer group, [`ShareMember`] a share group, [`TransactionManager`]
-//! begins and ends transactions. Apart from TLS, the client shares no code with the broker, so that
-//! a bug in one is not hidden by the same bug in the other.
+//! The client works with any Kafka broker, and negotiates versions with ApiVersions. Apart from TLS,
+//! it shares no code with drave's broker, so that a bug in one is not hidden by the same bug in the
+//! other.
+//!
+//! - [`Connection`] pipelines requests over one socket.
+//! - [`Security`] configures TLS and SASL.
+//! - [`Cluster`] finds brokers, leaders and coordinators.
+//! - [`Producer`] batches and sends records.
+//! - [`Consumer`] reads the partitions of a topic.
+//! - [`GroupMember`] joins a consumer group, and [`ShareMember`] joins a share group.
+//! - [`TransactionManager`] begins and ends transactions.
 
 mod aborted;
 mod acknowledgements;

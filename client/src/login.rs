@@ -1,4 +1,4 @@
-//! SASL: proves to a broker who one is.
+//! Authenticates a connection with SASL.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! When a single record was written.
+//! Fetches the timestamp of the record at a given offset.
 
 use std::time::Duration;
 

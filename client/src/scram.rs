@@ -1,4 +1,4 @@
-//! SCRAM as a client speaks it (RFC 5802).
+//! The client side of SCRAM authentication (RFC 5802).
 
 use aws_lc_rs::{digest, hmac, pbkdf2, rand};
 use base64::Engine;

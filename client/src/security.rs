@@ -1,4 +1,4 @@
-//! TLS and logins: how a client knows whom it talks to, and proves who it is.
+//! The client's TLS and SASL settings: how it verifies brokers, and how it authenticates to them.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
-//! A member of a share group (KIP-932): it reads partitions of one topic that other members read too, and acknowledges
-//! each record. Send a heartbeat at least every few seconds, and fetch the assigned partitions from their leaders by a
-//! [`ShareSession`] each.
+//! A member of a share group (KIP-932). It consumes partitions of one topic together with other
+//! members, and acknowledges each record.
+//!
+//! The caller must send a heartbeat at least every few seconds. It fetches the assigned partitions
+//! through one [`ShareSession`] per leader.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
-//! A share session (KIP-932): what one member fetches from one broker, and acknowledges there.
+//! A share session (KIP-932), in which one member fetches and acknowledges records on one broker.
 //!
-//! The broker keeps the session's partitions, so that requests have only changes. It ends with its connection, and after
-//! an error: then the broker gives the member's records to others.
+//! The broker stores the session's partitions, so requests carry only the changes. The session ends
+//! when its connection closes, and after an error. The broker then releases the member's acquired
+//! records to other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

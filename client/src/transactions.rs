@@ -1,9 +1,13 @@
-//! Transactions of one transactional id.
+//! Manages the transactions of one transactional id.
 //!
-//! With version 2 of the protocol (KIP-890) the producer gets another epoch after each transaction, so that a request that
-//! was delayed can't take effect in the next one, and the broker adds partitions and groups to a transaction by itself.
-//! With version 1, which every broker with transactions supports, AddPartitionsToTxn comes before the first record to a
-//! partition. InitProducerId fences the previous producer with the same id and completes or aborts its open transaction.
+//! With version 2 of the transaction protocol (KIP-890), the producer epoch is bumped after each
+//! transaction, so a delayed request cannot take effect in the next transaction. The broker also
+//! adds partitions and groups to a transaction implicitly. With version 1, which every broker with
+//! transactions supports, the client sends AddPartitionsToTxn before the first record to a
+//! partition.
+//!
+//! InitProducerId fences the previous producer with the same transactional id, and completes or
+//! aborts its open transaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the client is waiting for at the moment, so that the command line can tell its user.
+//! Tracks why requests are currently waiting, so that the CLI can show the reason to the user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

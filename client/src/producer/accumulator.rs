@@ -1,4 +1,4 @@
-//! Holds the records of one partition from `send` until they are acknowledged or given up.
+//! Buffers the records of one partition from `send` until they are acknowledged or have failed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

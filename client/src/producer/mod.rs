@@ -1,14 +1,16 @@
 //! A producer for one topic: batches records, keeps several requests in flight and retries
 //! retriable errors without reordering.
 //!
-//! Callers append to the partition's open batch under a short lock. One task, `Sender`, owns
-//! everything after that: it closes batches, assigns sequence numbers, combines batches into
-//! one request per broker, and reports results. One worker task per broker writes the requests
-//! in order and waits for responses.
+//! Callers append to the partition's open batch under a briefly held lock. One task, `Sender`, owns
+//! all later steps: it closes batches, assigns sequence numbers, combines batches into one request
+//! per broker, and reports results. One worker task per broker writes the requests in order and
+//! waits for the responses.
 //!
-//! Invariants: a partition's batches are sent in order of their sequence; while one of them has
-//! to be sent again, nothing else of the partition is sent; all its batches in flight go to one
-//! broker.
+//! Invariants:
+//!
+//! - A partition's batches are sent in sequence order.
+//! - While a batch awaits a retry, no other batch of its partition is sent.
+//! - All in-flight batches of a partition go to the same broker.
 
 mod accumulator;
 mod partitioner;
