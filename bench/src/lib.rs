@@ -1,14 +1,21 @@
-//! The benchmarks behind `drave bench`, for any cluster that speaks Kafka's protocol. [`load`]
-//! measures throughput and latency; [`durability`] injects faults and checks that no
-//! acknowledged record is lost. Nothing here uses the broker's code.
+//! The benchmarks behind `drave bench`, for any cluster that implements the Kafka protocol.
+//! [`load`] measures throughput and latency. [`durability`] injects faults and checks that no
+//! acknowledged record is lost. This crate does not use the broker's code.
 //!
-//! A durability run produces a [`history`]: every request of its clients with the response, and
-//! every record that consumers read. The [`judge`] checks the history for broken promises, with
-//! [`linearizable`] for topics and committed offsets; [`availability`] measures how long
-//! partitions acknowledged nothing. A [`report`] holds the results of all scenarios; a
-//! [`saved`] history can be judged again later. [`disk`] is a file system that loses unsynced
-//! writes in a simulated power cut, [`network`] a network that drops and delays packets,
-//! [`proxy`] hurts the requests of clients.
+//! A durability run produces a [`history`]: every client request with its response, and every
+//! record that consumers read. These modules evaluate the history:
+//!
+//! - [`judge`] checks it for violated guarantees, using [`linearizable`] for topics and committed
+//!   offsets.
+//! - [`availability`] measures how long partitions acknowledged no records.
+//! - [`report`] holds the results of all scenarios.
+//! - [`saved`] stores a history, so that it can be checked again later.
+//!
+//! These modules inject faults:
+//!
+//! - [`disk`] is a file system that loses unsynced writes in a simulated power cut.
+//! - [`network`] drops and delays packets.
+//! - [`proxy`] delays and duplicates client requests, and drops their responses.
 
 pub mod availability;
 pub mod disk;

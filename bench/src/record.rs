@@ -1,4 +1,4 @@
-//! Record values that identify their record and reveal any damage.
+//! Record values that identify their record and make corruption detectable.
 
 /// Identifies a record by its producer and a sequence number, which begins at 0.
 #[derive(

@@ -1,4 +1,4 @@
-//! A file with the history of one scenario, which can be judged again.
+//! A file with the history of one scenario, which can be checked again later.
 
 use std::io::{Read, Write};
 

@@ -1,7 +1,9 @@
-//! When acknowledged records became readable: the time until the first consumer read each of them.
+//! Measures when acknowledged records became readable, as the time until the first consumer read
+//! each record.
 //!
-//! A record counts as written when it is acknowledged, and in a transaction when its commit is requested, if that is
-//! later. `read_committed` consumers also wait for other transactions that began before it.
+//! A record counts as written when it is acknowledged. A transactional record counts as written
+//! when its commit is requested, if that is later. `read_committed` consumers also wait for other
+//! transactions that began before the record.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Finds the times in which a partition acknowledged nothing.
+//! Finds the intervals in which a partition acknowledged no records.
 
 use super::types::Gap;
 use crate::history::{History, Outcome};

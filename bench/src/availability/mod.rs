@@ -1,21 +1,21 @@
 //! Measures the availability of a cluster from a history.
 //!
-//! **Gaps.** The gaps of a partition are the times between its first record, its
-//! acknowledgements and the stop of the producers. A gap that begins before the stop and ends
-//! with a later acknowledgement counts in full. A partition that does not respond can't be told
-//! from one that gets no records: the numbers are only meaningful under a steady load on all
-//! partitions.
+//! **Gaps.** The gaps of a partition are the intervals between consecutive events: its first
+//! record, each acknowledgement, and the stop of the producers. A gap that begins before the stop
+//! and ends with a later acknowledgement counts in full. An unresponsive partition is
+//! indistinguishable from one that receives no records, so the numbers are meaningful only under a
+//! steady load on all partitions.
 //!
-//! **Impact of a fault.** Considers all gaps between the beginning of the fault and
-//! [`AFTERMATH_US`] after its end, since a repair can disturb too, for example by an election.
-//! The longest of them, counted from the beginning of the fault, is the *outage*. The
-//! *recovery* is the time from the beginning of the fault to the end of that gap. The partition
-//! was *interrupted* if the outage is longer than [`INTERRUPTION_US_MIN`] and than
-//! [`INTERRUPTION_PACES`] times the mean time between acknowledgements before the first fault.
-//! If it was not, the recovery is the time to the first acknowledgement after the beginning of
-//! the fault. Overlapping faults share their gaps.
+//! **Impact of a fault.** All gaps from the start of the fault until [`AFTERMATH_US`] after its end
+//! are considered, because the repair can also cause a disruption, such as an election. The
+//! *outage* is the longest of these gaps, not counting time before the fault. The *recovery* is the
+//! time from the start of the fault to the end of that gap. The partition was *interrupted* if the
+//! outage exceeds both [`INTERRUPTION_US_MIN`] and [`INTERRUPTION_PACES`] times the mean interval
+//! between acknowledgements before the first fault. Otherwise, the recovery is the time to the
+//! first acknowledgement after the start of the fault. Overlapping faults share their gaps.
 //!
-//! Time is that of sorting the acknowledgements; memory is about 40 bytes for each.
+//! Sorting the acknowledgements dominates the run time. Memory use is about 40 bytes per
+//! acknowledgement.
 
 mod faults;
 mod gaps;

@@ -1,7 +1,7 @@
-//! Tracks which pages of one file use space: now, and as of the last sync.
+//! Tracks which pages of one file are allocated, both now and as of the last sync.
 //!
-//! The backing file system can't be asked for this: `SEEK_DATA` reports preallocated pages as
-//! holes, and a power cut writes zeros into pages that were holes.
+//! The backing file system cannot provide this information: `SEEK_DATA` reports preallocated pages
+//! as holes, and a simulated power cut writes zeros into pages that were holes.
 
 use super::extents::Extents;
 use super::space::Space;

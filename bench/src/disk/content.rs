@@ -1,6 +1,6 @@
-//! Tracks the content of one file. The backing file holds the current content; [`Content`] holds what
-//! is needed to restore the state of the last sync. For appended data that is the old size, for
-//! an overwritten page its old bytes.
+//! Tracks the content of one file. The backing file holds the current content, and [`Content`]
+//! holds what is needed to restore the state at the last sync. That is the old size for appended
+//! data, and the old bytes for an overwritten page.
 
 use super::allocation::Allocation;
 use super::extents::Extents;

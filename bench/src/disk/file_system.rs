@@ -1,6 +1,7 @@
-//! The file system between two power cuts: all operations, on node ids. Can be used by several
-//! threads. After a power cut every operation fails; the cut waits for the operations in
-//! progress.
+//! Implements all file system operations, on node ids, for the period between two power cuts.
+//!
+//! The file system is thread-safe. A power cut waits for the operations in progress, and every
+//! later operation fails.
 
 use super::content::{Shared, read_to_end};
 use super::files::FileNode;

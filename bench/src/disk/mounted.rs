@@ -1,6 +1,7 @@
-//! Mounts the file system and switches its power. It stays mounted while the power is off and
-//! answers every request with an error, so that nobody writes to the directory beneath the
-//! mount point by mistake.
+//! Mounts the file system and switches its power on and off.
+//!
+//! While the power is off, the file system stays mounted and fails every request. This prevents
+//! accidental writes to the directory beneath the mount point.
 
 use super::file_system::{Control, FileSystem};
 use super::fuse::FuseHandler;

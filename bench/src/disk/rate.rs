@@ -1,4 +1,4 @@
-//! A disk that takes so many bytes and operations in a second, one after the other.
+//! Simulates a disk with limited throughput and IOPS, which serves requests sequentially.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Clients that create, delete and look up the same few topics at the same time.
+//! Admin clients that concurrently create, delete and look up the same few topics.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A cluster of three broker processes that can be killed, stopped and restarted.
+//! A cluster of broker processes that can be killed, stopped and restarted. It has three brokers,
+//! unless a scenario needs more.
 
 use std::fs::File;
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! Clients that commit and fetch offsets of the same few groups at the same time. The groups have
+//! Clients that concurrently commit and fetch the offsets of the same few groups. The groups have
 //! no members.
 
 use std::time::Duration;

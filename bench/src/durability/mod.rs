@@ -1,11 +1,14 @@
-//! The durability benchmark, `drave bench durability`: puts load on a cluster, injects faults,
-//! repairs them and reads everything back. [`crate::judge`] then checks the recorded history.
+//! The durability benchmark, `drave bench durability`. It puts load on a cluster, injects and
+//! repairs faults, and reads all data back. The checker, [`crate::judge`], then verifies the
+//! recorded history.
 //!
-//! Each [`Scenario`] runs on a new cluster of `brokers`: processes of drave or Apache Kafka,
-//! with simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`]
-//! tests a running cluster whose faults the user injects. `producers`, `transactions`,
-//! `transformers`, `sharers` and `consumers` record what they write and read; `admins` and `committers` contend for
-//! topics and committed offsets. [`Ageing`] has its own load and checker.
+//! Each [`Scenario`] runs on a new cluster of drave or Apache Kafka processes (`brokers`), with
+//! simulated networks, disks and clocks where the scenario needs them. [`ExistingCluster`] tests a
+//! running cluster into which the user injects faults. [`Ageing`] has its own load and checker.
+//!
+//! The clients record what they write and read: `producers`, `transactions`, `transformers`
+//! (consume-transform-produce), `sharers` (share consumers) and `consumers`. `admins` contend for
+//! topics, and `committers` for committed offsets.
 
 mod admins;
 mod ageing;

@@ -1,5 +1,5 @@
-//! The cluster under test, as scenarios see it: brokers, the faults so far, and ways to inject
-//! new ones.
+//! The interface between a scenario and the cluster under test: the brokers, the faults so far, and
+//! methods to inject new faults.
 
 use std::collections::BTreeSet;
 use std::io;

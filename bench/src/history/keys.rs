@@ -1,4 +1,5 @@
-//! Keys of the records on a compacted topic. A record's id determines its key, and whether it deletes that key.
+//! The keys of records in a compacted topic. A record's id determines its key, and whether the
+//! record is a tombstone.
 
 use crate::record::{self, RecordId};
 

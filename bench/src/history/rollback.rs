@@ -1,4 +1,5 @@
-//! A cluster that was restored to an earlier state: what clients were told in the time that is lost binds nobody.
+//! Adjusts the history of a cluster that was restored from backups. Acknowledgements and reads in
+//! the lost interval carry no guarantees.
 
 use serde::{Deserialize, Serialize};
 

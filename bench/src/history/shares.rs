@@ -1,4 +1,5 @@
-//! Share groups: what their members were given, and what they were told when they acknowledged it.
+//! The history of a share group: the records delivered to its members, and the results of their
+//! acknowledgements.
 
 use serde::{Deserialize, Serialize};
 

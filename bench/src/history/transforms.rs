@@ -1,5 +1,6 @@
-//! Consume-transform-produce: what the members of a consumer group polled, which records they derived from it, and
-//! which offsets they committed in the same transactions.
+//! The history of consume-transform-produce: the records that the members of a consumer group
+//! polled, the records that they derived, and the offsets that they committed in the same
+//! transactions.
 
 use std::collections::BTreeMap;
 

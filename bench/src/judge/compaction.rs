@@ -1,5 +1,5 @@
-//! Checks a compacted topic. Of each key the newest record stays; a deletion stays for `delete.retention.ms`, and its key
-//! never comes back.
+//! Checks a compacted topic. The newest record of each key must be retained. A tombstone must be
+//! retained for `delete.retention.ms`, and a deleted key must never reappear.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Finds transactions that read each other's records in a circle (G1c).
+//! Finds cycles of transactions that read each other's records (G1c).
 
 use std::collections::{BTreeMap, BTreeSet};
 

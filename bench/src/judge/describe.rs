@@ -1,4 +1,4 @@
-//! Descriptions of operations for samples.
+//! Formats operations for the samples that illustrate a finding.
 
 use super::models::RecordedCall;
 use crate::linearizable::Stuck;

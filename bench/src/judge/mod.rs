@@ -1,65 +1,79 @@
-//! Checks a [`History`] for broken promises, without any other information.
+//! The checker: finds violated guarantees in a [`History`], using no other information.
 //!
-//! What a cluster promises for a record depends on its producer:
+//! The guarantees for a record depend on its producer:
 //!
 //! - A record acknowledged with `acks=-1` is in the log after the last fault, at the acknowledged
-//!   offset. With `acks=1`, a loss or another offset is tolerated: reported, but no violation.
-//! - Records of an idempotent producer are in the log at most once, acknowledged or not, and in
-//!   each partition in the order in which they were sent. Without idempotence, duplicates and
-//!   reordering are tolerated.
-//! - For all producers: a record that a consumer has read stays at its offset. Offsets ascend, and
-//!   consumers skip no record. The log contains no records that were not sent to it, and no changed
-//!   bytes. After the last fault, all replicas can be read and have the same log.
-//! - For transactions, given that all consumers use `read_committed`: the records of a committed
-//!   transaction are like any others. If a commit was requested but not confirmed, the log has all
-//!   of the transaction's acknowledged records or none. No consumer reads a record before its
-//!   commit was requested, and never if it was not. Records missing from a committed transaction
-//!   are lost; if others of it exist, it is also a partial transaction.
+//!   offset. With `acks=1`, a loss or a different offset is tolerated: it is reported, but is not a
+//!   violation.
+//! - The records of an idempotent producer are in the log at most once, whether acknowledged or
+//!   not. Within a partition, they are in the order in which they were sent. Without idempotence,
+//!   duplicates and reordering are tolerated.
+//! - For all producers, a record that a consumer has read stays at its offset. Offsets ascend, and
+//!   consumers skip no record. The log contains only records that were sent to it, with their bytes
+//!   unchanged. After the last fault, all replicas are readable and have the same log.
+//! - For transactions, all consumers are assumed to use `read_committed`. The records of a
+//!   committed transaction have the same guarantees as other records. If a commit was requested but
+//!   not confirmed, the log has either all or none of the transaction's acknowledged records. No
+//!   consumer reads a record unless its commit has been requested. Records that are missing from a
+//!   committed transaction count as lost. If other records of that transaction exist, it also
+//!   counts as a partial transaction.
 //!
-//! For a consumer group whose members poll records and send derived ones, with their offsets, in transactions:
+//! For a consumer group that runs consume-transform-produce in transactions:
 //!
-//! - A partition has one owner in each generation, which begins where the group's last committed transaction ended: it
-//!   skips nothing and polls nothing again. Offsets of an earlier generation are refused.
-//! - Of each record before the group's committed offset there is one derived record, and of no other one.
-//! - Transactions don't read each other's records in a circle.
-//! - Once a producer with the same transactional id is initialised, nothing of the previous one is accepted.
+//! - A partition has one owner in each generation. The owner starts where the group's last
+//!   committed transaction ended, so it neither skips nor repeats records. Offset commits from an
+//!   earlier generation are rejected.
+//! - Each record before the group's committed offset has exactly one derived record. No other
+//!   record has one.
+//! - There is no cycle of transactions that read each other's records.
+//! - Once a producer is initialised, the previous producer with the same transactional id is
+//!   fenced.
 //!
 //! For a share group that reads the topic with `share.isolation.level=read_committed`:
 //!
-//! - Each record is delivered until it is accepted, rejected or out of deliveries. After the last fault nothing is left.
-//! - No two members have a record at the same time. A member has it from the response on until the lock's duration after
-//!   its request, or until it acknowledges it. Locks go with the partition's leader.
-//! - What was accepted or rejected is not delivered to a request that is sent after the acknowledgement was answered.
-//! - The delivery count grows by one with each delivery. One that was not acknowledged may be forgotten with the leader, and
-//!   a fetch without a response may have been one more.
+//! - Each record is delivered until it is accepted, is rejected or reaches the delivery count
+//!   limit. After the last fault, no record is left undelivered.
+//! - No two members hold a record at the same time. A member holds a record from the fetch response
+//!   until it acknowledges the record, or until the lock duration has passed since its request. A
+//!   leader change releases the partition's locks.
+//! - An accepted or rejected record is not delivered to a fetch that was sent after the response to
+//!   the acknowledgement.
+//! - Each delivery increments the delivery count by 1. An unacknowledged delivery may be forgotten
+//!   in a leader change, and a fetch without a response may count as a delivery.
 //!
 //! For a compacted topic:
 //!
-//! - The newest record of each key is in the log, unless it deletes the key. Older ones may be missing.
-//! - A deleted key does not come back.
-//! - A consumer is given every deletion that it passes within `delete.retention.ms`.
-//! - After the last fault, replicas agree on the newest records of all keys, if not on what else is left.
+//! - The newest record of each key is in the log, unless it is a tombstone. Older records may be
+//!   missing.
+//! - A deleted key does not reappear.
+//! - A consumer receives every tombstone whose offset it passes within `delete.retention.ms`.
+//! - After the last fault, the replicas agree on the newest record of every key. They may differ in
+//!   the other records that they retain.
 //!
-//! Consumers can read an acknowledged record within [`READABLE_US_MAX`], not counting faults.
+//! Consumers can read an acknowledged record within [`READABLE_US_MAX`], measured again from the
+//! end of each fault.
 //!
-//! For operations, checked separately for each topic name and each committed offset:
+//! Operations are checked separately for each topic name and each committed offset:
 //!
-//! - CreateTopics, DeleteTopics, OffsetCommit and OffsetFetch are linearizable: the results are
-//!   those of some sequential order, in which an operation that ended before another began comes
-//!   first. An operation without a result may take effect once, at any later time, or never.
-//! - Metadata responses may be stale: if only they prevent such an order, they are tolerated.
-//! - The search for an order is limited. If it is not decided within the limit, that is a violation
-//!   too, since there may be one.
+//! - CreateTopics, DeleteTopics, OffsetCommit and OffsetFetch are linearizable. Their results match
+//!   some sequential order in which an operation that ended before another began comes first. An
+//!   operation without a result may take effect once, at any later time, or never.
+//! - Metadata responses may be stale. They are tolerated if they are the only obstacle to such an
+//!   order.
+//! - The search for an order is bounded. An undecided search also counts as a violation, because it
+//!   may hide one.
 //!
-//! After a cluster was restored from copies of its disks, all this holds for what was acknowledged before the first copy
-//! was made, and after the restored cluster ran. What was acknowledged in between may be there or not.
+//! If the cluster was restored from backups, these guarantees cover what was acknowledged before
+//! the first backup was taken or after the restored cluster started. Records that were acknowledged
+//! in between may or may not exist.
 //!
-//! A record is lost when no replica has it; if only some lack it, the replicas disagree. If the
-//! acknowledged offset holds corrupted bytes, the record counts as corrupted, not also as lost. If
-//! no replica of a partition can be read, only that is reported.
+//! A record is lost if no replica has it. If only some replicas lack it, the finding is that the
+//! replicas disagree. If the acknowledged offset holds corrupt bytes, the record counts as
+//! corrupted, and not also as lost. If no replica of a partition is readable, only that finding is
+//! reported.
 //!
-//! Time and memory are linear in the number of writes and reads, with about 20 bytes for each
-//! write. For operations they are limited, and linear as long as few operations overlap.
+//! Time and memory are linear in the number of writes and reads, with about 20 bytes per write. For
+//! operations they are bounded, and linear as long as few operations overlap.
 
 mod compaction;
 mod cycles;

@@ -1,4 +1,5 @@
-//! Checks who was allowed to act: replaced producers, members of earlier generations, owners of partitions.
+//! Checks fencing and ownership: replaced producers and members of earlier generations must be
+//! rejected, and a partition has one owner in each generation.
 
 use std::collections::BTreeMap;
 

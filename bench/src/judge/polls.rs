@@ -1,4 +1,5 @@
-//! Checks what the members of a consumer group polled, and from which positions.
+//! Checks the records that the members of a consumer group polled, and the positions from which
+//! they polled.
 
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;

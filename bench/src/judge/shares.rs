@@ -1,4 +1,5 @@
-//! Checks a share group: each record is delivered until it is settled, and to one member at a time.
+//! Checks a share group. Each record must be delivered to one member at a time, until it is
+//! accepted, is rejected or reaches the delivery count limit.
 
 use std::collections::BTreeMap;
 

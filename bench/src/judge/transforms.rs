@@ -1,4 +1,5 @@
-//! Checks that a group processed each record exactly once: the log has one record that was derived from it.
+//! Checks that a group processed each record exactly once: the log must contain exactly one record
+//! derived from it.
 
 use std::collections::HashMap;
 

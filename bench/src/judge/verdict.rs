@@ -1,4 +1,4 @@
-//! Findings of the judge.
+//! The findings of the checker.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Calls and returns of completed operations as a linked list in order of time. Operations can
-//! be removed, and put back in reverse order.
+//! The calls and returns of completed operations, as a linked list in time order. Operations can be
+//! removed, and reinserted in reverse order.
 
 use super::Call;
 

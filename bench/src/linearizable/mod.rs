@@ -1,16 +1,16 @@
-//! Checks whether concurrent operations are linearizable: is there a sequential order that
-//! explains all results?
+//! Checks whether concurrent operations are linearizable, that is, whether a sequential order
+//! explains all results.
 //!
-//! Implements the search of Wing and Gong (*Testing and Verifying Concurrent Objects*, 1993)
-//! with Lowe's cache of visited configurations (*Testing for Linearizability*, 2017), in the
-//! form of Horn and Kroening (*Faster Linearizability Checking via P-compositionality*, 2015),
-//! which Porcupine uses too: objects are checked separately, placed operations are removed from
-//! a linked list of calls and returns, and backtracking puts them back. The search does not
-//! recurse.
+//! This is the search of Wing and Gong (*Testing and Verifying Concurrent Objects*, 1993) with
+//! Lowe's cache of visited configurations (*Testing for Linearizability*, 2017). It follows the
+//! formulation of Horn and Kroening (*Faster Linearizability Checking via P-compositionality*,
+//! 2015), which Porcupine also uses. Objects are checked separately. Linearized operations are
+//! removed from a linked list of calls and returns, and backtracking reinserts them. The search is
+//! iterative.
 //!
-//! Operations without a result are not in that list. They take effect once, at any time after
-//! their call, or never. Equal ones are used in the order of their calls, and only where they
-//! change the state: any other order could be exchanged for this one.
+//! Operations without a result are not in that list. Each takes effect once, at any time after its
+//! call, or never. The search tries equal operations of this kind in call order, and only where
+//! they change the state. Any other order is equivalent to such an order.
 
 mod entries;
 mod search;

@@ -1,5 +1,5 @@
-//! The state of all links: decides which packets are dropped, and queues delayed ones. Has no
-//! clock and no sockets, so that it can be tested without a network.
+//! The state of all links: decides which packets are dropped, and queues delayed packets. It uses
+//! no clock and no sockets, so it can be tested without a network.
 //!
 //! Each direction between two brokers has its own [`Link`], random numbers, queue and counters,
 //! and delivers packets in order.

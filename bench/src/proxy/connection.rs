@@ -1,4 +1,5 @@
-//! One connection of a client through a [`super::Proxy`]: passes frames in both directions, in their order.
+//! One client connection through a [`super::Proxy`]. It forwards frames in both directions, in
+//! order.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,9 +1,10 @@
-//! A proxy between clients and one broker that delays requests, loses their answers, or delivers them twice. The
-//! broker advertises the proxy's address, so that all clients use it.
+//! A proxy between clients and one broker that delays requests, drops their responses, or delivers
+//! requests twice. The broker advertises the proxy's address, so that all clients use it.
 //!
-//! Only requests that change records or transactions are affected. What TCP promises holds: the requests of one
-//! connection stay in order. A request that is delivered twice reaches the broker on a new connection first, and has
-//! taken effect there when it comes again: to the broker, a client that sends it again because it lost the answer.
+//! Only requests that modify records or transactions are affected. The requests of one connection
+//! stay in order, as TCP guarantees. A duplicated request first reaches the broker on a new
+//! connection, and takes effect before the original is forwarded. To the broker, this looks like a
+//! client that retries after a lost response.
 
 mod connection;
 

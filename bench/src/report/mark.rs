@@ -1,4 +1,4 @@
-//! Marks the result of a scenario in the page by colour, symbol and text.
+//! Marks the result of a scenario on the HTML page with a colour, a symbol and text.
 
 use maud::{Markup, html};
 

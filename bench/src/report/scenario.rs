@@ -1,4 +1,4 @@
-//! Renders the section of the page about one scenario, with its targets side by side.
+//! Renders the HTML section for one scenario, with its targets side by side.
 
 use maud::{Markup, html};
 

@@ -1,4 +1,5 @@
-//! The checker accepts what a correct broker may do, and reports each defect as its own kind.
+//! Tests that the checker accepts all correct broker behaviour, and reports each defect as a
+//! distinct kind of finding.
 
 use drave_client::Record;
 

@@ -1,10 +1,11 @@
 //! The `ageing` scenario: overwrites small disks many times while brokers fail, so that retention,
 //! compaction, garbage collection and space accounting all work on old data.
 //!
-//! Each workload of `topics` has a `writer` and a `reader`, and each partition a `ledger`, which
-//! is both the model and the checker. At the end all brokers are restarted, each becomes the
-//! leader of all partitions in turn and is read completely, and every partition is written once
-//! more. The general judge is not used: it needs a history of every record and knows no deletion.
+//! Each workload in `topics` has a `writer` and a `reader`. Each partition has a `ledger`, which is
+//! both the model and the checker. At the end, all brokers are restarted. Each broker in turn
+//! becomes the leader of all partitions and is read completely, and every partition is written once
+//! more. The general checker, `judge`, is not used, because it needs a history of every record and
+//! does not model retention or DeleteRecords.
 
 mod admin;
 mod content;

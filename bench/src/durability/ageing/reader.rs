@@ -1,7 +1,8 @@
 //! Reads partitions with `read_committed` and passes every response to the checker.
 //!
-//! It sends its own Fetch requests, because a consumer hides what the checker looks for: it skips
-//! to the log start offset, and retries empty responses for ever.
+//! The reader sends its own Fetch requests, because a consumer would hide the defects that the
+//! checker looks for. A consumer skips to the log start offset, and retries empty responses
+//! indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the writers and readers of the scenario share: the ledgers and the findings.
+//! The state that the scenario's writers and readers share: the ledgers and the findings.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! The topics of the scenario and their workloads. Sizes are shares of the disk and rates are
-//! shares of the write rate, so that about half of a disk at most is live however long the run is.
+//! The topics of the scenario and their workloads.
+//!
+//! Sizes are fractions of the disk size, and rates are fractions of the total write rate. Live data
+//! therefore occupies at most about 50% of a disk, however long the scenario runs.
 
 use std::time::Duration;
 

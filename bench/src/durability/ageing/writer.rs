@@ -1,5 +1,6 @@
-//! The only client that changes a topic: produces one batch per partition at a time, and sends the
-//! topic's admin requests in between. Everything is entered in the ledgers before it is sent.
+//! The writer is the only client that modifies its topic. It produces one batch per partition at a
+//! time, and sends the topic's admin requests in between. Every request is recorded in the ledgers
+//! before it is sent.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,6 @@
-//! An application that copies records from one topic to another exactly once: it polls, sends, and commits its offsets in
-//! transactions. It keeps nothing but what is in the cluster, so that it can be killed at any time.
+//! A consume-transform-produce application that copies records from one topic to another exactly
+//! once. It commits its offsets in the same transaction as its output. All its state is in the
+//! cluster, so it can be killed at any time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! Checks exactly-once processing from end to end: while brokers and applications are killed by turns, each record of an
-//! input topic is copied to an output topic. In the end the output has each exactly once.
+//! Checks exactly-once processing end to end. Applications copy an input topic to an output topic
+//! while brokers and applications are killed alternately. At the end, the output must contain each
+//! input record exactly once.
 
 mod application;
 

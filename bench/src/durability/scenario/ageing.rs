@@ -1,5 +1,5 @@
-//! The faults of the `ageing` scenario. None of them destroys a disk, so each replica keeps the
-//! traces of all earlier ones.
+//! The faults of the `ageing` scenario. No fault destroys a disk, so each replica accumulates the
+//! effects of all earlier faults.
 
 use rand::RngExt;
 use rustix::process::Signal;

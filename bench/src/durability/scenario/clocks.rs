@@ -1,4 +1,4 @@
-//! Faults of wall clocks.
+//! Clock faults: the wall clock of a broker jumps.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Faults of the links between brokers. Clients can always reach all brokers.
+//! Network faults between brokers. Clients can always reach all brokers.
 
 use std::time::Duration;
 

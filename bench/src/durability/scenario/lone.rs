@@ -1,5 +1,6 @@
-//! Partitions with one replica each move to other brokers, and slowly back, and a broker is started again in the middle:
-//! the new replicas then have a part of a log in which they were the only ones.
+//! Reassigns partitions with replication factor 1 to other brokers, and then back under a throttle.
+//! A broker is restarted during the throttled reassignment. The new replicas then hold a prefix of
+//! a log in which their broker was the only voter.
 
 use std::time::Duration;
 

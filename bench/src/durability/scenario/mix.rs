@@ -1,4 +1,4 @@
-//! Plays a random schedule of faults.
+//! Executes a random schedule of faults.
 
 use std::time::Duration;
 

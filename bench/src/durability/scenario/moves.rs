@@ -1,4 +1,5 @@
-//! The partitions move to other brokers and back, also while brokers are killed.
+//! Reassigns the partitions to other brokers and back, with or without killing brokers during the
+//! reassignment.
 
 use std::time::Duration;
 

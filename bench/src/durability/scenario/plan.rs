@@ -1,6 +1,7 @@
-//! Random schedules of faults: which seed gives which schedule does not depend on the cluster.
+//! Generates random fault schedules. A schedule depends only on its seed, not on the cluster.
 //!
-//! At any time a broker's process has at most one fault, and so has each link, clock and disk; everything else overlaps.
+//! Each broker process, link, clock and disk has at most one fault at a time. All other faults may
+//! overlap.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Faults of the connections between clients and brokers.
+//! Request faults between clients and brokers: delays, lost responses and duplicates.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! All machines are lost, and their volumes come back as they were, each at another time.
+//! Simulates the loss of all machines. Their volumes are restored from snapshots that were taken at
+//! different times.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What members of the share group do with records, and how they are interrupted, by a seeded choice.
+//! Seeded random choices of how share consumers acknowledge records, and how they are interrupted.
 
 use std::ops::Range;
 use std::time::Duration;

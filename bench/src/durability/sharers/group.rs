@@ -1,4 +1,5 @@
-//! The share group of the benchmark: its configs, and when it has settled everything.
+//! Configures the benchmark's share group, and waits until the group has no records left to
+//! deliver.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Members of a share group that read the topic and record what they are given: they accept, release and reject records,
-//! crash with some, stand still beyond the end of their locks, and come back.
+//! Share consumers that read the topic and record every delivery. They accept, release and reject
+//! records. They also crash while holding records, or pause until their acquisition locks have
+//! expired, and then resume.
 //!
-//! Each fetches from all partitions, whatever the coordinator has assigned to it: leaders share out their records among
-//! all members that fetch, and so a few members are enough to get in each other's way.
+//! Each member fetches from all partitions, regardless of its assignment. A leader distributes its
+//! records among all members that fetch, so a few members are enough to cause contention.
 
 mod fate;
 mod group;

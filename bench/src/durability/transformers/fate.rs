@@ -1,4 +1,5 @@
-//! How members end: at once, in the middle of a transaction, or by standing still there.
+//! Seeded random choices of what a member does in each transaction: commit, abort, crash, pause, or
+//! commit and leave the group.
 
 use std::ops::Range;
 use std::time::Duration;

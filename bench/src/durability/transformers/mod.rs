@@ -1,8 +1,9 @@
-//! Members of a consumer group that transform records: each polls, sends derived records to the same topic, and commits
-//! its offsets, all in one transaction.
+//! Consumer group members that run a consume-transform-produce loop. In one transaction, a member
+//! polls records, sends derived records to the same topic, and commits its offsets.
 //!
-//! Members crash in the middle of a transaction, or stand still there while others take over, and then go on as if
-//! nothing had happened. Each is replaced at once by one with the same transactional id.
+//! Members crash in the middle of a transaction. They also pause there while other members take
+//! over, and then resume as zombies. Each such member is replaced immediately by a new member with
+//! the same transactional id.
 
 mod fate;
 mod source;

@@ -1,4 +1,4 @@
-//! What members poll: records from where the group has committed its offsets.
+//! Polls a member's assigned partitions, starting at the group's committed offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
