@@ -1,6 +1,7 @@
-//! Tokio for simulated nodes: the same, except that the tasks of a node belong to a [`Process`], which can stand still.
+//! A tokio wrapper for simulated nodes. It differs from tokio only in that the tasks of a node
+//! belong to a [`Process`], which can be paused.
 //!
-//! Under the feature `simulation`, the crates of a broker know this one by the name of tokio.
+//! With the feature `simulation`, the broker's crates import this crate under the name `tokio`.
 
 mod tasks;
 

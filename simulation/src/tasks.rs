@@ -1,5 +1,5 @@
-//! [`Process`]: the tasks of a node. While it stands still, none of them runs; timers expire and messages arrive, as for
-//! a process that gets SIGSTOP.
+//! [`Process`]: the tasks of a simulated node. While the process is paused, none of its tasks runs.
+//! Timers still expire and messages still arrive, as for a process that has received SIGSTOP.
 
 use std::cell::RefCell;
 use std::ops::{Deref, DerefMut};
