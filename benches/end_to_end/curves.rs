@@ -1,4 +1,5 @@
-//! What changes with the load: latencies while it rises, and what a byte costs with more partitions.
+//! Measures latency as the produce rate rises, and CPU time per byte as the number of partitions
+//! grows.
 
 use std::time::Duration;
 

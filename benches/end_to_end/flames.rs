@@ -1,4 +1,4 @@
-//! Flame graphs of the brokers: on what their processor time goes under a load. `perf` takes the samples.
+//! Draws flame graphs of the brokers' CPU time under load, from samples that `perf` records.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
-//! The measured loads: topics with three replicas, idempotent producers with `acks=all`, no
-//! compression.
+//! The measured workloads. They use topics with replication factor 3, idempotent producers with
+//! `acks=all`, and no compression.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the measurements ran on.
+//! Describes the machine on which the benchmark runs.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,9 +1,10 @@
-//! The end-to-end benchmark: measures drave and Kafka with the loads of `drave bench`, with
+//! The end-to-end benchmark: measures drave and Kafka with the workloads of `drave bench`, using
 //! real broker processes and sockets.
 //!
 //! `cargo bench --profile release --bench end_to_end -- --kafka-script benches/kafka/cluster`
-//! measures both; another script has to know the same commands. Without one, only drave is measured.
-//! With `--page PATH` everything is measured that the page tells, in one run.
+//! measures both systems. A different script must support the same commands. Without a script, only
+//! drave is measured. `--page PATH` runs the measurements for the performance page and writes the
+//! page.
 
 mod curves;
 mod flames;

@@ -1,4 +1,4 @@
-//! The page that tells how fast drave is: `docs/PERFORMANCE.md`, with two plots beside it.
+//! Generates the performance page, `docs/PERFORMANCE.md`, and two of its charts.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Whether brokers stay as they are while retention deletes as fast as producers write: a plot over the time.
+//! A soak test in which retention deletes as fast as producers write. It charts the brokers'
+//! resource usage and latency over time, to show whether they stay stable.
 
 use std::fs;
 use std::path::Path;

@@ -1,10 +1,10 @@
-//! What one more topic costs a cluster that has many already: CPU time of all its
-//! brokers until the topic has a leader and all is quiet again, beyond what they
-//! use at rest.
+//! Measures the cost of creating one topic in a cluster that already has many. The cost is the CPU
+//! time of all brokers, above their idle usage, until the topic has a leader and the cluster is
+//! idle again.
 //!
-//! `cargo bench --profile release --bench topic_creation`, with `--kafka-script` as
-//! for `end_to_end`. The cost is to be the same with ten thousand partitions as
-//! with a hundred; on a shared machine only that ratio means something.
+//! Run `cargo bench --profile release --bench topic_creation`. `--kafka-script` works as for
+//! `end_to_end`. The cost should be the same with 10,000 partitions as with 100. On a shared
+//! machine, only that ratio is meaningful.
 
 #[path = "../end_to_end/servers.rs"]
 mod servers;
