@@ -1,4 +1,4 @@
-//! `drave acl`: who may do what. `kafka-acls.sh` does the same.
+//! `drave acl`: manages ACLs, like `kafka-acls.sh`.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! `drave cluster balance`: moves replicas until brokers have about as much to do as each other.
+//! `drave cluster balance`: reassigns replicas until the brokers have about the same load.
 
 use anyhow::bail;
 use clap::Args;

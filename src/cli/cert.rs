@@ -1,7 +1,9 @@
-//! `drave cert`: certificates for people who have no authority of their own.
+//! `drave cert`: creates a CA, and issues, renews and revokes certificates, for operators who have
+//! no CA of their own.
 //!
-//! `ca.pem` is for everybody who connects, `ca.key` for nobody but who makes certificates. `broker-1.pem` is what broker 1
-//! shows to clients and to the other brokers.
+//! Every client and broker needs `ca.pem`. `ca.key` is needed only to sign, and must be kept
+//! secret. `broker-1.pem` has the key and the certificate that broker 1 uses with clients and other
+//! brokers.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;

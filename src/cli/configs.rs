@@ -1,4 +1,4 @@
-//! `drave cluster config`: what is set for brokers, and the defaults of topics.
+//! `drave cluster config`: shows and alters broker configs, including the defaults for topics.
 
 use clap::Args;
 use drave_client::Cluster;

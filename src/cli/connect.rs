@@ -1,4 +1,5 @@
-//! How the client commands reach a cluster: `--bootstrap`, `--command-config`, `--profile` and `--timeout`.
+//! The connection options of the client commands: `--bootstrap`, `--command-config`, `--profile`
+//! and `--timeout`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `drave cluster drain`: moves all replicas of a broker to the others.
+//! `drave cluster drain`: reassigns all replicas of a broker to other brokers.
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `drave cluster features`: what Kafka calls features, as the cluster has finalized them.
+//! `drave cluster features`: shows the cluster's finalized features, in Kafka's terms.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! What may help after a command has failed: the doctor's advice if brokers can't be reached, or the topic or config that was probably meant.
+//! Prints a hint after a command has failed: the advice of `drave doctor` if the brokers are
+//! unreachable, or a suggestion for a misspelled topic or config.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

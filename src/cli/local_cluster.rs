@@ -1,8 +1,8 @@
-//! Starts and stops the broker processes of a local cluster, and keeps their ids in a file.
+//! Starts and stops the broker processes of a local cluster, and keeps their process ids in a file.
 //!
-//! `DATA/node-N/data` is a broker's data directory, `DATA/node-N/log` its log file.
-//! `DATA/cluster.json` lists the running processes with their start times, so that an id which
-//! the system has given to another program is recognised.
+//! `DATA/node-N/data` is a broker's data directory, and `DATA/node-N/log` is its log file.
+//! `DATA/cluster.json` lists the running processes with their start times, so that a reused process
+//! id is detected.
 
 use std::fs::{File, OpenOptions};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! `drave producers`: the idempotent and transactional producers that a topic's partitions know.
+//! `drave producers`: lists the idempotent and transactional producers of a topic's partitions.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `drave quota`: how much a client may take. `kafka-configs.sh` does the same.
+//! `drave quota`: manages client quotas, like `kafka-configs.sh`.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,5 +1,5 @@
-//! `drave topic reassign` and `drave topic elect`: moves partitions to other brokers, and their leadership to the
-//! preferred leaders.
+//! `drave topic reassign` and `drave topic elect`: partition reassignment and preferred leader
+//! election.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;

@@ -1,4 +1,4 @@
-//! Roles as the brokers know them: who is in them, and what makes one a tenant.
+//! Reads roles from the cluster, with their members and tenant settings.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
-//! `drave tenant`: teams that share a cluster. Each has all rights to names that begin with its own, and nobody else's.
+//! `drave tenant`: manages tenants, which are teams that share a cluster.
+//!
+//! A tenant is granted all operations on the topics, groups and transactional ids with its name
+//! prefix, and none on those of other tenants.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! A change of the brokers that is refused since the cluster could not bear it. It has an exit code of its own, by which a script
-//! tells "not now" from a mistake.
+//! The error for a change to the brokers that is refused because the cluster could not tolerate it.
+//!
+//! The error has its own exit code, so that a script can distinguish "try again later" from a
+//! mistake.
 
 use drave_client::ClientError;
 use kafka_protocol::ResponseError;

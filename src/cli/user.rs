@@ -1,4 +1,4 @@
-//! `drave user`: who may log in.
+//! `drave user`: manages users and their SCRAM credentials.
 
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;

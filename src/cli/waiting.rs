@@ -1,5 +1,7 @@
-//! Runs the work of a command and reports delays: after two seconds without progress the
-//! command prints what it is waiting for, and after `--timeout` it gives up.
+//! Runs the work of a command and reports delays.
+//!
+//! After 2 seconds without progress, the command prints what it is waiting for. After `--timeout`,
+//! the command fails.
 
 use std::pin::{Pin, pin};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! What people change from the console, where `console.allow` names it. The brokers check the rights of each, as those of clients,
-//! and the audit has it.
+//! The console's mutating endpoints, which `console.allow` enables.
+//!
+//! The brokers authorize each change and record it in the audit log, as for any other client.
 
 use std::collections::BTreeMap;
 

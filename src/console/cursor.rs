@@ -1,4 +1,4 @@
-//! How far a search has come, as text that the next request brings back.
+//! The position of a record search, encoded as text that the next request passes back.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! Finds records by an expression in CEL, such as `value.total > 100 && key.startsWith("eu-")`.
+//! Filters records by a CEL expression, such as `value.total > 100 && key.startsWith("eu-")`.
 //!
-//! Expressions have a bound in time: there are no loops in loops, and one that takes too long finds its variables gone.
+//! Evaluation time is bounded. Nested loops are rejected, and variable lookups fail once an
+//! evaluation has passed its deadline.
 
 use std::collections::HashMap;
 use std::sync::Arc;

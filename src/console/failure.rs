@@ -1,4 +1,4 @@
-//! Why there is no answer, as JSON.
+//! Error responses of the console's API, as JSON.
 
 use axum::Json;
 use axum::extract::{FromRequestParts, Path, Query};

@@ -1,4 +1,4 @@
-//! Which records somebody looks for.
+//! The filter of a record search.
 
 use std::sync::Mutex;
 

@@ -1,4 +1,4 @@
-//! What the address of a page asks for is understood or refused, without panic.
+//! Fuzz tests: arbitrary URL parameters are parsed or rejected, and never cause a panic.
 
 use axum::extract::Query;
 use axum::http::Uri;

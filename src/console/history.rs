@@ -1,4 +1,5 @@
-//! What each broker did in the last quarter of an hour, for plots. Longer ranges are Prometheus's.
+//! Each broker's metrics for the last 15 minutes, for the console's charts. Longer ranges need
+//! Prometheus.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,10 @@
-//! Refuses requests that another page has a browser send, and adds to each answer what the browser may do with it.
+//! Protects the console from cross-origin requests and DNS rebinding, and adds security headers to
+//! every response.
 //!
-//! A name that somebody else owns can lead to this machine (DNS rebinding); then that person's page could read here whatever those
-//! can who don't log in. So they get answers only under names of this broker. Addresses can't be made to lead elsewhere.
+//! With DNS rebinding, an attacker's host name resolves to this machine, and the attacker's page
+//! could read whatever an unauthenticated user can. An unauthenticated request is therefore served
+//! only if its `Host` header names this broker. IP addresses are accepted, because they can't be
+//! rebound.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,8 @@
-//! How far each group was behind in the last quarter of an hour.
+//! The lag of each group over the last 15 minutes.
 //!
-//! Every broker samples what [`crate::lag`] knows there, all of them at the same times. The samples of all brokers together are a
-//! group's curve, wherever its coordinator was, and whoever leads the partitions of a share group.
+//! All brokers sample [`crate::lag`] at the same instants. A group's chart combines the samples of
+//! all brokers, so it does not depend on which broker was the coordinator or led the partitions of
+//! a share group.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,12 @@
-//! The console: a page that shows the cluster to browsers, and the JSON that it reads.
+//! The web console: a page that shows the cluster in a browser, and the JSON API behind it.
 //!
-//! [`api`] answers `/api/v1`, and the page uses nothing else; [`changes`] are only made where that is allowed. Whoever asks one broker asks the whole cluster: [`crate::envelope`] has the
-//! other brokers answer in that person's name, so that ACLs count as they do for clients. [`history`] and [`lag_history`] keep what is plotted.
-//! [`sharing`] has people who ask the same share an answer.
+//! - [`api`] serves `/api/v1`, the page's only source of data.
+//! - [`changes`] serves the mutating requests, if they are enabled.
+//! - [`history`] and [`lag_history`] keep the samples for the charts.
+//! - [`sharing`] shares one response among identical requests.
+//!
+//! Any broker's console covers the whole cluster. [`crate::envelope`] forwards requests to the
+//! other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
 
 mod api;
 mod changes;

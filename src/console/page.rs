@@ -1,4 +1,5 @@
-//! The files of the page. They are part of the program, so that a browser asks nobody else.
+//! The console's static files. They are embedded in the binary, so the browser contacts no other
+//! server.
 
 use std::io::Write;
 use std::sync::OnceLock;

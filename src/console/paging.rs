@@ -1,4 +1,4 @@
-//! Finds, sorts and cuts the lines of a list, so that a browser gets only those that it shows.
+//! Filters, sorts and paginates lists, so that the browser receives only the rows that it displays.
 
 use serde::Deserialize;
 use serde_json::{Map, Value};

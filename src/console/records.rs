@@ -1,7 +1,8 @@
-//! Finds records of a topic: the newest, those from a place on, or those with a text in them.
+//! Searches the records of a topic: the newest ones, those from a start position, or those that
+//! match a filter.
 //!
-//! A request is answered after [`TIME`] with what was found until then, and with where to go on. So a search of any length shows
-//! what it finds, and stops when nobody asks any more.
+//! A request returns after about [`TIME`] with the matches so far and a cursor. A long search
+//! therefore shows results as it proceeds, and stops when the browser stops sending requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

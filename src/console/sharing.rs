@@ -1,4 +1,5 @@
-//! People who may see the same, and ask within a moment, share one answer: ten who watch a large cluster cost what one does.
+//! Caches API responses briefly, and shares them among users who are authorized to see the same
+//! data. Ten viewers of a large cluster then cost as much as one.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

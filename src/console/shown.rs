@@ -1,4 +1,4 @@
-//! A record as the console shows it: as much of it as people read at a glance.
+//! A record as the console displays it, with long keys, values and headers truncated.
 
 use bytes::Bytes;
 use drave_client::Record;

@@ -1,4 +1,5 @@
-//! Lists what each broker coordinates: groups and transactions are spread over all of them.
+//! Merges listings from all brokers, because each broker coordinates only some of the groups and
+//! transactions.
 
 use anyhow::bail;
 use drave_client::{ClientError, Cluster};

@@ -1,4 +1,4 @@
-//! Asks the leaders of a topic how far its logs are compacted.
+//! Queries a topic's partition leaders for their compaction progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Configs of topics and brokers: what is set, and by whom.
+//! Reads the configs of topics and brokers, with the source of each value.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! How well a cluster is, and why not better.
+//! Rates the health of a cluster, and lists the reasons for a degraded rating.
 
 use serde::Serialize;
 

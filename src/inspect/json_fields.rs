@@ -1,4 +1,5 @@
-//! The fields of a record in JSON, as `drave consume --output json`, `kcat -J` and `rpk topic consume` print them.
+//! Parses the fields of a JSON record, as printed by `drave consume --output json`, `kcat -J` and
+//! `rpk topic consume`.
 
 use std::fmt;
 

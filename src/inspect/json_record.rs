@@ -1,5 +1,8 @@
-//! Records as lines of JSON, written by `drave consume --output json`; `drave produce --input json` reads them back.
-//! Lossless: bytes that are not UTF-8 are encoded as base64, and missing keys and values as null.
+//! Records as JSON lines, which `drave consume --output json` writes and
+//! `drave produce --input json` reads.
+//!
+//! The format is lossless: bytes that are not UTF-8 are encoded as base64, and a missing key or
+//! value as null.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! What a person can do about the state of a cluster, the most urgent first. Commands are between backticks.
+//! Recommends operator actions for the state of a cluster, the most urgent first. Commands in the
+//! text are enclosed in backticks.
 
 use super::overview::{BrokerLine, Overview, State, named};
 use crate::disk::is_about_disk;

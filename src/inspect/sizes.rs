@@ -1,4 +1,4 @@
-//! How much room records take.
+//! Queries the size of each partition on its leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Topics: which there are, and what one can know of each.
+//! Lists and describes topics.
 
 use anyhow::Context;
 use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, check};

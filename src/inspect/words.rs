@@ -1,4 +1,4 @@
-//! Numbers and names in sentences.
+//! Formats a count with its singular or plural noun.
 
 /// A number with its noun: `1 topic`, `2 topics`.
 pub(crate) fn count(number: usize, of: &str) -> String {

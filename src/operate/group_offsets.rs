@@ -1,4 +1,4 @@
-//! Changes the committed offsets of a consumer group, or where a share group starts.
+//! Changes the committed offsets of a consumer group, or the start offsets of a share group.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What people change in a cluster, by Kafka's protocol: commands and the console ask for it, and brokers that even themselves out.
+//! Admin operations over the Kafka protocol, shared by the CLI, the console and the balancer.
 
 pub(crate) mod balance;
 pub(crate) mod configs;

@@ -1,4 +1,4 @@
-//! Moves partitions to other brokers, and their leadership to the preferred leaders.
+//! Partition reassignment and preferred leader election.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Writes a record.
+//! Produces a single record.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

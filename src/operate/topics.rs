@@ -1,4 +1,4 @@
-//! Creates, enlarges and deletes topics.
+//! Creates topics, adds partitions and deletes topics.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The circumstances of a benchmark run that influence its results.
+//! Describes the environment of a benchmark run: version, machine, kernel and load.
 
 use std::fs;
 

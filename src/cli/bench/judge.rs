@@ -1,4 +1,4 @@
-//! `drave bench judge`: judges saved histories again.
+//! `drave bench judge`: runs the checker again on saved histories.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Consumers of `drave consume`: for all partitions of some topics, or for those assigned
-//! to a group member.
+//! The consumers of `drave consume`. They read either all partitions of the given topics, or the
+//! partitions assigned to a group member.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

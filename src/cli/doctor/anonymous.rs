@@ -1,7 +1,8 @@
-//! Puts other names in the place of those that people have given to topics, groups, users, clients and machines.
+//! Anonymizes a diagnostic bundle: replaces the names of topics, groups, users, clients and hosts.
 //!
-//! Names are found where the files say what they are: labels of metrics, fields of JSON and of the log. Each then has the same other
-//! one in all files. Addresses and paths are replaced wherever they are, and settings with names of your own are left out.
+//! Names are collected from metric labels, JSON fields and log fields. A name gets the same
+//! pseudonym in every file. Addresses and paths are replaced wherever they occur. The values of
+//! settings that may contain user-chosen names are omitted.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,4 +1,4 @@
-//! What is wrong with the machines that brokers run on: their clocks, and how many files they let a program open.
+//! Checks the brokers' hosts for clock skew and low file descriptor limits.
 
 use crate::inspect::overview::BrokerLine;
 

@@ -1,4 +1,5 @@
-//! Finds out what listens at an address: a broker, with or without TLS, or something else.
+//! Probes an address to find out whether a plaintext broker, a TLS broker or another service
+//! listens there.
 
 use std::io;
 use std::sync::Arc;

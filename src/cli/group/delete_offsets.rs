@@ -1,4 +1,4 @@
-//! `drave group delete-offsets`: a group forgets how far it has read a topic.
+//! `drave group delete-offsets`: deletes a group's offsets for a topic.
 
 use clap::Args;
 use drave_client::{ClientError, Cluster, check, str_bytes};

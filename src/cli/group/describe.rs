@@ -1,4 +1,5 @@
-//! `drave group describe`: how far a group is behind, in records and in time, and whether its members read.
+//! `drave group describe`: shows a group's lag, in records and in time, and whether its members are
+//! fetching.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `drave group`: lists, describes, resets and deletes consumer groups, share groups and streams groups.
+//! `drave group`: lists, describes, resets and deletes consumer groups, share groups and streams
+//! groups.
 
 mod delete_offsets;
 mod describe;

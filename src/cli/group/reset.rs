@@ -1,4 +1,5 @@
-//! `drave group reset-offsets`: changes the committed offsets of a consumer group, or where a share group starts.
+//! `drave group reset-offsets`: changes the committed offsets of a consumer group, or the start
+//! offsets of a share group.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,5 @@
-//! Finds the records in JSON: one after the other, each over as many lines as it takes, or in lists.
+//! Splits JSON input into records. The records are either concatenated or in arrays, and a record
+//! can span several lines.
 
 use anyhow::{Context, anyhow, bail};
 

@@ -1,6 +1,8 @@
-//! `drave recover --lost`: makes a stopped broker the only voter of groups that have lost their majority
-//! for good, for example because two of three replicas lost their disks. Records that only the lost
-//! replicas had are lost, so the command explains what it will do and asks for confirmation.
+//! `drave recover --lost`: recovers from a permanent loss of quorum, for example after two of three
+//! replicas have lost their disks.
+//!
+//! The command makes a stopped broker the only voter of the affected groups. Records that existed
+//! only on the lost replicas are lost, so the command explains its plan and asks for confirmation.
 
 use anyhow::{anyhow, bail};
 use clap::Args;

@@ -1,5 +1,8 @@
-//! `drave recover new-cluster`: makes a cluster of its own of copies of another one's data directories. The brokers of the two
-//! refuse each other from then on, and neither can take the other's for an older state of its own.
+//! `drave recover new-cluster`: turns copies of a cluster's data directories into a separate
+//! cluster with a new id.
+//!
+//! The brokers of the two clusters then refuse each other's connections, so neither cluster can
+//! mistake the other's data for an older state of its own.
 
 use std::collections::BTreeSet;
 

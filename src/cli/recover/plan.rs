@@ -1,9 +1,10 @@
-//! Which copy of each group goes on, when a cluster is restored from copies of its disks. Pure: whoever has the same
-//! reports comes to the same decision.
+//! Chooses which copy of each Raft group to keep when a cluster is restored from disk backups.
+//! Pure: the same reports always give the same plan.
 //!
-//! Raft's own rule tells which log reaches furthest, as long as all copies are of one past. If the cluster has gone on
-//! after it was restored, two copies can have committed entries that the other one lacks. Then the one with more of them
-//! wins, or that of the broker which the operator prefers.
+//! If all copies share one history, Raft's election rule selects the most up-to-date log. If the
+//! cluster ran after an earlier restore, the histories may have diverged: each of two copies can
+//! have committed entries that the other lacks. The plan then keeps the copy of the broker that the
+//! operator prefers, or else the copy with more such entries.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

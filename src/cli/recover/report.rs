@@ -1,5 +1,5 @@
-//! `drave recover report`: what a stopped broker has of each group, for the decision which copies go on. Nothing is
-//! changed.
+//! `drave recover report`: describes a stopped broker's replica of each Raft group, as input for
+//! `drave recover restore`. The command changes no data.
 
 use std::io::Write as _;
 

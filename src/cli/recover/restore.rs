@@ -1,5 +1,8 @@
-//! `drave recover restore`: has a cluster go on from copies of its disks that were made at different times. Each broker
-//! is told the same reports, so that all come to the same decision, and prepares its own copy for it.
+//! `drave recover restore`: restores a cluster from disk backups that were taken at different
+//! times.
+//!
+//! The operator runs the command for every broker with the same reports. Each run therefore
+//! computes the same plan, and prepares that broker's data directory for it.
 
 use std::fs;
 use std::path::PathBuf;

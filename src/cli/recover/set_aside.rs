@@ -1,4 +1,7 @@
-//! `drave recover set-aside`: a person decides that the cluster can do without what only this broker has. Nothing is
+//! `drave recover set-aside`: quarantines a broker's data directory, so that the broker starts with
+//! an empty one.
+//!
+//! The operator accepts that the cluster loses any data that only this broker has. No files are
 //! deleted.
 
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! Groups, and how far they are behind.
+//! API endpoints for groups and their lag.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! `/api/v1`: what the console shows, as JSON. The same as commands print with `--output json`, where there is such a command.
+//! `/api/v1`: the console's JSON API. Where an equivalent command exists, the response matches its
+//! `--output json`.
 
 mod cluster;
 mod groups;

@@ -1,4 +1,4 @@
-//! Topics, their partitions and records.
+//! API endpoints for topics, partitions and records.
 
 use axum::extract::{Extension, State};
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! What `drave group describe` knows of a group's members.
+//! The description of a group and its members, for `drave group describe`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Asks for the members of a group of any protocol, and the partitions that they own.
+//! Queries the members of a group of any protocol, and their assigned partitions.
 
 use bytes::{Buf, Bytes};
 use drave_client::{ClientError, Cluster, check, str_bytes};

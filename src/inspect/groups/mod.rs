@@ -1,4 +1,4 @@
-//! Groups of all kinds: which there are, who is in them, and how far they have read.
+//! Queries groups of all types: the list of groups, their members and their offsets.
 
 mod description;
 pub(crate) mod members;

@@ -1,4 +1,4 @@
-//! How far a group is behind, in records and in time, and whether its members read.
+//! Computes a group's lag, in records and in time, and whether its members are fetching.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;

@@ -1,4 +1,4 @@
-//! What `drave group` asks about share groups.
+//! The share group requests of `drave group`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What `drave group` asks about streams groups.
+//! The streams group requests of `drave group`.
 
 use drave_client::{ClientError, Cluster, check, str_bytes};
 use drave_protocol::streams_groups::{
