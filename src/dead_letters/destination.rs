@@ -1,4 +1,4 @@
-//! Where the dead letters of a share group go: Kafka's rules for the topic.
+//! Resolves the dead-letter topic of a share group, and validates it by Kafka's rules.
 
 use std::sync::Arc;
 use std::time::Duration;

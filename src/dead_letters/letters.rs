@@ -1,5 +1,7 @@
-//! The records of a dead-letter queue: headers that say which record it was and why nobody has processed it, and its key and
-//! value if the group wants them.
+//! Builds the records of a dead-letter queue.
+//!
+//! The headers identify the original record and the reason why it was not processed. The original
+//! key and value are copied if the group is configured for that.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,17 @@
-//! Dead-letter queues of share groups (KIP-1191): topics with the records that a group could not process.
+//! Dead-letter queues of share groups (KIP-1191): topics for the records that a group could not
+//! process.
 //!
-//! Which records wait for it is a part of the state of their partition, see [`crate::partition::share::undeliverable`].
-//! The partition's leader writes them to the topic, then settles them. A leader that fails in between leaves them
-//! waiting for the next one: each gets there at least once, and no consumer waits for that.
+//! The source partition's state lists the pending records; see
+//! [`crate::partition::share::undeliverable`]. The partition's leader writes them to the
+//! dead-letter topic and then archives them. If the leader fails between these steps, the next
+//! leader writes them again. Delivery is therefore at least once, and no consumer waits for it.
 //!
-//! - [`destination`]: the partition that takes a group's dead letters, or why there is none.
-//! - [`letters`]: the records that are written there.
-//! - [`writer`]: does all that for one group and one partition.
+//! - [`destination`]: finds the partition for a group's dead letters, or the reason why there is
+//!   none.
+//! - [`letters`]: builds the records.
+//! - [`writer`]: runs these steps for one group and one source partition.
 //!
-//! One task looks for work. The writers belong to it and end with it.
+//! One task polls for pending records. It owns the writer tasks, which stop when it stops.
 
 mod destination;
 mod letters;

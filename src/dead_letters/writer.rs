@@ -1,4 +1,4 @@
-//! Writes the dead letters that a share group has in one partition, in order.
+//! Writes the dead letters of one share group and one source partition, in order.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,7 @@
-//! Format of a coordinator's checkpoint as one value: its groups alone, which every program reads, or a list of the
-//! parts that a checkpoint in parts has.
+//! Encodes a coordinator's checkpoint as a single value.
+//!
+//! Version 1 contains only plain groups, and every release can read it. Version 2 is a list of the
+//! key-value pairs that a checkpoint in parts would contain.
 
 use std::collections::BTreeMap;
 

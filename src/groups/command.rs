@@ -1,7 +1,7 @@
-//! Commands of a coordinator, and their encoding in its log.
+//! The commands of a coordinator, and their encoding in its log.
 //!
-//! Tags and layouts are persisted. A payload is a record of [`codec`]: fields are never moved or reused, and
-//! a changed record gets a new version.
+//! Tags and layouts are persisted. A payload is a [`codec`] record: fields are never moved or
+//! reused, and a changed record gets a new version.
 
 use bytes::Bytes;
 use drave_raft::{Command, FormatError, codec};

@@ -1,4 +1,5 @@
-//! Arbitrary bytes in a coordinator's checkpoint or log never make its machine panic.
+//! Fuzz tests: arbitrary bytes in a coordinator's checkpoint or log never make its state machine
+//! panic.
 
 use std::sync::Arc;
 

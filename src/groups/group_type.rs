@@ -1,4 +1,4 @@
-//! Kafka's types of groups.
+//! Kafka's group types.
 
 use crate::metadata::state::feature_level::{
     CONSUMER_PROTOCOL, FeatureLevel, SHARE_GROUPS, STREAMS_GROUPS,

@@ -1,8 +1,9 @@
-//! Interface between a coordinator and a group that is live on the leader.
+//! The interface between a coordinator and a live group: a group's in-memory state on the leader.
 //!
-//! A live group is a pure state machine that exists for one term. The [`super::coordinator`] creates it from
-//! the stored state, keeps it under a lock, passes it requests and the time, and carries out its [`Effect`]s.
-//! A request that waits for its response is identified by a [`Token`], which the coordinator assigns.
+//! A live group is a pure state machine that exists for one term. The [`super::coordinator`]
+//! creates it from the stored state, keeps it under a lock, passes it requests and the time, and
+//! executes its [`Effect`]s. The coordinator assigns a [`Token`] to each request that waits for its
+//! response.
 
 use kafka_protocol::ResponseError;
 

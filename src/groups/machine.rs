@@ -1,8 +1,8 @@
-//! State machine of one coordinator: groups as of their last rebalance, their committed offsets, and
+//! The state machine of one coordinator: groups as of their last rebalance, committed offsets, and
 //! transactional ids.
 //!
-//! Pure and deterministic: no clock, clients or brokers. The machine is the only writer of its state; readers
-//! on the leader share it through a [`StateView`].
+//! Pure and deterministic: it has no access to a clock, clients or brokers. The state machine is
+//! the only writer of its state. Readers on the leader access the state through a [`StateView`].
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};

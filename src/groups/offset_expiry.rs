@@ -1,4 +1,4 @@
-//! The task that has the coordinators on this broker delete expired offsets.
+//! The task that periodically deletes expired offsets in the coordinators that this broker leads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Committed offsets of a group. Only stored state: no request waits for them, and nothing about them exists
-//! for a term only.
+//! The committed offsets of a group. This is persisted state only, with no pending requests and no
+//! per-term state.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Opens and closes the coordinators of this broker, as the metadata places them. One task.
+//! The task that opens and closes this broker's coordinator replicas to match their placement in
+//! the metadata.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! Keys of a coordinator's checkpoint in parts: a tag for the kind of the part, then the id of what it stores.
+//! The keys of a coordinator's checkpoint parts: a tag for the kind of part, followed by the id of
+//! the stored object.
 
 use bytes::Bytes;
 use drave_raft::FormatError;

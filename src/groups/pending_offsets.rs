@@ -1,9 +1,9 @@
-//! Offsets that a group has committed in open transactions. They become its committed offsets when their
-//! transaction is committed, and are dropped when it is aborted.
+//! Offsets that a group has committed in open transactions. They become the group's committed
+//! offsets if the transaction commits, and are dropped if it aborts.
 //!
-//! Of all offsets that are committed for a partition, in transactions or not, the last one counts: the end of a
-//! transaction never brings back an older one. So a pending offset is dropped as soon as a later offset of its
-//! partition is committed.
+//! The latest offset commit for a partition wins, whether it is transactional or not: the end of a
+//! transaction never restores an older commit. A pending offset is therefore dropped as soon as a
+//! later commit for its partition takes effect.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Offsets in transactions, from their commit to the end of the transaction.
+//! Tests of transactional offsets, from the offset commit to the end of the transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

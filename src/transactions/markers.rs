@@ -1,6 +1,6 @@
-//! Ends a prepared transaction in all its partitions and groups.
+//! Writes the markers of a prepared transaction to all of its partitions and groups.
 //!
-//! A marker is written again where its fate is unknown: the second one changes nothing.
+//! A write with an unknown outcome is retried, because a duplicate marker has no effect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

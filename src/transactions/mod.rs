@@ -1,22 +1,26 @@
-//! Transactions over partitions and consumer groups.
+//! Transactions across partitions and consumer groups.
 //!
-//! A transactional id belongs to one of the coordinators in [`crate::groups`], whose leader keeps its record and decides
-//! about it by [`crate::groups::transactions`]. This module connects that leader with the partitions and groups that
-//! take part in a transaction:
+//! Each transactional id belongs to one of the coordinators in [`crate::groups`]. The coordinator's
+//! leader stores the id's record and applies the state transitions in
+//! [`crate::groups::transactions`]. This module connects that leader with the partitions and groups
+//! that participate in a transaction:
 //!
-//! - [`requests`]: what clients ask of the coordinator, one request at a time for each id.
-//! - [`markers`]: ends a transaction in all its partitions and groups.
+//! - [`requests`]: handles client requests to the coordinator, one at a time per id.
+//! - [`markers`]: writes a transaction's markers to all participants.
 //! - [`routing`]: keeps markers from going to a deleted topic of the same name.
-//! - [`peers`]: the calls between the brokers that take part.
-//! - [`upkeep`]: a task that ends transactions which nobody else does: after another broker has become the
-//!   coordinator, and after their timeout.
+//! - [`peers`]: the RPCs between the participating brokers.
+//! - [`upkeep`]: the task that ends transactions after a coordinator failover or a timeout.
 //!
-//! A transaction ends in three steps. The record that says how is committed first, then the markers are written, again
-//! and again until every participant has one, and then the record that all are done. Whoever leads the coordinator goes
-//! on where the last leader has stopped.
+//! A transaction ends in three steps, and a new leader resumes at the step where its predecessor
+//! stopped:
 //!
-//! A marker has the coordinator's term, so that partitions refuse those of a former coordinator. A record replaces only the one that
-//! it was made from, so two brokers that both take themselves for the coordinator can't disagree.
+//! 1. The coordinator commits a record with the outcome.
+//! 2. The coordinator writes the markers, and retries until every participant has one.
+//! 3. The coordinator commits a record that marks the transaction as complete.
+//!
+//! A marker carries the coordinator's term, so partitions reject markers from a former coordinator.
+//! A record replaces only the revision from which it was derived, so two brokers that both act as
+//! the coordinator can't make conflicting decisions.
 
 mod id_locks;
 mod markers;

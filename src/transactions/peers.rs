@@ -1,5 +1,6 @@
-//! The service by which brokers call each other about transactions: leaders of partitions and groups ask the
-//! coordinator, and the coordinator has them write markers.
+//! The inter-broker service for transactions. The leaders of partitions and groups send
+//! verification requests to the transaction coordinator, and the coordinator sends them markers to
+//! write.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Requests about transactional ids that this broker coordinates, one at a time for each id.
+//! Handles requests for the transactional ids that this broker coordinates, one at a time per id.
 //!
-//! A request that comes while the last transaction still ends waits for that. CONCURRENT_TRANSACTIONS, after which
-//! clients pause, is the answer only if that takes long.
+//! A request waits if the previous transaction is still completing. It fails with
+//! `CONCURRENT_TRANSACTIONS`, which makes clients back off, only if that wait times out.
 
 use std::sync::Arc;
 use std::time::Duration;

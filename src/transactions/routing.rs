@@ -1,12 +1,13 @@
-//! Makes sure that a marker goes to the topic that its transaction wrote to.
+//! Ensures that a marker goes to the topic that its transaction wrote to.
 //!
-//! A transaction names its topics. In a stale image a name can stand for a deleted topic, and a
-//! marker sent there would leave the transaction open for ever in the topic that has the name now.
-//! So the coordinator's image has to be confirmed as no older than the transaction's partitions.
+//! A transaction refers to topics by name. In a stale image, a name can resolve to a deleted topic.
+//! A marker sent there would leave a hanging transaction in the re-created topic. The coordinator
+//! must therefore confirm that its image is no older than the transaction's partitions.
 //!
-//! A confirmation for each transaction would put the controller on the data path. Instead, one
-//! confirmation lasts for a coordinator's term. A partition's leader sends the partition's group id
-//! when it verifies a transaction, and an id that the image here lacks ends that confirmation.
+//! A confirmation per transaction would put the controller on the data path, so one confirmation
+//! lasts for the coordinator's term. A partition leader includes the partition's Raft group id when
+//! it verifies a transaction. An id that is missing from the coordinator's image invalidates the
+//! confirmation.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Transactions of one broker, over real Raft groups on a disk in memory.
+//! Tests of transactions on one broker, with real Raft groups on an in-memory disk.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! Ends transactions that no request ends: prepared ones, after another broker has become the coordinator, and those
-//! that are open for longer than their timeout. Deletes transactional ids that are not used any more, where there are
-//! many: their producers could not go on. One task.
+//! The task that completes prepared transactions after a coordinator failover, and aborts
+//! transactions that have timed out.
+//!
+//! The task also expires unused transactional ids. It does so only when a coordinator has many of
+//! them, because a producer can't continue after its id has expired.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Members that still use the classic protocol, in a group with the consumer protocol. So a group changes its protocol
-//! while its members are restarted one by one.
+//! Classic-protocol members of a group that uses the consumer protocol. They let a group migrate
+//! between the protocols during a rolling restart of its members.
 //!
-//! Such a member follows its target by joining again. A heartbeat tells it when.
+//! A classic member reconciles its assignment by rejoining. The heartbeat response tells the member
+//! when to rejoin.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! What clients embed in the classic protocol: subscriptions and assignments, by names of topics.
+//! The subscriptions and assignments that clients embed in the classic protocol. They refer to
+//! topics by name.
 //!
-//! Read by hand: kafka-protocol allocates by the counts that the bytes claim.
+//! This module has its own parser, because the kafka-protocol crate allocates by unchecked counts
+//! from the input.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -1,4 +1,4 @@
-//! The kinds of groups whose partitions the broker assigns.
+//! The group types with broker-side assignment.
 
 use std::sync::Arc;
 

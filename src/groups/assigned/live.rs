@@ -1,4 +1,5 @@
-//! [`LiveGroup`] for consumer groups: heartbeats, deadlines, and when changes are stored.
+//! [`LiveGroup`] for groups with broker-side assignment: heartbeats, deadlines, and persisting
+//! changes.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! How members join, change their subscription and leave.
+//! Handles members that join, change their subscription or leave.
 
 use std::collections::BTreeSet;
 

@@ -1,18 +1,20 @@
-//! Groups whose partitions the broker assigns, by the protocol of KIP-848: members follow by their heartbeats.
+//! Groups with broker-side assignment, which use the heartbeat-driven protocol of KIP-848.
 //!
-//! A [live group](super::live_group): a pure state machine on the coordinator's leader. A [`target`] assignment is made
-//! when members, subscriptions or topics change. With each heartbeat a member takes the next [step](reconcile) towards
-//! its own: it gives up partitions before anybody else gets them. All of that is [`stored`], so that a new leader goes
-//! on where the last one was; only sessions begin anew.
+//! Each is a [live group](super::live_group): a pure state machine on the coordinator's leader. The
+//! group computes a [`target`] assignment when members, subscriptions or topics change. With each
+//! heartbeat, a member takes one reconciliation [step](reconcile) towards its target. A partition
+//! is revoked from its owner before it is assigned to another member. All of this state is
+//! [`stored`], so a new leader resumes from it; only the session timers restart.
 //!
-//! Responses are sent when the changes that they tell of are stored. Heartbeats that arrive meanwhile wait, and are
-//! handled together.
+//! A response is sent after the changes that it reflects are committed. Heartbeats that arrive in
+//! the meantime are queued and handled as one batch.
 //!
-//! They are of three [kinds](kind). The members of a share group share partitions, so that none has to give up anything before
-//! others get it. Those of a streams group have [tasks](super::streams) in the place of partitions.
+//! There are three [kinds](kind): consumer, share and streams groups. The members of a share group
+//! share partitions, so no revocation is needed. The members of a streams group are assigned
+//! [tasks](super::streams) instead of partitions.
 //!
-//! Invariants: at most one member of a consumer group may read a partition; a member may read what it is `assigned` and what it is
-//! `revoking`.
+//! Invariants: at most one member of a consumer group may read a partition. A member may read its
+//! `assigned` and its `revoking` partitions.
 
 pub(crate) mod assignors;
 pub(crate) mod classic_members;

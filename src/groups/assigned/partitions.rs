@@ -1,4 +1,4 @@
-//! A set of partitions, by topic id. Persisted as it is.
+//! A set of partitions, by topic id. The type's layout is a persisted format.
 
 use std::collections::{BTreeMap, BTreeSet};
 

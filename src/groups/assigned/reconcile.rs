@@ -1,5 +1,7 @@
-//! How the assignment of one member follows its target: it gives up partitions first, and gets others when nobody
-//! has them any more.
+//! Reconciles one member's assignment with its target.
+//!
+//! The member first revokes the partitions that it loses. It gets a new partition once no other
+//! member owns that partition.
 
 use uuid::Uuid;
 

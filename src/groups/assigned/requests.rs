@@ -1,4 +1,4 @@
-//! Requests of members of a consumer group, and the responses.
+//! Heartbeat requests and responses of groups with broker-side assignment.
 
 use kafka_protocol::ResponseError;
 

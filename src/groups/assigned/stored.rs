@@ -1,5 +1,5 @@
-//! Stored state of a consumer group: its members with their subscriptions, assignments and epochs. A new leader goes
-//! on from it.
+//! The persisted state of a group with broker-side assignment: its members with their
+//! subscriptions, assignments and epochs. A new leader resumes from this state.
 
 use std::collections::BTreeMap;
 

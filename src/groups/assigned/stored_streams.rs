@@ -1,4 +1,5 @@
-//! What a streams group stores besides its members: its topology, and their processes.
+//! The additional persisted state of a streams group: its topology and the processes of its
+//! members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

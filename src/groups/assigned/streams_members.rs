@@ -1,4 +1,4 @@
-//! Members of a streams group. They have tasks of a topology where others have partitions of topics.
+//! Members of a streams group, which are assigned the tasks of a topology instead of partitions.
 
 use std::collections::BTreeMap;
 

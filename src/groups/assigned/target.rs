@@ -1,5 +1,4 @@
-//! The target assignment of a group: which partitions each member will have, from the subscriptions of its members
-//! and the topics that exist.
+//! Computes a group's target assignment from the members' subscriptions and the existing topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Groups whose members follow the protocol, while responses are lost, changes can't be stored and leaders change.
+//! Tests of groups with well-behaved members under lost responses, failed writes and leader
+//! changes.
 
 mod clients;
 mod streams;

@@ -1,4 +1,4 @@
-//! JoinGroup: new members, known members, and static members that return.
+//! JoinGroup: handles new members, known members and rejoining static members.
 
 use kafka_protocol::ResponseError;
 

@@ -1,6 +1,7 @@
-//! Members of a classic group, and sums over all of them: a join does not look at each of thousands of others.
+//! The members of a classic group, with running totals so that a join does not scan thousands of
+//! members.
 //!
-//! Invariant: the sums are those of the members' records, which only this module changes.
+//! Invariant: the totals match the member records, which only this module changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

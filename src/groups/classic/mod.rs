@@ -1,11 +1,15 @@
-//! The classic group protocol: members and rebalances of one group.
+//! The classic group protocol: the members and rebalances of one group.
 //!
-//! A [live group](super::live_group): a pure state machine on the coordinator's leader. Only the [`stored`]
-//! record of each rebalance survives the leader.
+//! Each group is a [live group](super::live_group): a pure state machine on the coordinator's
+//! leader. Only the [`stored`] record of the last rebalance survives a leader change.
 //!
-//! Invariants: every member in `instances` is in `members`; a group with members has exactly one leader, from
-//! the first completed rebalance on; the generation only grows; a member waits for at most one join and one
-//! sync.
+//! Invariants:
+//!
+//! - Every member in `instances` is in `members`.
+//! - From the first completed rebalance on, a group with members has exactly one group leader.
+//! - The generation never decreases.
+//! - A member has at most one pending JoinGroup and one pending SyncGroup.
+//!
 
 mod join;
 mod live;

@@ -1,4 +1,5 @@
-//! Sessions of members: heartbeats extend them, and members whose session has ended are removed.
+//! Member sessions: a heartbeat extends the session, and a member is removed when its session
+//! expires.
 
 use kafka_protocol::ResponseError;
 

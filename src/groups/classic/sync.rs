@@ -1,4 +1,5 @@
-//! SyncGroup: stores the leader's assignments in the log, then sends each member its own.
+//! SyncGroup: commits the group leader's assignments to the log, then sends each member its
+//! assignment.
 
 use kafka_protocol::ResponseError;
 

@@ -1,4 +1,5 @@
-//! Requests of members with the consumer protocol, and which protocol a group uses.
+//! Handles the requests of groups with broker-side assignment, and decides which protocol a group
+//! uses.
 
 use std::sync::Arc;
 

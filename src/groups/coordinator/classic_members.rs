@@ -1,4 +1,4 @@
-//! Members that join a group with the consumer protocol by the classic one.
+//! Handles classic-protocol members of a group that uses the consumer protocol.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The task that follows a coordinator's leadership, with one timer for the deadlines of all its groups.
+//! The task that tracks a coordinator's leadership, with one timer for the deadlines of all its
+//! groups.
 
 use std::sync::Arc;
 use std::time::Duration;

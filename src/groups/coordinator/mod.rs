@@ -1,14 +1,16 @@
-//! A coordinator on this broker: requests, leadership, deadlines and proposals of its groups; and the records of its
-//! transactional ids, about which [`crate::transactions`] decides.
+//! A coordinator replica on this broker: handles the requests, leadership, deadlines and proposals
+//! of its groups. It also stores the state of transactional ids for [`crate::transactions`].
 //!
-//! The protocol of a group is in its [live group](super::live_group), what must survive in the
-//! [`super::machine`]. Each new leader restores the live groups from the machine's state, so that members go
-//! on with their generation.
+//! Each group's protocol runs in a [live group](super::live_group), and the durable state is in the
+//! [`super::machine`]. A new leader restores the live groups from that state, so members keep their
+//! generation.
 //!
-//! A coordinator has two tasks: [`lead`] follows the leadership and has the one timer for all deadlines, and
-//! never waits for anything else; [`offset_cleanup`] waits for the log.
+//! A coordinator has two tasks. [`lead`] tracks the leadership, owns the single timer for all
+//! deadlines, and never waits for anything else. [`offset_cleanup`] does the work that waits for
+//! the log.
 //!
-//! Invariant: the state of a [`term`] is only used in that term, and its lock is never held across an await.
+//! Invariant: the state of a [`term`] is used only in that term, and its lock is never held across
+//! an await.
 
 mod admin;
 mod assigned;

@@ -1,9 +1,12 @@
-//! Commits offsets in transactions, and ends them with the transaction.
+//! Transactional offset commits, and their completion when the transaction ends.
 //!
-//! Offsets are stored only after the transaction's coordinator has confirmed that the group takes part in the open
-//! transaction: otherwise nobody would ever end them, and the group's consumers would wait for that forever. The
-//! transaction may end while its coordinator answers. So a commit is registered before the question, the end of the
-//! transaction revokes it, and a revoked commit is not stored.
+//! Offsets are stored only after the transaction coordinator has verified that the group is part of
+//! the open transaction. Otherwise no marker would ever complete them, and the group's consumers
+//! would wait indefinitely.
+//!
+//! The transaction can end while the verification is in flight. A commit is therefore registered
+//! before the verification, the end of the transaction revokes it, and a revoked commit is not
+//! stored.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! Reads and stores the records of transactional ids. [`crate::transactions`] decides about them.
+//! Reads and stores the state of transactional ids for [`crate::transactions`].
 
 use kafka_protocol::ResponseError;
 

@@ -1,8 +1,9 @@
-//! The assignor `sticky`: divides the tasks of a topology among the members of a streams group.
+//! The `sticky` assignor: divides the tasks of a topology among the members of a streams group.
 //!
-//! Every member gets its share of the active tasks with state, and its share of all: shares differ by one at most. It keeps
-//! what it has of its share, and what is over goes to members that have its state already. Standby tasks are in other
-//! processes than the active one, and in other zones if tags say what that is.
+//! Both the stateful active tasks and all active tasks are balanced: the members' counts differ by
+//! at most one. A member keeps its current tasks up to its share. Excess tasks go preferably to
+//! members that already have their state. A standby task runs in a different process from its
+//! active task, and in a different zone if client tags define zones.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

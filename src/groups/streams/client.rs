@@ -1,4 +1,4 @@
-//! What the coordinator knows of a Streams process besides what it knows of any member. Persisted as it is.
+//! The Streams-specific metadata of a member's process. The type's layout is a persisted format.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which process has which partitions, for interactive queries.
+//! Maps the endpoints of Streams processes to their partitions, for interactive queries.
 
 use super::client::{Endpoint, StreamsClient};
 use super::tasks::{NamedTasks, is_active, subtopology};

@@ -1,7 +1,10 @@
-//! What streams groups (KIP-1071) have of their own: a [`topology`], whose internal topics the broker [`plan`]s and creates,
-//! and [`tasks`], which an [`assignor`] divides among the members. Pure functions.
+//! The logic specific to streams groups (KIP-1071). Pure functions.
 //!
-//! Members, their epochs and how they follow their target are those of all groups that the broker [assigns](super::assigned) partitions.
+//! A group has a [`topology`], from which [`plan`] derives the internal topics that the broker
+//! creates. An [`assignor`] divides the topology's [`tasks`] among the members.
+//!
+//! Membership, epochs and reconciliation are common to all groups whose partitions the broker
+//! [assigns](super::assigned).
 
 pub(crate) mod assignor;
 pub(crate) mod client;

@@ -1,4 +1,5 @@
-//! How many partitions a topology's internal topics need, which of them are missing, and how many tasks there are.
+//! Derives from a topology the partition counts of its internal topics, the missing topics, and the
+//! number of tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What only members of streams groups say and are told.
+//! The heartbeat request and response fields that are specific to streams groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

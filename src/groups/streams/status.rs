@@ -1,4 +1,4 @@
-//! What is wrong with a streams group, as its members are told.
+//! The status codes that report a streams group's problems to its members.
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Status {

@@ -1,5 +1,7 @@
-//! Tasks, and how they take the place of partitions: a member has the tasks of a subtopology as others have the partitions of
-//! a topic. What it does with them is a part of that topic's id.
+//! Represents Streams tasks as partitions, so that streams groups can share the assignment code.
+//!
+//! A subtopology corresponds to a topic, and its tasks to partitions. The task's role (active,
+//! standby or warm-up) is encoded in the topic id.
 
 use uuid::Uuid;
 

@@ -1,4 +1,4 @@
-//! Plans for internal topics, and assignments of tasks.
+//! Tests of internal topic planning and task assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

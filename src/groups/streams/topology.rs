@@ -1,4 +1,5 @@
-//! The topology of a Streams application, as its members describe it. Persisted as it is.
+//! The topology of a Streams application, as its members describe it. The type's layout is a
+//! persisted format.
 
 use std::collections::BTreeSet;
 

@@ -1,14 +1,15 @@
-//! Transactional ids: what their producers may do, and how their transactions end.
+//! The state transitions of a transactional id: validates producer requests and ends transactions.
 //!
-//! Pure functions. Each takes the stored [`TransactionRecord`], a request and the time, and returns the [`Step`]
-//! to take; [`crate::transactions`] stores the records and writes the markers. The states of a transaction:
+//! Pure functions. Each takes the stored [`TransactionRecord`], a request and the time, and returns
+//! the next [`Step`]. [`crate::transactions`] stores the records and writes the markers. A
+//! transaction has these states:
 //!
 //! ```text
 //! Empty, Complete… ── add ──> Ongoing ── end, fence ──> Prepare… ── complete ──> Complete…
 //! ```
 //!
-//! Invariant: the outcome of a prepared transaction is certain. Nothing else happens to its transactional id
-//! before every participant has the marker.
+//! Invariant: the outcome of a prepared transaction is final. Its transactional id does not change
+//! again until every participant has the marker.
 
 pub(crate) mod record;
 pub(crate) mod stored;

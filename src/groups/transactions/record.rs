@@ -1,4 +1,4 @@
-//! [`TransactionRecord`]: all that is stored of a transactional id.
+//! [`TransactionRecord`]: the persisted state of a transactional id.
 
 use std::collections::{BTreeMap, BTreeSet};
 

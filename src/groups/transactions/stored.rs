@@ -1,7 +1,7 @@
 //! [`StoredTransactions`]: the records of all transactional ids of a coordinator.
 //!
-//! Owned by the coordinator's state machine, and deterministic: whether a record is stored depends on its revision
-//! only.
+//! Owned by the coordinator's state machine. Deterministic: only a record's revision decides
+//! whether it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

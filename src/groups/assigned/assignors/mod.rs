@@ -1,4 +1,4 @@
-//! Assignors: pure functions that divide the partitions of topics among the members that are subscribed to them.
+//! Assignors: pure functions that divide the partitions of topics among the subscribed members.
 
 mod range;
 mod simple;

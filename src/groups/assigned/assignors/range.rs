@@ -1,5 +1,7 @@
-//! Gives each member a range of each topic's partitions. Members with the same subscription have the same ranges of
-//! topics that have as many partitions, so that they can join their records.
+//! The range assignor: gives each member a contiguous range of each topic's partitions.
+//!
+//! If members have the same subscription, each gets the same range of all topics with the same
+//! partition count. This co-partitioning lets a member join the records of those topics.
 
 use super::{Partitions, Task};
 

@@ -1,7 +1,8 @@
-//! The assignor of share groups, whose members may share a partition: every partition has a member, and every member a
-//! partition.
+//! The assignor for share groups, in which several members can share a partition. Every partition
+//! gets at least one member, and every member at least one partition.
 //!
-//! Members keep what they have, up to what is their part; so few fetches begin anew when members come and go.
+//! The assignment is sticky: a member keeps its partitions up to its fair share, so that few
+//! fetches restart when members join or leave.
 
 use std::collections::{BTreeMap, BTreeSet};
 

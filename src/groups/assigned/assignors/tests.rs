@@ -1,4 +1,4 @@
-//! Assignors with generated groups, whose members and topics come and go.
+//! Tests of the assignors on generated groups whose members and topics change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,10 @@
-//! Gives each member as many partitions as its subscription allows, and moves no more of them than that takes.
+//! The uniform assignor: balances partitions as evenly as the subscriptions allow, and moves no
+//! more partitions than necessary.
 //!
-//! Members keep what they have. What nobody has goes to the member with the fewest partitions, then partitions move
-//! from members with many to members with few. Whoever has what a member with at least two partitions less could
-//! have, gives it away: after that, there is no such pair.
+//! Members first keep their current partitions. Each unassigned partition goes to the member with
+//! the fewest partitions. A partition then moves whenever an eligible member has at least two
+//! partitions fewer than its owner. This repeats until no such move is left, or for a bounded
+//! number of rounds.
 
 use std::collections::BTreeSet;
 

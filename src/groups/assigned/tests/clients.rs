@@ -1,4 +1,4 @@
-//! Members that follow the protocol, their coordinator, and what is stored.
+//! The test harness: simulated members, their coordinator and its persisted state.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

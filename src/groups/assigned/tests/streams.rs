@@ -1,4 +1,4 @@
-//! Members of a streams group, while responses are lost, changes can't be stored and leaders change.
+//! Tests of streams groups under lost responses, failed writes and leader changes.
 
 use std::collections::BTreeSet;
 
