@@ -1,5 +1,7 @@
-//! DescribeAcls, CreateAcls, DeleteAcls. Without an authorizer they are refused as by a Kafka broker without one: tools that look at
-//! ACLs beside their work, as MirrorMaker does, go on.
+//! DescribeAcls, CreateAcls and DeleteAcls.
+//!
+//! Without an authorizer, these requests fail with the same error as on a Kafka broker without one.
+//! Tools that use ACLs only incidentally, such as MirrorMaker, tolerate that error.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers and consumer groups.
+//! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers, groups and
+//! roles.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

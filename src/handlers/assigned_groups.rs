@@ -1,4 +1,4 @@
-//! What the requests of consumer, share and streams groups have in common.
+//! Code shared by the handlers for consumer, share and streams groups.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::StrBytes;

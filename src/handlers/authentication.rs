@@ -1,4 +1,4 @@
-//! SASL: how clients log in where their listener wants them to.
+//! SaslHandshake and SaslAuthenticate: authenticates clients on SASL listeners.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,8 @@
-//! The first batches of a transaction in their partitions: its coordinator has to confirm that it is open, and that
-//! they belong to it. With the newer versions of Produce it adds them (KIP-890).
+//! Verifies the first batch of a transaction in each partition.
 //!
-//! [`crate::partition::transactions`] says what a confirmation is good for.
+//! The transaction coordinator must confirm that the transaction is open and includes the
+//! partition. With newer versions of Produce, the coordinator also adds the partition to the
+//! transaction (KIP-890). [`crate::partition::transactions`] explains how the confirmation is used.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! DescribeClientQuotas, AlterClientQuotas: quotas are stored and described. [`crate::quotas`] enforces them.
+//! DescribeClientQuotas and AlterClientQuotas: reads and stores quotas, which [`crate::quotas`]
+//! enforces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! ListConfigResources: what DescribeConfigs can be asked about.
+//! ListConfigResources: lists the resources that DescribeConfigs accepts.
 
 use std::sync::Arc;
 

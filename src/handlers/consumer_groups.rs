@@ -1,6 +1,7 @@
-//! ConsumerGroupHeartbeat, ConsumerGroupDescribe: groups whose partitions the broker assigns (KIP-848).
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe: consumer groups with broker-side assignment
+//! (KIP-848).
 //!
-//! Only translates between Kafka's messages and [`crate::groups`].
+//! This module only translates between Kafka's messages and [`crate::groups`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What handlers know of a request besides its body: who sends it, and how.
+//! The context of a request: the client, its connection and its permissions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Decodes a request for its handler, encodes the handler's response and counts its errors. For all
-//! APIs but Produce and Fetch.
+//! Decodes a request for its handler, encodes the response and counts its errors. All APIs except
+//! Produce and Fetch use this path.
 
 use std::future::ready;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken, DescribeDelegationToken (KIP-48, KIP-373).
+//! CreateDelegationToken, RenewDelegationToken, ExpireDelegationToken and DescribeDelegationToken
+//! (KIP-48, KIP-373).
 //!
-//! Everybody who has proven a name may have tokens for it, unless a token was the proof. What concerns others' tokens is asked here,
-//! token by token.
+//! Any authenticated principal can request tokens for itself, unless it authenticated with a token.
+//! Access to the tokens of other principals is authorized here, per token.
 
 use std::sync::Arc;
 

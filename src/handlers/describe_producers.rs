@@ -1,4 +1,4 @@
-//! DescribeProducers: what partitions know of their idempotent producers. Shows transactions that hang.
+//! DescribeProducers: returns the producer state of partitions, which reveals hanging transactions.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Table from API key to handler: one line each.
+//! Maps each API key to its handler.
 
 use std::future::ready;
 use std::net::IpAddr;

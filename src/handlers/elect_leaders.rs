@@ -1,4 +1,5 @@
-//! ElectLeaders: waits for the preferred leaders, which take over by themselves once they have caught up.
+//! ElectLeaders: waits for the preferred leaders, which take over automatically once they have
+//! caught up.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! UpdateFeatures: raises the cluster's feature level, which is the only feature here.
+//! UpdateFeatures: raises the cluster's feature level, the only feature that can be updated.
 
 use std::sync::Arc;
 use std::time::Duration;

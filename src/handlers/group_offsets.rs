@@ -1,8 +1,8 @@
-//! OffsetFetch, OffsetDelete: the committed offsets of consumer groups.
+//! OffsetFetch and OffsetDelete: the committed offsets of consumer groups.
 //!
-//! Clients send topic names, coordinators store topic ids. The handlers translate with this
-//! broker's metadata image, so that a topic that is created again under its old name has none of
-//! the deleted topic's offsets.
+//! Most request versions refer to topics by name, but coordinators store topic ids. The handlers
+//! translate with this broker's metadata image, so a re-created topic does not inherit the offsets
+//! of the deleted one.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Fields CurrentLeader and NodeEndpoints of Produce and Fetch responses: they send a client
-//! to a partition's leader without a Metadata request (KIP-951).
+//! Fills the fields CurrentLeader and NodeEndpoints of Produce and Fetch responses. They redirect a
+//! client to a partition's leader without a Metadata request (KIP-951).
 
 use std::sync::Arc;
 

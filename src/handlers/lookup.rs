@@ -1,4 +1,5 @@
-//! Finds the topic or partition that a request names, and the replica that may answer for it.
+//! Resolves and authorizes the topic or partition in a request, and finds the replica that can
+//! serve it.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! Handlers of all requests, by API.
+//! The request handlers, by API.
 //!
-//! [`dispatch`] has the table from API key to handler. Most handlers are `async fn(part, context,
-//! request) -> response` on kafka-protocol's types: `part` is the part of the broker that they need,
-//! [`context::Context`] says which client asks. Produce and Fetch have a codec of their own, see
-//! [`record_calls`].
+//! [`dispatch`] maps each API key to its handler. Most handlers have the form
+//! `async fn(part, context, request) -> response` and use kafka-protocol's types. `part` is the
+//! broker component that the handler needs, and [`context::Context`] identifies the client. Produce
+//! and Fetch have their own codec; see [`record_calls`].
 
 mod acls;
 pub(crate) mod alter_configs;

@@ -1,6 +1,7 @@
-//! OffsetCommit, TxnOffsetCommit: a consumer group commits offsets, by itself or in a transaction.
+//! OffsetCommit and TxnOffsetCommit: commits a consumer group's offsets, directly or in a
+//! transaction.
 //!
-//! Topic names become ids here, see [`super::group_offsets`].
+//! Topic names are translated to ids here; see [`super::group_offsets`].
 
 use std::sync::Arc;
 

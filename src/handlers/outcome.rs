@@ -1,4 +1,4 @@
-//! Outcomes of changes to the metadata, and the messages for them in responses.
+//! Converts the outcome of a metadata change to the error and message of a response.
 
 use kafka_protocol::protocol::StrBytes;
 

@@ -1,11 +1,14 @@
 //! Produce: validates record batches and queues them on their partitions.
 //!
-//! Batches are queued before the connection starts its next request, which keeps a producer's
-//! batches in order. Most are validated by the connection's own task; a compressed batch that
-//! takes longer is validated on a blocking thread, while the connection waits. So it does while the
-//! coordinator of a transaction confirms that a batch may begin it, and while more than a few records are
-//! compressed again for their topic. acks=1 and acks=all are both answered when a majority has synced, acks=all only when
-//! `min.insync.replicas` have, if that is more.
+//! Batches are queued before the connection starts its next request, which preserves a producer's
+//! order. The connection's task validates most batches itself. The connection waits in three cases:
+//!
+//! - A large compressed batch is validated on a blocking thread.
+//! - The transaction coordinator verifies the first batch of a transaction.
+//! - More than a few records are recompressed with the topic's codec.
+//!
+//! With acks=1 or acks=all, the response is sent once a majority has synced the batch. If
+//! `min.insync.replicas` is greater than a majority, acks=all waits for that many replicas.
 
 mod answer;
 

@@ -1,4 +1,5 @@
-//! AlterPartitionReassignments and ListPartitionReassignments: moves of partitions to other brokers.
+//! AlterPartitionReassignments and ListPartitionReassignments: starts, cancels and lists
+//! reassignments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Reads records of a partition for Fetch and ShareFetch responses, within the budget for those that are not sent yet.
+//! Reads a partition's records for Fetch and ShareFetch responses, within the memory budget for
+//! unsent records.
 
 use std::sync::Arc;
 

@@ -1,5 +1,8 @@
-//! Roles and tenants as resources with configs: `drave tenant` alters and describes them as others are, and no tool of Kafka's knows
-//! them. Who is in a role may do what its ACLs say, so the rights are those for ACLs.
+//! Exposes roles and tenants as a config resource type, which `drave tenant` alters and describes.
+//! Kafka's tools don't know this type.
+//!
+//! Membership in a role grants the role's ACLs, so these configs need the same permissions as ACLs
+//! do.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! DescribeUserScramCredentials, AlterUserScramCredentials: with what users log in.
+//! DescribeUserScramCredentials and AlterUserScramCredentials.
 //!
-//! What is stored is what a server needs to check a client's proof (RFC 5802), from which nobody can log in. The salted
-//! password of the request is neither stored nor logged.
+//! The broker stores only the keys that verify a client's proof (RFC 5802), which are not
+//! sufficient to authenticate. The salted password in the request is neither stored nor logged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

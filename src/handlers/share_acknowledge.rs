@@ -1,4 +1,4 @@
-//! ShareAcknowledge: what the members of share groups have done with their records.
+//! ShareAcknowledge: applies the acknowledgements of a share group member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

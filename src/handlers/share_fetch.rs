@@ -1,4 +1,4 @@
-//! ShareFetch: takes a member's acknowledgements, and hands out records that nobody else of its group has.
+//! ShareFetch: applies a member's acknowledgements, and acquires available records for the member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

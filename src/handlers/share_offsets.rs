@@ -1,5 +1,5 @@
-//! DescribeShareGroupOffsets, AlterShareGroupOffsets, DeleteShareGroupOffsets, and DeleteGroups where share groups have a
-//! part in it: the group's coordinator has the partitions' leaders do it.
+//! DescribeShareGroupOffsets, AlterShareGroupOffsets, DeleteShareGroupOffsets, and the share group
+//! part of DeleteGroups. The group coordinator delegates the work to the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reads records for a member of a share group, and has the partition hand them out.
+//! Reads a partition's records for a share group member, and acquires them for that member.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,6 +1,8 @@
-//! StreamsGroupHeartbeat, StreamsGroupDescribe: groups of Kafka Streams with `group.protocol=streams` (KIP-1071).
+//! StreamsGroupHeartbeat and StreamsGroupDescribe: Kafka Streams groups with
+//! `group.protocol=streams` (KIP-1071).
 //!
-//! Translates between Kafka's messages and [`crate::groups`], and creates the internal topics that a group lacks.
+//! This module translates between Kafka's messages and [`crate::groups`], and creates a group's
+//! missing internal topics.
 
 mod internal_topics;
 mod topology;

@@ -1,5 +1,7 @@
-//! Has clients wait that use more than their quotas: the answer goes out at once and says for how long, and the connection is not
-//! read meanwhile.
+//! Throttles clients that exceed their quotas.
+//!
+//! The response is sent immediately and contains the throttle time. The connection is muted for
+//! that time.
 
 use std::future::poll_fn;
 use std::net::IpAddr;

@@ -1,5 +1,5 @@
-//! Topics in requests about committed offsets, which newer versions name by id: the name is the text of the id then
-//! ([`drave_protocol::newer_versions`]).
+//! Resolves the topics in offset requests, whose newer versions use topic ids. In those versions,
+//! the name field holds the id as text ([`drave_protocol::newer_versions`]).
 
 use std::sync::Arc;
 

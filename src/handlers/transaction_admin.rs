@@ -1,4 +1,5 @@
-//! DescribeTransactions, ListTransactions and WriteTxnMarkers: what tools ask about transactions.
+//! DescribeTransactions, ListTransactions and WriteTxnMarkers: the transaction APIs for admin
+//! tools.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

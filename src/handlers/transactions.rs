@@ -1,6 +1,7 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn and EndTxn: requests of transactional producers to their coordinator.
+//! AddPartitionsToTxn, AddOffsetsToTxn and EndTxn: requests from transactional producers to their
+//! coordinator.
 //!
-//! Only translates between Kafka's messages and [`crate::transactions`].
+//! This module only translates between Kafka's messages and [`crate::transactions`].
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! What each request changes, for the audit. Passwords, salts and tokens are left out, and so are values of configs that the
-//! broker does not know: those of Kafka can be passwords.
+//! Describes the changes of each mutating request for the audit log.
+//!
+//! Passwords, salts and token secrets are omitted. The values of unknown configs are omitted too,
+//! because some Kafka configs are passwords.
 
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request as incremental;

@@ -1,10 +1,10 @@
-//! Requests that change the cluster: the rights for them are asked again under the newest metadata, and each change is recorded
-//! in the audit.
+//! Mutating requests: authorizes them again against the latest metadata, and records each change in
+//! the audit log.
 //!
-//! - [`described`]: what each of these requests changes, one `impl` for each.
-//! - [`refused`]: what is answered when nothing may be changed now.
+//! - [`described`]: the changes of each request, with one `impl` per request type.
+//! - [`refused`]: the error responses for when changes are temporarily impossible.
 //!
-//! Some requests have topics made by the way: [`Operator::create_used`].
+//! Some requests create topics as a side effect; see [`Operator::create_used`].
 
 mod described;
 mod refused;

@@ -1,5 +1,5 @@
-//! Responses that refuse a whole request by one error, for requests about topics, records, configs, groups and tokens.
-//! [`super::super::guards`] has those of requests about the cluster.
+//! Builds responses that fail a whole request with one error, for requests about topics, records,
+//! configs, groups and tokens. [`super::super::guards`] has those for cluster-level requests.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;

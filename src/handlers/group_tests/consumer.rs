@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat at a broker that does not know the cluster yet.
+//! Tests of ConsumerGroupHeartbeat on a broker that has not loaded the cluster's metadata yet.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit, and what other requests see of its offsets until the transaction ends.
+//! Tests of TxnOffsetCommit, and of the visibility of its offsets before the transaction ends.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Requests about the cluster as a whole, which need one right on it, and those that need none.
+//! Authorization of requests that need one permission on the cluster, or no permission.
 
 use kafka_protocol::messages::alter_client_quotas_response as alter_quotas;
 use kafka_protocol::messages::alter_partition_reassignments_response::{

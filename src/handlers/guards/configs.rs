@@ -1,5 +1,7 @@
-//! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs: rights on the topic or group, for all else on the cluster. There too for
-//! ListConfigResources.
+//! Authorization of DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
+//!
+//! Topic and group configs need a permission on the topic or group. All other configs, and
+//! ListConfigResources, need a permission on the cluster.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;

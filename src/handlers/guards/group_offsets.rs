@@ -1,4 +1,4 @@
-//! Requests about the offsets that groups have committed.
+//! Authorization of requests for the committed offsets of groups.
 
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::messages::alter_share_group_offsets_response::{

@@ -1,4 +1,4 @@
-//! Requests of the members of groups, and about groups.
+//! Authorization of group membership and group admin requests.
 
 use drave_protocol::streams_groups::{
     self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,

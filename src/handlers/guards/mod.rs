@@ -1,7 +1,9 @@
-//! Which rights each API needs, asked before its handler runs and on what the handler answers: one `impl` for each request.
+//! The authorization checks of all APIs, with one `impl` per request type. A check runs before the
+//! handler, and can also amend the handler's response.
 //!
-//! A request without one does not compile, so no API is forgotten. (Produce and Fetch ask themselves, partition by partition.) The
-//! errors are Kafka's: what a client may not see looks the same whether it exists or not.
+//! A request type without a check does not compile, so no API can be missed. Produce and Fetch are
+//! the exception: they authorize each partition themselves. The error codes are Kafka's, and do not
+//! reveal whether a resource exists to a client that may not describe it.
 
 use drave_protocol::control::ControlRequest;
 use kafka_protocol::ResponseError;

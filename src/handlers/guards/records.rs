@@ -1,4 +1,5 @@
-//! Requests about records and their offsets. Produce and Fetch ask for rights themselves.
+//! Authorization of requests for records and their offsets. Produce and Fetch do their own
+//! authorization.
 
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,

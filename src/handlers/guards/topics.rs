@@ -1,4 +1,4 @@
-//! Metadata, and requests that create, change and delete topics.
+//! Authorization of Metadata, and of requests that create, alter and delete topics.
 
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;

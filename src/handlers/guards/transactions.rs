@@ -1,4 +1,4 @@
-//! Requests of transactional and idempotent producers, and about them.
+//! Authorization of requests from and about transactional and idempotent producers.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;

@@ -1,4 +1,4 @@
-//! Waits for batches that are queued, and answers a Produce request.
+//! Waits for the queued batches of a Produce request, and builds the response.
 
 use drave_protocol::produce::{ProducePartitionResponse, ProduceResponse, ProduceTopicResponse};
 use drave_protocol::wire::TopicRef;

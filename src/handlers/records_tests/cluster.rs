@@ -1,4 +1,4 @@
-//! Brokers over disks in memory, and requests for them.
+//! The test harness: brokers on in-memory disks, and helpers that build requests.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Compacted topics: what is left of them is the same on every replica, also on one that has lost its disk.
+//! Tests that a compacted topic is identical on all replicas, including one that has lost its disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Topics with a `compression.type` of their own.
+//! Tests of topics that set `compression.type`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use drave_protocol::batch_layout::{ATTRIBUTES, BATCH_LENGTH, CHECKED_FROM, CRC, HEADER_BYTES};

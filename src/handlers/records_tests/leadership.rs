@@ -1,4 +1,4 @@
-//! Leaders that may have been replaced without knowing it.
+//! Tests of stale leaders, which have not learned that they were replaced.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Produce, Fetch, ListOffsets and DeleteRecords on one broker over a disk in memory.
+//! Tests of Produce, Fetch, ListOffsets and DeleteRecords on one broker with an in-memory disk.
 
 mod cluster;
 mod compaction;

@@ -1,4 +1,4 @@
-//! Transactions as producers write them and consumers read them, with a coordinator that confirms what it is asked.
+//! Tests of transactional writes and reads, with a stub transaction coordinator.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Topologies of Streams applications in Kafka's messages.
+//! Converts Streams topologies from and to Kafka's messages.
 
 use std::collections::BTreeSet;
 

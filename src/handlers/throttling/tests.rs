@@ -1,4 +1,4 @@
-//! A server with real sockets whose clients have quotas.
+//! Tests of client quotas, on a server with real sockets.
 
 use std::future::ready;
 
