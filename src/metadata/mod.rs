@@ -1,16 +1,20 @@
-//! The metadata group: topics, placements, brokers and their liveness, configs, producer-id blocks. Its
-//! leader is the controller, as in KRaft.
+//! The metadata group: topics, placements, brokers and their liveness, configs, and producer id
+//! blocks. Its leader is the controller, as in KRaft.
 //!
-//! Every broker holds a replica of the group, as a voter or a learner, and serves reads from its own
-//! [`Image`]. [`Metadata`] is the handle: it reads the image and sends changes to the controller.
+//! Every broker has a replica of the group, as a voter or a learner, and serves reads from its own
+//! [`Image`]. The handle [`Metadata`] reads the image and sends changes to the controller.
 //!
 //! [`Metadata::start`] spawns these tasks on every broker:
-//! - [`broker::bootstrap`] opens the group and forms a new cluster.
+//!
+//! - [`broker::bootstrap`] opens the group, bootstraps a new cluster and persists the cluster id.
 //! - [`broker::registration`] registers this broker.
-//! - [`controller::duties`] and [`controller::membership`] act only while this broker leads the group.
-//! - [`controller::internal_groups`] adds replicas of coordinator groups, and voters, as the cluster grows.
-//! - [`broker::reconcile`] makes the groups that this broker leads follow their placement, also to other brokers ([`state::moves`]).
+//! - [`controller::duties`] and [`controller::membership`] act only while this broker leads the
+//!   group.
+//! - [`controller::internal_groups`] adds coordinator replicas and voters as the cluster grows.
+//! - [`broker::reconcile`] applies placement changes, including reassignments ([`state::moves`]),
+//!   to the groups that this broker leads.
 //! - [`broker::outage`] logs why there is no controller.
+//!
 
 pub(crate) mod broker;
 pub(crate) mod controller;

@@ -1,7 +1,7 @@
 //! Optional reassignments: rebalancing the brokers, and relieving a disk that is above its limit.
 //!
-//! A rebalance first spreads the replicas of each partition over racks. Then it evens out bytes,
-//! replica counts and preferred leaders, in that order, and moves no more than that takes.
+//! A rebalance first spreads the replicas of each partition over racks. It then balances bytes,
+//! replica counts and preferred leaders, in that order, and moves no more replicas than necessary.
 
 use std::cmp::Reverse;
 

@@ -1,12 +1,13 @@
-//! Opens the metadata group, and forms it when the cluster is new.
+//! Opens the metadata group, and bootstraps it in a new cluster.
 //!
-//! A broker that has any state of the group just opens it. A broker without state waits until the leader adds
-//! it, except for the founder with the lowest id: it forms the group once every founder is connected, is
-//! configured with the same founders, and has no state either. Until then it keeps its replica closed, so
-//! that an empty disk never votes in place of the old one.
+//! A broker that has any state of the group simply opens it. A broker without state waits until the
+//! leader adds it. The exception is the initial voter with the lowest id, which bootstraps the
+//! group once every initial voter is connected, is configured with the same initial voters, and has
+//! no state. Until then that broker keeps its replica closed, so that an empty disk never votes in
+//! place of the disk that it replaced.
 //!
-//! A majority of the founders is not enough. An empty disk may be new or a replacement, and an absent founder
-//! may have the state of an existing cluster.
+//! A majority of the initial voters is not enough. An empty disk may be new or a replacement, and
+//! an absent voter may have the state of an existing cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Tells a new broker which brokers the cluster has.
+//! Lets a new broker discover the other brokers of the cluster.
 //!
-//! The leader of the metadata group adds the brokers that connect to it. A broker with an empty disk may know
-//! only a follower: until it has an image of its own, it asks the brokers that it reaches for the others, and
-//! connects to those too.
+//! The leader of the metadata group adds the brokers that connect to it, but a broker with an empty
+//! disk may know only a follower. Until the new broker has a metadata image, it requests the list
+//! of brokers from every broker that it reaches, and connects to those too.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Confirms irreversible actions against the present metadata: decide, confirm, act.
+//! Confirms irreversible actions against the current metadata: decide, confirm, act.
 //!
 //! A broker can be paused or isolated at any point, so its image and its clock can be wrong however
 //! recently they were right. Code that deletes or skips data therefore works in three steps:

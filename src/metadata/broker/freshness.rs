@@ -1,7 +1,8 @@
-//! How current this broker's image is. A broker that has just started, or that reaches no controller, must
-//! not report a topic as unknown only because its image lacks it.
+//! Tracks whether this broker's metadata image is current.
 //!
-//! [`crate::metadata::broker::outage`] records when a controller was last known.
+//! A broker that has just started, or that can't reach a controller, must not report a topic as
+//! unknown only because its image lacks the topic. [`crate::metadata::broker::outage`] records when
+//! a controller was last known.
 
 use std::sync::Mutex;
 use std::time::Duration;

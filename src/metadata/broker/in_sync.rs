@@ -1,9 +1,11 @@
-//! Which replicas are in sync, the same from every broker: only a partition's leader can tell ([`crate::metadata::broker::follower_lag`]),
-//! and clients ask any broker. So each broker tells all others what it found about the groups that it leads, whenever
-//! that changes.
+//! Distributes the in-sync replica sets (ISR), so that every broker reports the same ISR.
 //!
-//! A replica that its leader has said nothing about is not in sync. Whoever restarts brokers one after another waits for
-//! that list to be full, and must not be told so by a broker that only sees a process with an empty disk.
+//! Only a partition's leader can determine the ISR ([`crate::metadata::broker::follower_lag`]), but
+//! clients query any broker. Each broker therefore sends the state of the groups that it leads to
+//! all other brokers whenever that state changes.
+//!
+//! A replica is out of sync until its leader has reported on it. A rolling restart waits for a full
+//! ISR, so a live process with an empty disk must not count as in sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

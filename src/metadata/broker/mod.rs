@@ -1,4 +1,5 @@
-//! What each broker does with the metadata: it joins the cluster, follows the image, and tells what it knows.
+//! The metadata tasks of every broker: joining the cluster, applying the image, and reporting the
+//! broker's state.
 
 pub(crate) mod bootstrap;
 pub(in crate::metadata) mod broker_discovery;

@@ -1,4 +1,4 @@
-//! Counts the replicas placed on this broker, and those that still catch up.
+//! Counts the replicas placed on this broker, and those that are still catching up.
 
 use drave_protocol::replica_progress::ReplicaProgress;
 use drave_raft::{GroupId, GroupStatus, RaftNode, ReplicaId};

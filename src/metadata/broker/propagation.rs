@@ -1,8 +1,10 @@
-//! Waits until all live brokers have applied a change before its client gets the response.
+//! Delays the response to a metadata change until all live brokers have applied the change, for at
+//! most 1 second.
 //!
-//! Clients send Metadata requests to any broker. A client that creates a topic here, and is told elsewhere
-//! that it does not exist, gives up, or joins a consumer group without its partitions and stays idle until
-//! its next refresh, minutes later.
+//! Clients send Metadata requests to any broker. Without the delay, a client could create a topic
+//! and then learn from another broker that the topic does not exist. The client would fail, or
+//! would join a consumer group without the topic's partitions and stay idle until its next metadata
+//! refresh, minutes later.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,18 @@
-//! Makes the groups that this broker leads follow their placement.
+//! Reconciles the members of the Raft groups that this broker leads with their placement. One task
+//! on every broker.
 //!
-//! One task on every broker. Placements change in two ways: replicas are moved to other brokers ([`crate::metadata::state::moves`]),
-//! or a broker comes back on an empty disk and is another replica, which takes the old one's place (see
-//! [`crate::metadata::state::image::Placement`]). The group's leader then adds the new replicas as learners, makes them voters when
-//! they have caught up, and removes the old ones ([`crate::metadata::broker::turn`]). Only groups whose placement has ever changed are checked: one when
-//! its placement changes or this broker becomes its leader, all when a broker comes or goes. Without such changes
-//! the task sleeps.
+//! A placement changes in two ways:
+//!
+//! - Replicas are reassigned to other brokers ([`crate::metadata::state::moves`]).
+//! - A broker returns with an empty disk. It is then a new replica, which replaces the old one
+//!   ([`crate::metadata::state::image::Placement`]).
+//!
+//! The group's leader adds the new replicas as learners, promotes them to voters when they have
+//! caught up, and removes the old replicas ([`crate::metadata::broker::turn`]).
+//!
+//! The task checks only groups whose placement has ever changed. It checks one group when the
+//! placement changes or this broker becomes the leader, and all of them when a broker connects or
+//! disconnects. Otherwise the task is idle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;

@@ -1,11 +1,12 @@
-//! Decides whether the cluster can do without the data of a broker.
+//! Decides whether a broker can safely discard its data.
 //!
-//! A broker with a damaged data directory may set it aside and be rebuilt by the others, but only if they
-//! have everything: in each group placed on that broker, a live majority of the voters, without it, must have
-//! every entry that the leader has.
+//! A broker with a corrupt data directory may quarantine it and replicate the data again, but only
+//! if the other brokers have all of the data. In every group placed on that broker, a live majority
+//! of the voters, not counting the broker, must have every entry that the leader has.
 //!
-//! Consent is not recorded. A broker asks before it runs, so no majority counts it, and of two brokers that
-//! are damaged at the same time at most one gets consent.
+//! Consent is not recorded. A broker requests consent before it starts, so no majority includes it.
+//! If two brokers of a group are corrupt at the same time, neither counts towards the other's
+//! majority.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

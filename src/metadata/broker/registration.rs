@@ -1,8 +1,8 @@
-//! Registers this broker in the metadata, and passes the registered brokers to the transport. One task on
-//! every broker.
+//! Registers this broker in the metadata, and passes the registered brokers to the transport. One
+//! task on every broker.
 //!
-//! The registrations are the cluster's list of brokers. `peers` in the configuration only helps a new broker
-//! to find the others; this task logs once where it differs.
+//! The registrations are the authoritative list of brokers. The `peers` setting only helps a new
+//! broker to find the cluster. The task logs each difference between the two once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

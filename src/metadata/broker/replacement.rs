@@ -1,5 +1,5 @@
-//! Decides the next step from a group's present members to its placement. Pure: a function of what the
-//! group's leader sees.
+//! Computes the next membership change that takes a Raft group towards its placement. A pure
+//! function of the leader's view.
 
 use std::collections::BTreeSet;
 

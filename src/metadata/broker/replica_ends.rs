@@ -1,4 +1,5 @@
-//! How far each replica of the metadata group's log is, which only the group's leader knows. Every broker asks it.
+//! Fetches the log end of each metadata replica from the group's leader, the only broker that
+//! tracks them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

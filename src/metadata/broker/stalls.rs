@@ -1,9 +1,12 @@
-//! Finds stalled replicas: followers on live brokers that lack entries and have stored none for a
-//! minute. Such a replica does not recover by waiting, so the leader's broker reports it in its
-//! log, in `/health` and to `drave cluster status`.
+//! Detects stalled replicas: followers on live brokers that lack entries and have stored none for
+//! 1 minute, or for twice `replica.lag.time.max.ms` if that is shorter.
 //!
-//! The task of [`crate::metadata::broker::follower_lag`] owns the [`StallDetector`] and feeds it
-//! the followers of every group led here: partitions, coordinators and the metadata group.
+//! A stalled replica is not expected to recover unaided, so the leader's broker reports it in its
+//! log, in `/health` and in `drave cluster status`.
+//!
+//! The task in [`crate::metadata::broker::follower_lag`] owns the [`StallDetector`]. It passes in
+//! the followers of every group that this broker leads: partitions, coordinators and the metadata
+//! group.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

@@ -1,8 +1,13 @@
-//! The rates that an operator has set for replicas that catch up, as Kafka's tools do: bytes per second of a broker
-//! (`leader.replication.throttled.rate`, `follower.replication.throttled.rate`), and by topic the replicas that they
-//! hold for (`leader.replication.throttled.replicas`, `follower.replication.throttled.replicas`).
+//! Replication throttles for the replicas that a reassignment adds, with the configs that Kafka's
+//! tools set.
 //!
-//! Leaders keep to both rates: that of their own broker, and their share of that of the follower's.
+//! - The broker configs `leader.replication.throttled.rate` and
+//!   `follower.replication.throttled.rate` are in bytes per second.
+//! - The topic configs `leader.replication.throttled.replicas` and
+//!   `follower.replication.throttled.replicas` select the throttled replicas.
+//!
+//! The leader enforces both rates: its own broker's leader rate, and an equal share of the
+//! receiving broker's follower rate.
 
 use std::collections::{BTreeMap, BTreeSet};
 

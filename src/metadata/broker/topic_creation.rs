@@ -1,8 +1,9 @@
-//! Topics that this broker has created, whoever wants them: clients, `auto.create.topics.enable`, applications with Kafka
-//! Streams, dead-letter queues.
+//! Creates topics for all callers on this broker, including clients, `auto.create.topics.enable`,
+//! Kafka Streams applications and dead-letter queues.
 //!
-//! This broker validates the configs; the controller validates everything else and places the replicas. Who asked waits until
-//! this broker knows a leader of each partition, and can use the topic at once.
+//! This broker validates the configs. The controller validates everything else and places the
+//! replicas. The caller waits until this broker knows a leader for every partition, so the topic is
+//! usable immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,9 +1,14 @@
-//! The changes of one group's members that its leader makes, step by step, until they are as placed.
+//! Runs the membership changes of one Raft group on its leader, step by step, until the members
+//! match the placement.
 //!
-//! When a move has ended, the replicas that have left are erased, so none of them may become a
-//! voter again. A leader's image can be older than that, after a start or behind a slow link. Two
-//! rules prevent it: a leader follows only a placement that was [`Confirmed`] in its term, and it
-//! ends a move only when a quorum has confirmed, after the move began, that it still leads.
+//! When a reassignment completes, the removed replicas are erased, so they must never become voters
+//! again. A leader's image can predate the completion, after a restart or behind a slow link. Two
+//! rules prevent such a leader from adding them back:
+//!
+//! - A leader applies only a placement that was [`Confirmed`] in its term.
+//! - A leader completes a reassignment only if a quorum has confirmed its leadership after the
+//!   reassignment began.
+//!
 
 use std::collections::VecDeque;
 use std::sync::Arc;

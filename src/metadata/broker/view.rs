@@ -1,5 +1,5 @@
-//! The cluster as Metadata responses show it: the image, with the present leaders and live brokers that this
-//! broker knows.
+//! The cluster as Metadata responses show it: the image, combined with this broker's knowledge of
+//! current leaders and live brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! What a broker knows about the disks of all brokers, and the peer request that reports them.
+//! This broker's view of the disks of all brokers, and the inter-broker request that reports a
+//! disk.
 //!
-//! `src/disk_reports.rs` answers the request and keeps the reports current. A broker of feature
-//! level 7 or below does not report; the planner applies no limit to its disk.
+//! `src/disk_reports.rs` serves the request and keeps the reports current. A broker that supports
+//! only feature level 7 or lower does not report, and the planner applies no limit to its disk.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

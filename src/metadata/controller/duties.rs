@@ -1,8 +1,10 @@
-//! Periodic duties of the controller.
+//! The controller's periodic duties. One task on every broker, active while that broker leads the
+//! metadata group.
 //!
-//! One task on every broker, active while that broker leads the metadata group. It sets the cluster id,
-//! fences dead brokers and unfences those that are back, and places the coordinator groups. It decides from
-//! the image and the transport's view of peers, and makes every change by a command.
+//! The task sets the cluster id and the cluster's secret, fences dead brokers, unfences brokers
+//! that have returned, and removes expired delegation tokens. In a new cluster it also sets the
+//! feature level and places the coordinator groups. It decides from the image and the transport's
+//! view of the peers, and proposes every change as a command.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Has coordinator groups and the voters of the metadata follow the cluster as it grows.
+//! Adds coordinator replicas and metadata voters as the cluster grows.
 //!
-//! One task on every broker, active while that broker is the controller. It watches how long each broker has been up, and
-//! [`plan`] decides what is missing. Coordinator groups move as partitions do that an operator moves. Voters change
-//! unless an operator has chosen their number ([`VOTERS_FOLLOW`]).
+//! One task on every broker, active while that broker is the controller. The task tracks each
+//! broker's uptime, and [`plan`] decides what to add. Coordinator groups are changed by ordinary
+//! reassignments. The voters change only if an operator has not chosen their number
+//! ([`VOTERS_FOLLOW`]).
 
 mod plan;
 mod weak_points;

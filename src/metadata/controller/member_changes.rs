@@ -1,7 +1,8 @@
-//! Changes by an operator: voters of the metadata group, and brokers of the cluster.
+//! Membership changes that an operator requests: adding or removing a metadata voter, and
+//! unregistering a broker.
 //!
-//! Carried out by the controller. A change that would leave no live majority of the voters is refused, since
-//! it could never be undone.
+//! The controller executes them. It refuses a change that would leave the voters without a live
+//! majority, because that change could never be undone.
 
 use std::time::Duration;
 

@@ -1,9 +1,11 @@
-//! Keeps the members of the metadata group on their brokers' present directories.
+//! Keeps the members of the metadata group in step with the brokers' current data directories. One
+//! task on every broker, active while that broker leads the group.
 //!
-//! One task on every broker, active while that broker leads the group. The voters are state of the group: the
-//! founders at first, then those that the cluster chooses as it grows ([`crate::metadata::controller::internal_groups`]), or that an operator
-//! adds and removes ([`crate::metadata::controller::member_changes`]); `peers` changes none. Every other broker is a learner. A voter that comes back with an empty disk is
-//! another replica, which replaces the old one.
+//! The set of voters is part of the group's state, and `peers` does not change it. It starts with
+//! the initial voters. It changes as the cluster grows
+//! ([`crate::metadata::controller::internal_groups`]) or at an operator's request
+//! ([`crate::metadata::controller::member_changes`]). Every other broker is a learner. A voter that
+//! returns with an empty disk is a new replica, which replaces the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! What only the controller does, the leader of the metadata group: it takes requests of brokers, and keeps up the cluster.
+//! The controller, which is the leader of the metadata group. It handles requests from brokers and
+//! runs the cluster's maintenance tasks.
 
 pub(crate) mod capacity;
 mod drain;

@@ -1,5 +1,5 @@
-//! Validates and places new topics and partitions, before the controller proposes them. Pure functions of an
-//! image.
+//! Validates and places new topics, new partitions and reassignments before the controller proposes
+//! them. Pure functions of an image.
 
 use drave_raft::ReplicaId;
 use kafka_protocol::ResponseError;

@@ -1,8 +1,8 @@
-//! Requests from a broker to the controller, and the responses.
+//! Requests from a broker to the controller, and their responses.
 //!
-//! A request is sent again if its response was lost, so every request is safe to repeat: the caller makes the
-//! ids, and the state machine recognises a repeated command. Repeated requests for partitions and members are
-//! recognised by the caller.
+//! A request is retried if its response is lost, so every request is safe to repeat. The caller
+//! generates the ids, and the state machine recognises a repeated command. For requests that add
+//! partitions or change members, the caller detects the repetition.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Notes whether an operator has chosen the number of the metadata's voters.
+//! Records whether an operator has chosen the number of metadata voters.
 
 use std::time::Duration;
 

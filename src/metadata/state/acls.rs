@@ -1,7 +1,7 @@
-//! ACLs: who may do what to which resources, with Kafka's words and the decisions of its StandardAuthorizer. Pure.
+//! ACLs, with Kafka's terms and the authorization rules of its StandardAuthorizer. Pure.
 //!
-//! They are found by the name of a resource and then by principal, so that a decision takes the same time among ten ACLs and among ten
-//! thousand.
+//! ACLs are indexed by resource name and then by principal, so a decision takes about as long with
+//! 10,000 ACLs as with 10.
 
 mod filter;
 mod hosts;

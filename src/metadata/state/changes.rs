@@ -1,8 +1,8 @@
-//! Differences between two images.
+//! Computes the differences between two metadata images.
 //!
-//! A task that follows the metadata keeps the image that it saw last and compares the next one with it;
-//! images in between may be skipped. Images share their unchanged parts, which the comparison skips: a new
-//! topic costs as much with thousands of topics as with ten.
+//! A task that follows the metadata keeps the last image that it saw and compares the next one with
+//! it. Intermediate images may be skipped. Images share their unchanged parts, and the comparison
+//! skips those parts, so its cost does not grow with the number of unchanged topics.
 
 use std::sync::Arc;
 

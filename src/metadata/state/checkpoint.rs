@@ -1,7 +1,7 @@
-//! Checkpoint of the metadata machine: its contents and its encoding.
+//! The contents and the encoding of the metadata state machine's checkpoint.
 //!
-//! Persisted, as records of [`codec`]. Older formats can still be read; each has its own types here, which
-//! never change.
+//! Checkpoints are persisted as [`codec`] records. Older formats remain readable, and the types
+//! that describe them never change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

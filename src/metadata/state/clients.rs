@@ -1,7 +1,8 @@
-//! Quotas of clients ([`crate::quotas`]), and the SCRAM credentials with which users log in ([`crate::security`]).
+//! Client quotas ([`crate::quotas`]) and the SCRAM credentials of users ([`crate::security`]).
 //!
-//! Commands and checkpoints have them among the dynamic configs of brokers, each under its entity as JSON, which is no broker id:
-//! so every feature level has them. In the image they are fields of their own.
+//! Commands and checkpoints store both as dynamic broker configs, so they work at every feature
+//! level. The key is the entity as JSON, which can't collide with a broker id. The image has
+//! separate fields for them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

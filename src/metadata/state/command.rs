@@ -1,8 +1,9 @@
-//! Commands and replies of the metadata group, and their encoding, in the group's log and between brokers.
+//! The commands and replies of the metadata group, and their encoding in the log and between
+//! brokers.
 //!
-//! Persisted, as records of [`codec`]. An enum's variant is encoded as its position, so the order of variants
-//! is part of the format: add at the end, never reorder and never remove. The golden bytes in the tests check
-//! this.
+//! They are persisted as [`codec`] records. An enum variant is encoded as its position, so the
+//! order of variants is part of the format: add variants at the end, and never reorder or remove
+//! one. The golden bytes in the tests check this.
 
 use bytes::Bytes;
 use drave_raft::{FormatError, ReplicaId, codec};

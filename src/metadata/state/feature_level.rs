@@ -1,21 +1,24 @@
-//! Feature levels: which commands and formats all brokers of the cluster can read.
+//! Feature levels: the commands and formats that every broker of the cluster can read.
 //!
-//! A newer program must not write what the others can't read. Each program supports a range of levels, which
-//! it sends when it connects to another broker. The metadata image has the cluster's level, and a new command
-//! or format is only written from its level on. A new cluster starts on the highest level that its brokers
-//! support. For an upgrade an operator replaces the program broker by broker, can go back while the level is
-//! the old one, and then raises the level (`drave cluster upgrade finalize`), which can't be undone.
+//! A newer binary must not write anything that the other brokers can't read. Each binary supports a
+//! range of levels and sends it in the peer handshake. The metadata image has the cluster's level,
+//! and a command or format is written only once the cluster has reached the level that introduced
+//! it. A new cluster starts at the highest level that all of its brokers support.
+//!
+//! To upgrade, an operator does a rolling restart with the new binary and then raises the level
+//! with `drave cluster upgrade finalize`. A rollback is possible until then; raising the level
+//! can't be undone.
 //!
 //! | level | adds |
 //! | --- | --- |
-//! | 1 | everything from before levels existed |
-//! | 2 | the command that raises the level; coordinators store each group by itself |
+//! | 1 | everything that predates feature levels |
+//! | 2 | the command that raises the level; one checkpoint part per group in coordinators |
 //! | 3 | transactions; compaction |
-//! | 4 | consumer groups whose partitions the broker assigns (KIP-848) |
-//! | 5 | moves of replicas to other brokers; share groups; streams groups |
+//! | 4 | consumer groups with broker-side assignment (KIP-848) |
+//! | 5 | partition reassignment; share groups; streams groups |
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
-//! | 7 | replicas that are moved to a broker have the id of their arrival; logs say what is withheld from readers; ACLs; listeners of brokers; delegation tokens; roles and tenants |
-//! | 8 | expiry of the offsets of unsubscribed topics; partial rounds of compaction |
+//! | 7 | a new replica id for each reassignment to a broker; log entries that mark records as held back for `min.insync.replicas`; ACLs; broker listeners; delegation tokens; roles and tenants; the cluster's secret |
+//! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};

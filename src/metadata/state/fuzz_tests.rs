@@ -1,4 +1,5 @@
-//! Arbitrary bytes from another broker or the disk never make the metadata group panic.
+//! Fuzz tests: arbitrary bytes from another broker or from disk never make the metadata group
+//! panic.
 
 use drave_raft::{Applied, ReplicaId, StateMachine};
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Configs of single groups: consumer groups whose partitions the broker assigns, share groups and streams groups.
+//! Per-group configs, for consumer groups with broker-side assignment, share groups and streams
+//! groups.
 
 mod bounds;
 mod offset_reset;

@@ -1,7 +1,8 @@
-//! The cluster's metadata as an immutable snapshot, which every broker replaces when the metadata group has
-//! applied entries.
+//! An immutable snapshot of the cluster's metadata. Each broker replaces its image after it has
+//! applied entries of the metadata group.
 //!
-//! A copy is cheap: it shares all unchanged parts with the original, which [`crate::metadata::state::changes`] skips.
+//! A copy is cheap because it shares all unchanged parts with the original.
+//! [`crate::metadata::state::changes`] skips the shared parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

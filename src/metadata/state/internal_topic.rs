@@ -1,9 +1,10 @@
-//! The coordinators of groups and transactions as clients see them: Kafka's topic `__consumer_offsets`, with a partition for
-//! each coordinator.
+//! Presents the group and transaction coordinators to clients as Kafka's topic
+//! `__consumer_offsets`, with one partition per coordinator.
 //!
-//! It is no part of the state, but derived for each image that is published. [`Image::topics`] has the topics that clients have
-//! created, with their records; whoever answers for all topics asks [`Image::topic`], [`Image::topic_by_id`] and
-//! [`Image::all_topics`]. A client may have created a topic of this name with an earlier version: then only that one is seen.
+//! The topic is not stored; it is derived for each published image. [`Image::topics`] contains only
+//! the topics that hold records. Code that must see the internal topic too uses [`Image::topic`],
+//! [`Image::topic_by_id`] and [`Image::all_topics`]. If a client created a topic with this name on
+//! an earlier version, that topic hides the internal one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! State machine of the metadata group: applies commands and publishes [`Image`]s.
+//! The state machine of the metadata group: applies commands and publishes [`Image`]s.
 //!
-//! Pure: no clock, no random source, no I/O, and no table of configs either. Which configs are valid changes
-//! between versions, so the proposer checks them. Owned by the group's apply task. Readers get a new image
-//! through a watch channel once per batch of applied entries.
+//! Pure: it uses no clock, no randomness and no I/O. It does not validate configs either. The set
+//! of valid configs differs between versions, so the proposer validates them.
+//!
+//! Owned by the group's apply task. Readers get a new image through a watch channel after each
+//! batch of applied entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

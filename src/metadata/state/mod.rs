@@ -1,4 +1,5 @@
-//! What all brokers agree on: the state machine of the metadata group, the image that it publishes, and all that is in them.
+//! The replicated metadata: the state machine of the metadata group, the image that it publishes,
+//! and the types in both.
 
 pub(crate) mod acls;
 pub(crate) mod changes;

@@ -1,10 +1,16 @@
-//! Moves of replicas to other brokers, as part of a placement. Pure.
+//! The reassignment state of a placement. Pure.
 //!
-//! A command places the replicas on other brokers. The group's leader adds the new ones, makes them voters once
-//! all of them have caught up, and removes the old ones ([`crate::metadata::broker::reconcile`]): until then the old ones vote, and
-//! all change together, by joint consensus. A leader that leaves stays a voter until it has handed over. Then the leader ends the
-//! move with a second command, after which the brokers of the old replicas delete their data. It has the index of the one that
-//! began the move, so that it can't end a later one.
+//! 1. A command assigns the replicas to other brokers.
+//! 2. The group's leader adds the new replicas as learners
+//!    ([`crate::metadata::broker::reconcile`]). The old replicas remain the voters.
+//! 3. Once all new replicas have caught up, the leader changes all voters at once by joint
+//!    consensus. A leader that is being removed remains a voter until it has transferred
+//!    leadership.
+//! 4. The leader completes the reassignment with a second command, and the brokers of the old
+//!    replicas delete their data.
+//!
+//! The second command contains the log index of the first, so it can't complete a later
+//! reassignment.
 
 use std::collections::BTreeSet;
 

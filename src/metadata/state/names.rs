@@ -1,4 +1,5 @@
-//! Topic names and cluster ids in Kafka's format. `apply` checks topic names, so the rules never change.
+//! Topic names and cluster ids in Kafka's format. `apply` validates topic names, so the rules must
+//! never change.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;

@@ -1,7 +1,10 @@
-//! Roles: what several users may do and take together. ACLs name one as `Role:billing`, and it counts for each of its members.
+//! Roles: sets of users that share ACLs and quotas. Pure.
 //!
-//! A tenant is a role with a beginning of names that are its own, where it has a limit of partitions. All of that is stored as configs
-//! of the role, one for each member, so that changes at the same time don't undo each other. Pure.
+//! An ACL for a principal such as `Role:billing` applies to every member of the role. A tenant is a
+//! role that owns a name prefix and can have a limit on the partitions under that prefix.
+//!
+//! A role is stored as configs, with one config per member, so that concurrent changes don't
+//! overwrite each other.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Serializes an image's maps with the bytes of a `BTreeMap`, which they were in the first version. For
-//! `#[serde(with)]`.
+//! A `#[serde(with)]` adapter that encodes an image's maps like a `BTreeMap`, their type in the
+//! first version of the format.
 
 use std::collections::BTreeMap;
 

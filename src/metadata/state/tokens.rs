@@ -1,7 +1,9 @@
-//! Delegation tokens (KIP-48): names and secrets with which programs log in for a user, until they end. Pure.
+//! Delegation tokens (KIP-48): expiring credentials with which an application authenticates on
+//! behalf of a user. Pure.
 //!
-//! Each has a random secret of its own, where Kafka derives all of them from one key in the brokers' files. So there is no key to set
-//! or to rotate, and what somebody learns of one token says nothing about the next.
+//! Each token has its own random secret, whereas Kafka derives all secrets from one key in the
+//! broker configuration. There is therefore no key to configure or rotate, and a leaked token
+//! reveals nothing about other tokens.
 
 use std::fmt;
 use std::sync::Arc;

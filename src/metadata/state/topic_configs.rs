@@ -1,9 +1,13 @@
-//! All topic configs of Kafka: their values, whether drave supports them, and the settings that result for a
-//! topic.
+//! Kafka's topic configs: their valid values, drave's support for them, and a topic's effective
+//! settings.
 //!
-//! Some configs act as in Kafka. Some have no meaning in drave: they are accepted, with the reason in the
-//! table. For some, only one value is true in drave, and any other is refused. Unknown names are refused too.
-//! Configs are validated before a change is proposed, never in `apply`.
+//! A config is handled in one of three ways:
+//!
+//! - It behaves as in Kafka.
+//! - It has no meaning in drave and is accepted without effect. The table gives the reason.
+//! - Only one value describes drave's behaviour, and any other value is rejected.
+//!
+//! Unknown names are rejected. Configs are validated before a change is proposed, never in `apply`.
 
 mod settings;
 pub(crate) mod table;

@@ -1,7 +1,8 @@
-//! Decides where replicas of coordinator groups and voters of the metadata are missing. Pure.
+//! Decides where to add coordinator replicas and metadata voters. Pure.
 //!
-//! Replicas are only added. They go when an operator drains their broker, which is planned with the rest of what the
-//! broker holds ([`crate::metadata::controller::drain`]).
+//! This module never reduces the number of replicas. A replica leaves its broker when an operator
+//! drains the broker, and is then planned together with the broker's other replicas
+//! ([`crate::metadata::controller::drain`]).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What the loss of a single broker would stop, for `/health`, `drave cluster health` and `status`.
+//! Finds single points of failure, for `/health`, `drave cluster health` and
+//! `drave cluster status`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Which ACLs somebody asks for, or wants to be gone.
+//! The ACL filters of DescribeAcls and DeleteAcls.
 
 use super::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 

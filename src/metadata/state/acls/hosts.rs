@@ -1,4 +1,4 @@
-//! Hosts in ACLs: an address, a range of them as `10.0.0.0/8`, or all.
+//! Matches the host of an ACL: an IP address, a CIDR range such as `10.0.0.0/8`, or the wildcard.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What ACLs decide, compared with a search through all of them.
+//! Tests of ACL decisions, compared with a linear search through all ACLs.
 
 use std::time::{Duration, Instant};
 

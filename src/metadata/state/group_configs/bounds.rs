@@ -1,6 +1,8 @@
-//! What groups may set as their timeouts, intervals and limits: the broker's `group.*.min.*` and `group.*.max.*`.
+//! The bounds on a group's timeouts, intervals and limits, from the broker settings `group.*.min.*`
+//! and `group.*.max.*`.
 //!
-//! They hold when a config is altered, and again when it is used: a group may have set it before the bounds changed.
+//! The bounds are enforced when a config is altered and again when it is used, because they may
+//! have changed in between.
 
 use std::collections::BTreeMap;
 

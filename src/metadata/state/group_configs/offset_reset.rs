@@ -1,4 +1,4 @@
-//! Where a share group begins to read a partition.
+//! The offset reset strategy of a share group, which sets its initial position in a partition.
 
 /// Value of `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
