@@ -1,8 +1,8 @@
-//! Appends to a partition: batches that are queued at the same time go into one Raft entry.
+//! The append queue of a partition: combines concurrently queued batches into one Raft entry.
 //!
-//! Owned by a task of the partition, which exists only while there is work. It keeps a few entries
+//! Owned by a per-partition task that exists only while there is work. The task keeps a few entries
 //! in flight, so that one is replicated and synced while the next one fills. Replies are sent in
-//! the order of the appends. A batch that is alone in the queue is sent at once.
+//! append order. A batch that is alone in the queue is proposed immediately.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;

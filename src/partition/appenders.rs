@@ -1,4 +1,4 @@
-//! [`Appenders`]: what the append queues of a broker share.
+//! [`Appenders`]: the state shared by all append queues of a broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

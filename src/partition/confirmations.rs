@@ -1,8 +1,11 @@
-//! Transactions that their coordinator has confirmed, and that the log of a partition does not show yet.
+//! A cache of the transactions that the coordinator has verified, but that are not in the
+//! partition's log yet.
 //!
-//! A producer sends on while the first batch of its transaction is on the way into the log. The batches behind it get
-//! the same confirmation, so that the coordinator is asked once. Only the leader uses this, and nothing depends on it:
-//! a lost entry costs another question, and a batch with an outdated one is refused by the state machine.
+//! A producer keeps sending while the first batch of its transaction is being replicated. The
+//! following batches reuse that batch's confirmation, so the coordinator is queried only once.
+//!
+//! Only the leader uses the cache, and correctness does not depend on it. A missing entry costs
+//! another verification, and the state machine rejects a batch with a stale confirmation.
 
 use std::collections::HashMap;
 use std::sync::Mutex;

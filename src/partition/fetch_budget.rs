@@ -1,4 +1,5 @@
-//! Bounds the bytes of records in all responses of the broker, from when they are read until they are sent.
+//! Bounds the total record bytes in the broker's responses, from when they are read until they are
+//! sent.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Fetch sessions (KIP-227): a client names all partitions in its first fetch, and only changes after that.
+//! Incremental fetch sessions (KIP-227): a client lists all partitions in its first fetch, and only
+//! the changes in later ones.
 //!
-//! Owned by [`super::Partitions`]. Sessions and their partitions are bounded; a client that gets no
-//! session names all partitions in each fetch.
+//! Owned by [`super::Partitions`]. The numbers of sessions and of their partitions are bounded. A
+//! client that gets no session lists all partitions in every fetch.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};

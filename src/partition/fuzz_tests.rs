@@ -1,4 +1,5 @@
-//! The state machine accepts or refuses any bytes in a checkpoint or an entry, and never panics.
+//! Fuzz tests: the state machine accepts or rejects arbitrary bytes in a checkpoint or an entry,
+//! and never panics.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! A record batch on its way into a partition: found its place, validated, compressed as the topic asks, queued, answered.
+//! The stages of a produced batch: partition lookup, validation, recompression with the topic's
+//! codec, queueing and the result.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which records a reader gets.
+//! The isolation level of a reader: `read_uncommitted` or `read_committed`.
 
 /// Kafka's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! The state machine of a partition: assigns offsets to batches.
 //!
-//! Pure and deterministic: its state follows from the entries alone, and time is their stamp. A
-//! refused or duplicate batch gets no offset; its bytes stay in the log and are never served.
-//! Records are not copied: the Raft log is the data.
+//! Pure and deterministic: the state depends only on the entries, and their timestamps are its only
+//! clock. A rejected or duplicate batch gets no offset; its bytes remain in the log and are never
+//! served. Records are not copied, because the Raft log is the partition's data.
 
 use std::sync::Arc;
 

@@ -1,15 +1,20 @@
-//! `min.insync.replicas` where it is more than a majority: what a majority has committed waits until so many replicas
-//! have synced it. Readers see it only then, and producers with acks=all get their answers.
+//! Enforces a `min.insync.replicas` that is greater than a majority.
 //!
-//! Elsewhere nothing waits, and an append costs a few loads of atomics for it. Where it does, a task follows what the
-//! replicas have synced, from the first append of a leader's term on until another one leads.
+//! A committed entry is held back until that many replicas have synced it. Only then does the high
+//! watermark advance and a producer with acks=all get its response. One task per partition tracks
+//! the replicas' progress, from the first append of a term until the replica stops leading. If a
+//! majority is enough, nothing waits, and the check costs an append a few atomic loads.
 //!
-//! What the last leader has withheld, the next one withholds too:
-//! - It knows of the replicas that elected it what they lacked then: entries that too many of them lacked can't have been shown.
-//! - A replica that is away may have had everything. So a leader whose records have waited for a second says in the partition's log from
-//!   which offset on they do ([`Command::Withhold`]), and shows none of them before the log says that none waits any more.
+//! A new leader must also hold back the records that its predecessor held back. It has two sources
+//! for that:
 //!
-//! All other entries may have been shown, and stay visible.
+//! - The leader knows which entries its voters lacked at the election. An entry that too many of
+//!   them lacked can't have been visible.
+//! - An unreachable replica may have had every entry. So when records have waited for 1 second, a
+//!   leader writes their first offset to the partition's log ([`Command::Withhold`]). It exposes
+//!   none of them until a later entry ends the hold.
+//!
+//! All other entries may have been visible to consumers, so they remain visible.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,9 +1,9 @@
-//! Bounds the idempotent producers that partitions remember, each and in total.
+//! Bounds the number of idempotent producers whose state is kept, per partition and in total.
 //!
-//! All replicas of a partition must forget the same producers, so its leader writes the bound into
-//! the log. One task on every broker counts the producers of the partitions that it leads. If there
-//! are too many, the partitions with most of them get a lower bound, so that all fit; they get the
-//! configured one back when half of the total is free.
+//! All replicas of a partition must evict the same producers, so the leader writes the bound to the
+//! log. One task on every broker counts the producers of the partitions that the broker leads. If
+//! the total is too high, the partitions with the most producers get a lower bound. The configured
+//! bound is restored when 50% of the total capacity is free.
 
 use std::sync::Arc;
 use std::time::Duration;

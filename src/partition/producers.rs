@@ -1,7 +1,10 @@
-//! State of a partition's idempotent producers: a repeated batch is answered with its first offset,
-//! a gap in the sequence is refused, and so is a batch that does not fit its producer's transaction.
+//! The producer state of a partition, for idempotence and transactions.
 //!
-//! Owned by the partition's state machine, and deterministic: time is the stamp of the entry being applied.
+//! A duplicate batch is acknowledged with its original offset. A batch is rejected if it leaves a
+//! gap in the sequence numbers or conflicts with its producer's transaction state.
+//!
+//! Owned by the partition's state machine. Deterministic: the only clock is the timestamp of the
+//! entry being applied.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Which clients fetch from a partition that this broker leads, and when each did so last.
+//! Tracks the clients that fetch from a partition that this broker leads, with the time of each
+//! client's last fetch.
 
 use std::net::IpAddr;
 use std::sync::Mutex;

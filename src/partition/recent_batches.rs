@@ -1,4 +1,4 @@
-//! The newest batches of an idempotent producer, by which a repeated one is recognised.
+//! The most recent batches of an idempotent producer, for detecting duplicates.
 
 use drave_protocol::batches::Batch;
 use serde::de::Error;

@@ -1,4 +1,4 @@
-//! Why a batch was not appended, with Kafka's error codes.
+//! The reasons for rejecting a batch, with Kafka's error codes.
 
 use drave_protocol::record_batch::{BatchError, RecordError};
 use kafka_protocol::ResponseError;

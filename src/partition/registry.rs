@@ -1,7 +1,8 @@
-//! The registry: topics by name and by id, for requests, without waiting.
+//! The topic registry: non-blocking lookup by name and by id, for request handlers.
 //!
-//! Immutable, except that a replica appears in its partition's slot when it is open. The manager builds
-//! a new one when the metadata changes; unchanged topics are shared with the old one and not looked at.
+//! A registry is immutable, except that a partition's slot is filled when its replica opens. The
+//! manager builds a new registry when the metadata changes. Unchanged topics are shared with the
+//! old registry without being visited.
 
 use std::collections::HashMap;
 use std::sync::Arc;

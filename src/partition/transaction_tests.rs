@@ -1,4 +1,5 @@
-//! Tests of transactions in a partition: which batches belong to one, and what readers of committed records get.
+//! Tests of transactions in a partition: which batches belong to a transaction, and what
+//! `read_committed` consumers receive.
 
 use std::collections::{BTreeMap, HashSet};
 

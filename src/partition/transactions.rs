@@ -1,12 +1,17 @@
-//! Transactions in one partition, as its state machine knows them: which are open, and where the last ones ended.
+//! The transaction state of one partition: the open transactions and each producer's last marker.
+//! Part of the partition's state machine.
 //!
-//! Invariant: a transaction begins only if its marker is still to come. A late batch would otherwise begin one that
-//! nobody ends, and hold back read_committed readers for good. So a batch that begins a transaction carries a
-//! *confirmation*: the high watermark that the leader saw before the coordinator confirmed that the partition
-//! belongs to the producer's open transaction. If the producer's last marker is at that offset or after it, this may
-//! have been the end of the same transaction, and the batch is refused.
+//! Invariant: a transaction begins in the partition only if its marker is still to come. Otherwise
+//! a delayed batch could begin a hanging transaction, which would block `read_committed` consumers
+//! permanently.
 //!
-//! The confirmation is in the header's base offset, which has no meaning until the batch is sent.
+//! The first batch of a transaction therefore carries a *confirmation*: the leader's high watermark
+//! from before the coordinator verified that the partition is part of the producer's open
+//! transaction. If the producer's last marker is at or after that offset, the marker may have ended
+//! the same transaction, and the batch is rejected.
+//!
+//! The confirmation is stored in the base offset of the batch header, which is unused until the
+//! batch is served.
 
 use std::collections::{BTreeMap, BTreeSet};
 

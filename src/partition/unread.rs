@@ -1,4 +1,5 @@
-//! What a reader at some offset has not read of a partition: how many records, and since when.
+//! Computes the lag at a given offset of a partition: the number of unread records, and the age of
+//! the oldest one.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;

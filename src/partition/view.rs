@@ -1,6 +1,7 @@
-//! State of a partition that its state machine publishes to readers.
+//! The state that a partition's state machine publishes to readers.
 //!
-//! The state machine is the only writer. It locks once per entry, readers for a look-up: nobody waits for long.
+//! The state machine is the only writer. It takes the lock once per entry and a reader takes it for
+//! one lookup, so waits are short.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -1,4 +1,4 @@
-//! The fetches that wait at one partition.
+//! The delayed fetches that wait on one partition.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

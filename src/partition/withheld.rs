@@ -1,8 +1,9 @@
-//! Committed entries that readers don't see yet, because fewer replicas have synced them than
-//! [`super::min_insync`] waits for.
+//! Tracks committed entries that are still above the high watermark, because fewer replicas have
+//! synced them than [`super::min_insync`] requires.
 //!
-//! Off unless that module turns it on for the term in which this replica leads. Entries of other terms are withheld only
-//! if it finds that no earlier leader can have shown them: high watermarks don't go back.
+//! Tracking is off unless that module enables it for a term that this replica leads. An entry of an
+//! earlier term is held back only if no earlier leader can have exposed it, because the high
+//! watermark must never decrease.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Runs work on a thread that gives way to all others, so that clients don't wait for it.
+//! Runs compaction work on a low-priority thread, so that it does not delay clients.
 
 use std::panic::resume_unwind;
 

@@ -1,7 +1,9 @@
-//! [`Cleaner`]: decides what is left of each batch of a log. Pure.
+//! [`Cleaner`]: decides which records of each batch survive compaction. Pure.
 //!
-//! As Kafka's cleaner: a record stays if no newer one has its key. A tombstone, a record without a value, goes after its
-//! delete horizon, so that readers have time to see it. So does a marker, once all batches of its transaction are gone.
+//! The rules are those of Kafka's log cleaner. A record is retained unless a newer record has the
+//! same key. A tombstone (a record with a null value) is removed after its delete horizon, which
+//! gives consumers time to read it. The same applies to a transaction marker once all batches of
+//! its transaction are removed.
 
 use std::collections::HashSet;
 use std::io;

@@ -1,8 +1,9 @@
-//! Checks that a copied prefix has the batches that its description claims.
+//! Verifies that a prefix copied from another replica contains the batches that its description
+//! claims.
 //!
-//! The digest covers everything that the round left, so it verifies a prefix that was never
-//! trimmed. A trimmed prefix is verified from the sender's log start offset on, by the byte counts
-//! of its points.
+//! The digest covers the whole output of the compaction round, so it verifies a prefix that was
+//! never trimmed. A trimmed prefix is verified from the sender's log start offset on, by the byte
+//! counts of its index points.
 
 use std::ops::ControlFlow;
 

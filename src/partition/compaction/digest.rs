@@ -1,7 +1,8 @@
-//! [`Digest`] of a compacted log, by which replicas find out whether they have the same records.
+//! The [`Digest`] of a compacted log, which replicas compare to check that they retained the same
+//! records.
 //!
-//! It covers which records there are, not their bytes: records with the same offset are the same. So replicas agree even
-//! if they run versions of drave that compress differently.
+//! The digest covers the identity of the records, not their bytes: records with the same offset are
+//! equal. Replicas therefore agree even if they run versions of drave that compress differently.
 
 use std::hash::Hasher;
 

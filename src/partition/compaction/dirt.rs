@@ -1,7 +1,9 @@
-//! [`Dirt`]: how much of a log waits to be cleaned, and whether that is enough for a round.
+//! [`Dirt`]: measures the dirty (uncompacted) part of a log, and decides whether a compaction round
+//! is due.
 //!
-//! Kafka never cleans the active segment: new records wait until it is full or old enough. There are no segments here, but
-//! new records wait as if there were, and never for as long as Kafka's defaults say.
+//! Kafka never compacts the active segment, so new records wait until the segment rolls by size or
+//! age. drave's partitions have no segments, but emulate that wait with `segment.bytes` and
+//! `segment.ms`. The two are capped at 16 MiB and 10 minutes, far below Kafka's defaults.
 
 use crate::limits::DIRTY_BYTES_ENOUGH;
 use crate::metadata::state::topic_configs::Compaction;

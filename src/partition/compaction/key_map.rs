@@ -1,8 +1,8 @@
-//! [`KeyMap`]: the newest offset of each key in the part of a log that is cleaned for the first time.
+//! [`KeyMap`]: the latest offset of each key in the dirty part of a log.
 //!
-//! Keys are known by a hash of 128 bits, SipHash-2-4 under a secret key. Nobody without the secret can find two keys
-//! with the same hash, of which one would delete the other. The secret may differ between replicas: they agree as long
-//! as no two keys collide.
+//! A key is represented by its 128-bit SipHash-2-4 under a secret key. Without the secret, a client
+//! can't construct a collision that would make one key delete another. Replicas may use different
+//! secrets: their results agree as long as no keys collide.
 
 use drave_protocol::filter;
 use siphasher::sip128::{Hash128, Hasher128, SipHasher24};

@@ -1,4 +1,5 @@
-//! Looks at a partition's log as its leader, and decides on the next round, by the same configs as Kafka.
+//! Decides on a partition's leader whether to start a compaction round, using the same configs as
+//! Kafka.
 
 use super::dirt::Dirt;
 use super::round::Order;

@@ -1,4 +1,5 @@
-//! [`Pace`]: how fast the rounds of this broker may read and write, all together, and what they have done so far.
+//! [`Pace`]: the I/O rate limit shared by all compaction rounds on this broker, and their
+//! statistics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex};

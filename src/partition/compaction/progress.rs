@@ -1,4 +1,5 @@
-//! [`Progress`]: the compacted prefixes of one replica that its log does not serve, or not any more.
+//! [`Progress`]: the in-memory compaction state of one replica, including the prefixes that its log
+//! does not serve yet or no longer serves.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;

@@ -1,4 +1,4 @@
-//! The input of a round of cleaning.
+//! The input of a compaction round.
 
 use bytes::Bytes;
 use drave_protocol::batches::Batch;

@@ -1,8 +1,9 @@
-//! [`Rounds`]: the rounds of cleaning that the log of a partition has ordered, as its state machine knows them.
+//! [`Rounds`]: the state of compaction rounds in a partition's state machine.
 //!
-//! The leader orders a round by a command. Every replica then cleans its own log in the background. When a majority has
-//! finished with the same digest, the leader confirms the round; there is no other one before that. So a majority always
-//! has all records of a confirmed round, and may purge the entries that they came from.
+//! The leader starts a round with a command in the log. Every replica then compacts its own log in
+//! the background. When a majority has finished with the same digest, the leader confirms the
+//! round. The next round can't start before that. A majority therefore always has all records of a
+//! confirmed round, and the Raft entries that contained them can be purged.
 
 use serde::{Deserialize, Serialize};
 

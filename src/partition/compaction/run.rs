@@ -1,4 +1,5 @@
-//! Runs a round of cleaning on this replica: reads its prefix and its Raft log, and writes the next prefix.
+//! Runs a compaction round on this replica: reads the current prefix and the Raft log, and writes
+//! the next prefix.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Rounds of a replica: ordered in its log, run, and read back by offset and by time.
+//! Tests of compaction rounds on one replica, which read the result by offset and by timestamp.
 
 use std::sync::Arc;
 

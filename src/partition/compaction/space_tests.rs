@@ -1,4 +1,4 @@
-//! Rounds on a disk that is nearly full.
+//! Tests of compaction rounds on a nearly full disk.
 
 use std::sync::Arc;
 

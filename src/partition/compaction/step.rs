@@ -1,4 +1,4 @@
-//! What a replica does next for its compacted prefix. Pure.
+//! Decides a replica's next compaction step. Pure.
 
 use std::collections::BTreeMap;
 

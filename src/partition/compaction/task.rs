@@ -1,6 +1,6 @@
-//! Runs the rounds of cleaning that the logs of this broker's partitions have ordered, `log.cleaner.threads` at a time.
+//! Runs the compaction rounds of this broker's partitions, at most `log.cleaner.threads` at a time.
 //!
-//! One task checks all replicas. Whatever takes time runs in tasks of its own, at most one per replica.
+//! One task checks all replicas. Slow steps run in separate tasks, at most one per replica.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
-//! Rounds over random logs, compared with the rule that they implement: of each key, the newest committed record stays,
-//! and a tombstone only until its horizon.
+//! Tests of compaction on random logs, against its specification: the latest committed record of
+//! each key is retained, and a tombstone only until its delete horizon.
 
 use std::collections::{BTreeMap, BTreeSet};
 

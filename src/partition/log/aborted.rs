@@ -1,8 +1,10 @@
-//! Aborted transactions of a log: read_committed readers get their records too, with a list by which they leave
-//! them out.
+//! The index of a log's aborted transactions.
 //!
-//! The newest are in memory, and all in the group's key-value pairs, in the order of their markers. A committed
-//! transaction leaves no trace.
+//! A `read_committed` consumer receives aborted records too, together with a list of the aborted
+//! transactions by which it filters them out.
+//!
+//! All aborted transactions are stored in the group's key-value pairs, ordered by marker offset.
+//! The newest are also kept in memory. Committed transactions are not indexed.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! [`LogBatch`]: a batch as readers of a log meet it, wherever it is stored.
+//! [`LogBatch`]: a batch as the log's readers see it, independent of where it is stored.
 
 use bytes::Bytes;
 use drave_protocol::batches::Batch;

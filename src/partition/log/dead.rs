@@ -1,5 +1,5 @@
-//! Dead batches: those that the state machine refused or recognised as duplicates. Their bytes stay
-//! in the Raft log, but they have no offsets and are never served.
+//! Dead batches: batches that the state machine rejected or recognised as duplicates. Their bytes
+//! remain in the Raft log, but they have no offsets and are never served.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Start offsets of the leader epochs, by which clients find out where their log diverges from the leader's.
+//! The start offset of each leader epoch, which clients use to detect log truncation.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};

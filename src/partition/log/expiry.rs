@@ -1,10 +1,10 @@
 //! Finds the first batch that is not older than a time limit, for `retention.ms` and
 //! `min.compaction.lag.ms`.
 //!
-//! The time of a batch is its greatest timestamp. A batch without timestamps has the time at which
-//! its leader appended it. The index only serves to skip batches that are certainly expired; the
-//! search then reads on batch by batch. The index alone cannot decide: its points are far apart on
-//! a slow topic, it does not know batches without timestamps, and its timestamps include those of
+//! The time of a batch is its greatest timestamp, or the leader's append time if the batch has no
+//! timestamps. The search uses the index only to skip batches that are certainly expired, and then
+//! scans batch by batch. The index alone is not sufficient: its points are far apart in time on a
+//! low-volume topic, it ignores batches without timestamps, and its timestamps include those of
 //! deleted records.
 
 use std::ops::ControlFlow;

@@ -1,15 +1,16 @@
-//! The index from Kafka offsets to entries of the Raft log.
+//! The index from Kafka offsets to Raft log entries.
 //!
-//! Raft's own entries and dead batches have no offsets, so offsets and Raft indexes differ. A
-//! *position* is an entry with the offset at which it starts; a reader counts on from there over
-//! the live batches. The positions of the newest entries are all in memory. For older ones the
-//! index is sparse, like Kafka's: a *point* every [`INTERVAL_BYTES`], the newest in memory, and all
-//! in the group's key-value pairs.
+//! Raft's internal entries and dead batches have no offsets, so offsets and Raft indexes differ. A
+//! *position* is an entry together with its first offset. A reader derives later offsets by
+//! counting the live batches from a position. The positions of the newest entries are all in
+//! memory. For older entries the index is sparse, like Kafka's, with a *point* every
+//! [`INTERVAL_BYTES`]. All points are stored in the group's key-value pairs, and the newest are
+//! also in memory.
 //!
-//! [Dead batches](super::dead) are rare, and stored under the index of their entry.
+//! [Dead batches](super::dead) are rare, and are stored under the index of their entry.
 //!
-//! A reader may search the pairs before the newest are written: an earlier point serves as well,
-//! and the newest dead batches are in memory.
+//! A reader may search the key-value pairs before the newest ones are written. This is safe because
+//! an earlier point gives the same result, and the newest dead batches are in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,7 @@
-//! Layout of a partition's index in the key-value pairs of its group: points by offset and by
-//! timestamp, dead batches by entry, aborted transactions by the offset of their marker, rounds of cleaning by number,
-//! and the compacted prefix. Persisted.
+//! The persisted layout of a partition's index in the key-value pairs of its Raft group.
+//!
+//! The pairs hold index points by offset and by timestamp, dead batches by entry, aborted
+//! transactions by marker offset, compaction rounds by number, and the compacted prefixes.
 
 use bytes::Bytes;
 use drave_raft::{FormatError, codec};

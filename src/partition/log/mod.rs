@@ -1,10 +1,10 @@
-//! The log of a partition: record batches in the order of their offsets.
+//! The log of a partition: record batches in offset order.
 //!
-//! Everything above it reads, searches and deletes records by offset. Only this module knows that
-//! records are in entries of the Raft log, whose indexes differ from offsets.
+//! The layers above read, search and delete records by offset. Only this module knows that records
+//! are stored in Raft log entries, whose indexes differ from offsets.
 //!
-//! [`scan`] reads the batches: those of a cleaned log from its compacted [`prefix`], all others from the Raft log, the
-//! newest entries from memory.
+//! [`scan`] reads compacted batches from the [`prefix`] and all other batches from the Raft log,
+//! whose newest entries are in memory.
 
 mod aborted;
 pub(super) mod batch;

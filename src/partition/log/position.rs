@@ -1,4 +1,4 @@
-//! Offsets and Raft indexes, as types that can't be mixed up.
+//! Distinct types for offsets and Raft indexes.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};

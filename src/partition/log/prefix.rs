@@ -1,7 +1,8 @@
-//! The compacted prefix of a log: what a round of cleaning has left, in a run of the store.
+//! The compacted prefix of a log: the output of a compaction round, stored as a run in the store.
 //!
-//! A replica reads the records before [`Prefix::end`] from there and the others from the Raft log. Batches in a prefix
-//! have their final offsets and leader epochs in their headers, and there are holes between them.
+//! A replica reads the records before [`Prefix::end`] from the prefix, and later records from the
+//! Raft log. The batch headers in a prefix contain their final offsets and leader epochs. There can
+//! be offset gaps between the batches.
 
 use std::ops::ControlFlow;
 

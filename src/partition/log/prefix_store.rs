@@ -1,7 +1,8 @@
-//! Which compacted prefixes of a log this replica has, durably.
+//! Persists which compacted prefixes this replica has.
 //!
-//! A round of cleaning writes the *next* prefix. It becomes *the* prefix when a majority of the replicas has the same.
-//! A replica that lacks a prefix copies that of another one as its next one.
+//! A compaction round writes the *next* prefix. It becomes the *current* prefix once a majority of
+//! the replicas has an identical one. A replica that lacks a prefix copies it from another replica,
+//! as its next prefix.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! [`PrefixWriter`]: writes the batches that a round of cleaning leaves into a run of the store.
+//! [`PrefixWriter`]: writes the output of a compaction round to a run in the store.
 
 use std::io;
 use std::sync::mpsc::sync_channel;

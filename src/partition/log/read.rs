@@ -1,8 +1,9 @@
-//! Reads committed records from an offset on, ready for a Fetch response.
+//! Reads committed records from a given offset, in the form that a Fetch response needs.
 //!
-//! Batches in memory are served without waiting and without a copy: one chunk with the first 16
-//! bytes of the header, which have the offset and leader epoch, then a slice of the batch as it was
-//! received. Small batches are copied together, since a chunk costs more than the copy.
+//! Batches in memory are served without blocking or copying, as two chunks. The first is the first
+//! 16 bytes of the header, which contain the offset and the leader epoch. The second is a slice of
+//! the batch as it was received. Small batches are copied into one buffer instead, because a chunk
+//! costs more than the copy.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! Size of the retained log, and deletion of what is before its start.
+//! Measures the size of the retained log, and purges the data before the log start offset.
 
 use std::io;
 use std::ops::ControlFlow;

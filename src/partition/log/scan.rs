@@ -1,8 +1,8 @@
-//! Visits the batches of a log in the order of their offsets.
+//! Iterates over the batches of a log in offset order.
 //!
-//! [`PartitionLog::scan_from`] finds the position of an offset, [`PartitionLog::scan`] reads on
-//! from a position. Entries of the Raft log have no offsets: they are counted here in the same way
-//! as in [`super::state`]. A scan that reaches a purged entry fails; it never ends early.
+//! [`PartitionLog::scan_from`] starts at an offset, and [`PartitionLog::scan`] at a known position.
+//! Raft log entries contain no offsets, so the scan counts them in the same way as
+//! [`super::state`]. A scan that reaches a purged entry fails; it never ends early.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

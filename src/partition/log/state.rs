@@ -1,8 +1,8 @@
 //! The in-memory state of a partition's log: offsets, leader epochs and the index.
 //!
-//! Only the partition's state machine changes it, with each applied entry, and deterministically.
-//! Offsets are counted here along the entries of the Raft log; [`super::scan`] counts in the same
-//! way when it reads.
+//! Only the partition's state machine changes this state, deterministically, as it applies each
+//! entry. Offsets are assigned by counting along the Raft log entries, and [`super::scan`] must
+//! count in the same way when it reads.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Offsets in the log of a replica that need not be open, by the index of their entry: to count what one log has and
-//! another one lacks.
+//! Maps a Raft index to an offset in a stored log, without opening the replica. Recovery uses this
+//! to count the records that one log has and another lacks.
 
 use drave_protocol::batches::Batches;
 use drave_storage::SharedLog;

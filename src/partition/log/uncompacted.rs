@@ -1,4 +1,4 @@
-//! The part of a log behind its compacted prefix, for whoever decides when to clean it.
+//! Queries on the part of a log after its compacted prefix, for scheduling compaction.
 
 use drave_storage::{Entry, StorageError};
 

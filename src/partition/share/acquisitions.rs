@@ -1,10 +1,12 @@
-//! Which records of a share-partition members of the group have acquired, and until when.
+//! The acquisition locks of a share-partition: which member holds each record, and until when.
 //!
-//! A pure state machine that only the partition's leader has. It hands out what the [stored state](super::stored) does
-//! not exclude, and turns acknowledgements into changes of that state. Between an acknowledgement and its commit
-//! nobody gets the record.
+//! A pure state machine that exists only on the partition's leader. It delivers the records that
+//! are available according to the [stored state](super::stored), and turns acknowledgements into
+//! changes to that state. A record can't be acquired between its acknowledgement and the commit of
+//! that change.
 //!
-//! Invariants: a record has at most one holder; none is handed out that is settled.
+//! Invariants: at most one member holds a record. A settled (acknowledged or archived) record is
+//! never delivered.
 
 use std::sync::Arc;
 

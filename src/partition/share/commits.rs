@@ -1,7 +1,8 @@
-//! Commits what becomes of shared records: changes that are queued at the same time go into one entry.
+//! Commits share-partition state changes. Concurrently queued changes go into one Raft entry.
 //!
-//! A task exists while there is work. It repeats an entry whose outcome is unknown until there is one or the
-//! leader epoch has ended: nobody gets a record whose state is undecided.
+//! A task exists only while there is work. If the outcome of a proposal is unknown, the task
+//! retries until the outcome is known or the leader epoch ends. A record is not delivered while its
+//! state is undecided.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

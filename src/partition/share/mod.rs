@@ -1,12 +1,18 @@
-//! Share groups (KIP-932): consumers that share the records of a partition, and acknowledge each one.
+//! Share groups (KIP-932): consumers that share the records of a partition and acknowledge them
+//! individually.
 //!
-//! What has become of the records is [`stored`] by all replicas of the partition. Its leader knows besides which member
-//! has [acquired](acquisitions) which records; a new leader has everything handed out again that nobody has acknowledged.
-//! A [`Sharing`] is that for one group. It is dropped when the leader epoch ends.
+//! The delivery state of the records is [`stored`] on all replicas of the partition. Only the
+//! leader tracks which member has [acquired](acquisitions) which records, so a new leader
+//! redelivers all unacknowledged records. A [`Sharing`] holds the leader's state for one group, and
+//! is dropped when the leader epoch ends.
 //!
-//! A record that was acquired is locked for one member until that acknowledges it, goes away, or its time is up. What becomes of it is
-//! committed in the partition's log before anybody is told, and nobody gets the record until then. The start offset moves over
-//! settled records. The group's coordinator has no part in that: it asks the partitions' leaders where the group is ([`peers`]).
+//! An acquired record is locked until its member acknowledges it, the member leaves, or the lock
+//! expires. The record's new state is committed to the partition's log before the response is sent,
+//! and the record can't be acquired in the meantime. The start offset advances past settled
+//! (acknowledged or archived) records.
+//!
+//! The group coordinator is not involved in delivery. It queries the partition leaders for the
+//! group's offsets ([`peers`]).
 
 pub(crate) mod acquisitions;
 mod commits;

@@ -1,5 +1,5 @@
-//! The service by which the coordinator of a share group learns how far the group has come, and sets it: each partition
-//! knows that for itself.
+//! The inter-broker service with which a group coordinator reads and alters a share group's
+//! offsets. The offsets are stored in the partitions, not in the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Values of offsets. Neighbours with the same value are one range, so that the memory depends on how often the value
-//! changes and not on the number of records.
+//! A map from offsets to values that merges adjacent offsets with equal values into ranges. Its
+//! memory grows with the number of ranges, not with the number of records.
 
 use std::collections::BTreeMap;
 

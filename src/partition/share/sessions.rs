@@ -1,8 +1,8 @@
-//! Share sessions: a member names all of its partitions in its first ShareFetch to a broker, and only changes after
-//! that.
+//! Share sessions: a member lists all of its partitions in its first ShareFetch to a broker, and
+//! only the changes in later ones.
 //!
-//! Owned by the broker, and bounded. A session ends when its member says so, or its connection is closed: what
-//! the member has acquired is available again at once.
+//! Owned by the broker, and bounded. A session ends when the member closes it or the connection
+//! closes. The member's acquired records are then released immediately.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};

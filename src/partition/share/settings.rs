@@ -1,4 +1,4 @@
-//! What a share group's configs and the broker's settings say.
+//! The effective settings of a share group, from the group's configs and the broker's settings.
 
 use std::time::Duration;
 

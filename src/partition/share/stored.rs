@@ -1,7 +1,8 @@
-//! What all replicas of a partition know of the share groups that read it: a part of the partition's state machine.
+//! The replicated state of a partition's share groups, which is part of the partition's state
+//! machine.
 //!
-//! A record that is not mentioned was never delivered, or its holder has not acknowledged it yet: who has acquired what
-//! is known to the leader only.
+//! A record without stored state has either never been delivered or not been acknowledged yet. Only
+//! the leader tracks acquisitions.
 
 use std::collections::BTreeMap;
 

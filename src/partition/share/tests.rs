@@ -1,4 +1,5 @@
-//! A share-partition under any order of fetches, acknowledgements, timeouts, commits and changes of leaders.
+//! Tests of a share-partition under arbitrary orders of fetches, acknowledgements, timeouts,
+//! commits and leader changes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

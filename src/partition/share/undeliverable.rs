@@ -1,7 +1,9 @@
-//! Records that a share group can't process: a consumer has rejected them, or their deliveries are used up.
+//! Records that a share group can't process, because a consumer rejected them or they reached the
+//! delivery limit.
 //!
-//! If the group has a dead-letter queue (KIP-1191), they wait in the partition's state until [`crate::dead_letters`] has
-//! written them there: whoever leads the partition goes on with it. Else they are settled at once.
+//! If the group has a dead-letter queue (KIP-1191), these records remain pending in the partition's
+//! state until [`crate::dead_letters`] has written them to the queue. A new leader resumes that
+//! work. Without a queue, the records are archived immediately.
 
 use std::sync::atomic::AtomicU64;
 
