@@ -1,8 +1,8 @@
-//! HTTP listener: `/health`, for load balancers, scripts and people, `/metrics`, for Prometheus, and the console.
-//! [`access`] says who may read them.
+//! The HTTP listener: serves `/health` for load balancers, scripts and operators, `/metrics` for
+//! Prometheus, and the console. [`access`] authenticates and authorizes the requests.
 //!
-//! One task owns the tasks of all connections. A connection serves one request and is closed
-//! after [`HTTP_CONNECTION_MS_MAX`]. At the limit of connections a new one closes the oldest, so
+//! One task owns the tasks of all connections. A connection serves one request and lasts at most
+//! [`HTTP_CONNECTION_MS_MAX`]. At the connection limit, a new connection closes the oldest one, so
 //! that idle clients can't lock others out.
 
 mod access;

@@ -1,5 +1,7 @@
-//! What there is to record. Each event is one JSON object; docs/SECURING.md has its fields. None has a secret: whoever makes an
-//! event leaves out values that it does not know.
+//! Audit events. Each event is one JSON object, whose fields are listed in docs/SECURING.md.
+//!
+//! An event never contains a secret: the code that builds it omits values that it does not
+//! recognise.
 
 use std::net::IpAddr;
 

@@ -1,12 +1,15 @@
-//! Who logs in, what is denied, who changes what: the topic [`topic::AUDIT_TOPIC`], which only brokers write.
+//! The audit log: records authentications, authorization denials and changes in the topic
+//! [`topic::AUDIT_TOPIC`], which only brokers can write.
 //!
-//! - [`event`]: what there is to record, and its JSON.
-//! - [`repeats`]: sums up what happens again and again, so that a flood makes few records.
-//! - [`recorder`]: where handlers leave what happened. None of them waits, unless nothing may be changed without a record.
-//! - [`writer`]: the task that writes it to the topic.
-//! - [`topic`]: what clients may not do to the topic.
+//! - [`event`]: the events and their JSON encoding.
+//! - [`repeats`]: aggregates repeated events, so that a flood produces few records.
+//! - [`recorder`]: the queue to which handlers add events. A handler waits for the write only if
+//!   changes must be recorded before they are made.
+//! - [`writer`]: the task that writes the queued events to the topic.
+//! - [`topic`]: the restrictions on what clients can do to the topic.
 //!
-//! What is in memory has a bound. What does not fit, or can't be written, is counted, and the topic has that number.
+//! The queue is bounded. Events that don't fit or can't be written are counted, and the count is
+//! written to the topic.
 
 pub(crate) mod event;
 pub(crate) mod recorder;

@@ -1,7 +1,8 @@
-//! Where the parts of a broker leave what happened, for [`super::writer`] to write it.
+//! Queues the broker's audit events for [`super::writer`].
 //!
-//! The lock is held for a moment, and only by what is rare: logins, denials and changes. Records that find no room are counted;
-//! the first one after them says how many there were.
+//! The lock is held briefly, and only for infrequent events: authentications, denials and changes.
+//! When the queue is full, records are dropped and counted. The first record after such a gap
+//! reports the count.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

@@ -1,4 +1,7 @@
-//! Sums up what happens again and again: the first time is recorded at once, all others within [`SUM_MS`] as one number. Pure.
+//! Aggregates repeated audit events. Pure.
+//!
+//! The first occurrence is recorded immediately. Further occurrences within [`SUM_MS`] are recorded
+//! as one count.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,8 @@
-//! The topic in which the brokers record what happens. Clients read it like any other, if an ACL lets them; they can't write,
-//! empty, enlarge or delete it, and alter only how long it keeps its records.
+//! Protects the audit topic from clients.
+//!
+//! A client can read the topic like any other, subject to ACLs. A client can't produce to the
+//! topic, delete its records, add partitions or delete it. Only the retention and the lists of
+//! throttled replicas can be altered.
 
 use kafka_protocol::ResponseError;
 

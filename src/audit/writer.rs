@@ -1,7 +1,7 @@
-//! Writes what is recorded to the audit's topic, in order, through the leader of its partition. One task.
+//! The task that writes audit events to the audit topic, in order, through the partition's leader.
 //!
-//! What can't be written now is tried again until it is, while the recorder keeps the next records or counts them. A record whose
-//! answer was lost can be there twice.
+//! A write is retried until it succeeds or the topic rejects it permanently. Meanwhile the recorder
+//! queues or counts new events. A record can be duplicated if the response to its write was lost.
 
 use std::sync::Arc;
 use std::time::Duration;

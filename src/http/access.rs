@@ -1,5 +1,8 @@
-//! Who may read more than whether the broker is ready. Where clients log in, so do those who ask here, by HTTP Basic; where they
-//! need a certificate, so do they here.
+//! Authentication and authorization on the HTTP listener. Only the broker's readiness is always
+//! public.
+//!
+//! If Kafka clients authenticate with a password, HTTP clients use HTTP Basic. If Kafka clients
+//! need a certificate, HTTP clients need one too.
 
 use std::future::Future;
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Whatever somebody sends to the port for HTTP is answered, or its connection closed, without panic.
+//! Fuzz tests: arbitrary bytes on the HTTP port get a response or a closed connection, and never
+//! cause a panic.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

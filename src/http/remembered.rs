@@ -1,5 +1,7 @@
-//! Logins that were right a moment ago. A browser sends its password with each request, and to check one takes milliseconds of a
-//! processor: a console that stays open is not to cost that every second.
+//! A short-lived cache of successful HTTP authentications.
+//!
+//! A browser sends its password with every request, and verifying a password takes milliseconds of
+//! CPU time. Without the cache, an open console would incur that cost on every poll.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

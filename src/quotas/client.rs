@@ -1,4 +1,4 @@
-//! One client of a connection: which quotas it has, and what it uses of them.
+//! The quotas that apply to the client of a connection, and the client's usage of them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

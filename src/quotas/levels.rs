@@ -1,4 +1,5 @@
-//! Which quota holds for a client or an address: the one of the first level that has any, as in Kafka.
+//! Resolves the quota of a client or an IP address. As in Kafka, the most specific level that
+//! defines the quota wins.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,12 @@
-//! Quotas of clients, enforced by each broker for itself, as in Kafka.
+//! Client quotas. As in Kafka, each broker enforces them independently.
 //!
-//! `handlers::throttling` asks for the [`Client`] of each request, and has one wait that has used more than its quota.
-//! [`ClientQuotas::follow`] takes the quotas from the metadata. While there are none, a request costs the comparison of a number;
-//! else a connection keeps its client until they change. Memory is bounded: beyond [`USAGES_MAX`] names, those who have a quota
-//! only by default share it.
+//! [`ClientQuotas::follow`] loads the quotas from the metadata. `handlers::throttling` looks up the
+//! [`Client`] of each request, and throttles it if it exceeds a quota. Without any quotas, the
+//! lookup is one integer comparison. With quotas, a connection caches its client until the quotas
+//! change.
+//!
+//! Memory is bounded: once [`USAGES_MAX`] entities are tracked, further clients that fall under a
+//! default quota share that quota.
 
 mod client;
 mod levels;

@@ -1,6 +1,7 @@
-//! How much somebody has used lately, as Kafka measures it: a rate over 11 samples of one second, and a bucket of tokens.
+//! Measures quota usage as Kafka does, with a rate over 11 samples of 1 second or with a token
+//! bucket.
 //!
-//! Both are told the time.
+//! The caller passes the current time to both.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

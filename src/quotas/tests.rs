@@ -1,4 +1,4 @@
-//! Quotas of clients, without waiting: the tests say what time it is.
+//! Tests of client quotas with simulated time.
 
 use super::*;
 use crate::metadata::state::clients::{CLIENT_ID, IP, USER};

@@ -1,4 +1,5 @@
-//! Whom quotas have had wait, for `/metrics`: by user, since client ids are too many.
+//! Throttling statistics for `/metrics`. They are kept per user, because there are too many client
+//! ids.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

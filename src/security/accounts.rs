@@ -1,4 +1,5 @@
-//! Whose passwords are known: those of the users in the metadata, and that of the user `admin`, which each broker has in a file.
+//! Looks up the credentials of users. They are stored in the metadata, except for the password of
+//! `admin`, which each broker reads from a file.
 
 use std::num::NonZero;
 use std::path::Path;

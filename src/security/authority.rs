@@ -1,4 +1,4 @@
-//! A certificate authority for those who have none: `drave cert` and `drave up --secure`.
+//! A built-in certificate authority (CA), for `drave cert` and `drave up --secure`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Who may do what: the cluster's ACLs, and the super users to whom they don't apply.
+//! The authorizer: checks operations against the cluster's ACLs. Super users bypass the ACLs.
 
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;

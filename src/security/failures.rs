@@ -1,5 +1,6 @@
-//! How long the answer to a failed login waits: longer for an address that fails again and again. Nobody is locked out, since
-//! whoever knows the password is answered at once.
+//! Delays the response to a failed authentication, with exponential backoff per client address.
+//!
+//! There is no lockout: a successful authentication is never delayed.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;

@@ -1,4 +1,5 @@
-//! Whatever somebody sends who has still to prove who it is, or writes into ACLs and rules, is taken or refused without panic.
+//! Fuzz tests: arbitrary input from unauthenticated clients, in ACLs and in principal mapping rules
+//! is accepted or rejected, and never causes a panic.
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! `ssl.principal.mapping.rules`: the name that ACLs have for a client, by the subject of its certificate.
+//! `ssl.principal.mapping.rules`: maps the subject of a client certificate to a principal name.
 //!
-//! Rules are Kafka's, separated by commas: `DEFAULT` takes the subject as it is, `RULE:PATTERN/REPLACEMENT/` rewrites one that
-//! PATTERN matches as a whole, with `L` or `U` at the end to lower or upper case. Patterns are matched in linear time, so those
-//! that look around or back are refused.
+//! The rules have Kafka's syntax and are separated by commas. `DEFAULT` uses the subject unchanged.
+//! `RULE:PATTERN/REPLACEMENT/` rewrites a subject that `PATTERN` matches in full, and a trailing
+//! `L` or `U` converts the result to lower or upper case. Matching takes linear time, so patterns
+//! with lookaround or backreferences are rejected.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! Kafka's security protocols, and the listener that a client came in by.
+//! Kafka's security protocols, and the listener on which a client connected.
 
 use serde::{Deserialize, Serialize};
 

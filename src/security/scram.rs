@@ -1,7 +1,9 @@
-//! SCRAM as a server speaks it (RFC 5802, RFC 7677). Pure: who calls it knows the credentials and makes the nonce.
+//! The server side of SCRAM (RFC 5802, RFC 7677). Pure: the caller supplies the credentials and the
+//! nonce.
 //!
-//! The server has no password, only what it can compare a proof with. Somebody who is unknown gets a made-up credential, and fails at
-//! the same step and with the same work as with a wrong password.
+//! The server stores no password, only the keys that verify a proof. An unknown user gets a fake
+//! credential, so that authentication fails at the same step and after the same work as with a
+//! wrong password.
 
 use aws_lc_rs::{constant_time, digest, hmac, pbkdf2};
 use base64::Engine;

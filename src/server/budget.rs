@@ -1,6 +1,6 @@
-//! Bounds the memory that the requests and responses of all clients take together.
+//! Bounds the total memory of all client requests and responses.
 //!
-//! Shared by all connections; [`super::pool`] says how requests take their part.
+//! All connections share the budget. [`super::pool`] describes how requests are charged.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! One client's connection: requests are read ahead, responses are sent in request order.
+//! A client connection: reads requests ahead, and sends responses in request order.
 //!
-//! Owned by one task, which runs two loops side by side. One reads frames into
-//! a bounded queue; the other ([`Worker`]) starts requests, awaits them in order and writes
-//! the responses. Consecutive Produce requests are in flight together, since their appends are
-//! ordered when they start; any other request starts only when all before it are complete, as
-//! in Kafka.
+//! Owned by one task, which runs two concurrent loops. One loop reads frames into a bounded queue.
+//! The other ([`Worker`]) starts the requests, awaits them in order and writes the responses.
+//!
+//! Consecutive Produce requests are in flight together, because their appends are ordered when they
+//! start. Any other request starts only after all earlier requests have completed, as in Kafka.
 
 use std::collections::VecDeque;
 use std::fmt;

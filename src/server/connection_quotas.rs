@@ -1,7 +1,7 @@
-//! Limits the connections of each client address (`max.connections.per.ip`), and those that have still to log in.
+//! Limits the number of connections per client address (`max.connections.per.ip`), and the number
+//! of unauthenticated connections.
 //!
-//! Shared by the listener, which acquires a permit for each connection, and the
-//! connection's task, which holds it.
+//! The listener acquires a permit for each connection, and the connection's task holds it.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

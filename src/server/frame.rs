@@ -1,11 +1,14 @@
-//! Reads frames from a client's socket: four bytes of length, then a request.
+//! Reads frames from a client's socket: a 4-byte length followed by a request.
 //!
-//! Invariants: the length is checked before anything is allocated by it; a
-//! buffer grows only as bytes arrive; every byte of a frame is charged to the
-//! [`Budget`] before it is read, until the [`Frame`] is dropped, and the charge is ahead of the
-//! bytes that have arrived by at most [`FRAME_CHARGE_BYTES_MAX`]; a client that sends more slowly
-//! than its [`Pace`] is disconnected. Each frame has an allocation of its own, so a slice of it
-//! keeps no other frame in memory.
+//! Invariants:
+//!
+//! - The length is validated before it is used for an allocation.
+//! - A buffer grows only as bytes arrive.
+//! - Every byte of a frame is charged to the [`Budget`] from before it is read until the [`Frame`]
+//!   is dropped. The charge exceeds the received bytes by at most [`FRAME_CHARGE_BYTES_MAX`].
+//! - A client that sends more slowly than its [`Pace`] is disconnected.
+//! - Each frame has its own allocation, so a slice of one frame keeps no other frame in memory.
+//!
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Random and edited bytes of a client are read as frames or refused, without panic.
+//! Fuzz tests: random and mutated client bytes are read as frames or rejected, and never cause a
+//! panic.
 
 use std::time::Duration;
 

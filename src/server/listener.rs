@@ -1,6 +1,6 @@
-//! Accepts connections of Kafka clients, up to the limits, and closes them all when the broker stops.
+//! Accepts Kafka client connections up to the limits, and closes them when the broker stops.
 //!
-//! One task accepts connections on all listeners and owns their tasks: they end with it.
+//! One task accepts on all listeners. It owns the connection tasks, which stop when it stops.
 
 use std::future::poll_fn;
 use std::io;

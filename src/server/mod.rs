@@ -1,7 +1,7 @@
-//! Server for Kafka clients: a listener, and connections that read requests ahead and
-//! send responses in request order.
+//! The server for Kafka clients: listeners, and connections that pipeline requests and send
+//! responses in request order.
 //!
-//! Requests are handled behind [`Dispatch`]; nothing here knows the broker.
+//! Requests are handled through [`Dispatch`], so this module does not depend on the broker.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! How long a connection is not read, because its client has used more than its quota (KIP-219).
+//! Tracks how long a connection is muted because its client has exceeded a quota (KIP-219).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
-//! Deadlines for the bytes of a request, so that slow clients don't hold the byte budget.
+//! Read deadlines for a request, so that slow clients can't hold on to the memory budget.
 //!
-//! Owned by the task that reads the request. Two deadlines run: `bytes_min` have to arrive in
-//! every window, which soon finds a client that stopped sending; and the whole request has to
-//! arrive in a time that grows with its size.
+//! Owned by the task that reads the request. There are two deadlines. At least `bytes_min` must
+//! arrive in every window, which quickly detects a client that has stopped sending. The whole
+//! request must also arrive within a time that grows with its size.
 
 use std::time::Duration;
 

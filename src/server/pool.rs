@@ -1,7 +1,8 @@
-//! Bytes that requests take and give back.
+//! A pool of bytes that requests acquire and release.
 //!
-//! A request is charged as its bytes arrive, so several large requests can use up the pool while none of them is complete. Then one
-//! at a time may overdraw it: requests never take more than the pool and one request.
+//! A request is charged as its bytes arrive, so several large requests can exhaust the pool before
+//! any of them is complete. To avoid a deadlock, one request at a time may then overdraw the pool.
+//! Total usage never exceeds the pool size plus one request.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Responses that wait for a client's socket: chunks, written without copying.
+//! The queue of unsent responses of a connection. Their chunks are written without copying.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};

@@ -1,6 +1,8 @@
-//! No client takes more than half of the memory for requests, however many connections it has: so others are served beside it.
+//! Limits each principal to 50% of the request memory, across all of its connections, so that one
+//! client can't starve the others.
 //!
-//! Clients are told apart by who they have proven to be. Where nobody proves anything all are the same one, and share everything.
+//! If no listener authenticates clients, the limit does not apply and all clients share the whole
+//! budget.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};

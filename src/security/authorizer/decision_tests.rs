@@ -1,7 +1,9 @@
-//! Random ACLs and questions, which Kafka's own StandardAuthorizer answers too (`tests/compat/java/Decisions.java`).
+//! Compares authorization decisions on random ACLs with those of Kafka's StandardAuthorizer
+//! (`tests/compat/java/Decisions.java`).
 //!
-//! `DRAVE_ACL_SETS` is how many sets of ACLs there are, [`QUESTIONS`] about each; `DRAVE_ACL_SEED` chooses others. Names with `*` in them
-//! are left out: Kafka departs from its own rule there.
+//! `DRAVE_ACL_SETS` sets the number of ACL sets, each of which gets [`QUESTIONS`] queries.
+//! `DRAVE_ACL_SEED` sets the seed. Names that contain `*` are excluded, because Kafka deviates from
+//! its own rule for them.
 
 use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Write};

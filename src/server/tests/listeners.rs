@@ -1,4 +1,4 @@
-//! Several listeners are one server.
+//! Tests of a server with several listeners.
 
 use super::*;
 
