@@ -1,5 +1,5 @@
-//! Records that brokers write themselves, to dead-letter queues and to the audit's topic: the service by which a broker has the
-//! leader of a partition append them.
+//! The inter-broker service that appends broker-generated records through a partition's leader.
+//! Dead-letter queues and the audit log use it.
 
 use std::sync::Arc;
 use std::time::Duration;

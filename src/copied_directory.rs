@@ -1,9 +1,14 @@
-//! Recognises a data directory that was taken to another place: a copy of a cluster beside its original, or a cluster
-//! that has moved as a whole.
+//! Detects a relocated data directory: the cluster was either cloned or moved as a whole.
 //!
-//! A directory remembers where it met the other brokers last, and that counts for more than `peers`, which nobody keeps up to
-//! date. Not so when this broker itself is at another address than before, and `peers` names nobody that it knows or has named
-//! before: then whoever wrote `peers` meant it, and at the old addresses may be the original.
+//! A data directory stores the last known address of every other broker. These addresses normally
+//! take precedence over `peers`, which is often outdated. The broker discards them if both of these
+//! conditions hold:
+//!
+//! - The broker's own address has changed.
+//! - `peers` has no address that the broker knows, or that `peers` had at the last start.
+//!
+//! In that case the operator has changed `peers` deliberately, and the original cluster may still
+//! be running at the old addresses.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,12 +1,13 @@
-//! Opens the data directory, and replaces one that is damaged beyond repair or outdated.
+//! Opens the data directory, and replaces it if it is stale or corrupt beyond repair.
 //!
-//! If the other brokers have all of its data, the directory is set aside, and the broker starts
-//! with an empty one, which the others fill. Otherwise the broker stops, since what is
-//! left of the directory may be needed. (A damaged payload of an entry is repaired in place: [`drave_raft`].) Only what is proven
-//! counts as damage; an error that may pass ends the start with its reason.
+//! If the other brokers have all of its data, the directory is quarantined. The broker then starts
+//! with an empty directory and replicates the data again. Otherwise the broker exits, because the
+//! remaining data may be needed. A corrupt entry payload needs no replacement: [`drave_raft`]
+//! repairs it in place. Only proven corruption leads to a replacement; a possibly transient error
+//! fails the startup with its cause.
 //!
-//! Damage that is found while the broker runs ends the process at once, as `kill -9` would:
-//! it executes the same program again, with a description of the damage in [`DAMAGE_FOUND`].
+//! If corruption is found while the broker runs, the process stops immediately, as with `kill -9`.
+//! It re-executes its binary with a description of the corruption in [`DAMAGE_FOUND`].
 
 use std::env;
 use std::io;

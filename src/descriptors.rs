@@ -1,7 +1,8 @@
-//! Divides the process's file descriptors among client connections, peers, HTTP and the store.
+//! The file descriptor budget: divides the process's limit among client connections, peers, HTTP
+//! and the store.
 //!
-//! The store ends the process when it can't open a file. So each part gets a
-//! limit at start, and connections above it are refused.
+//! The process exits if the store can't open a file. Each component therefore gets a limit at
+//! startup, and connections above the limit are refused.
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! The broker's view of its store's space ledger ([`drave_storage::Ledger`]).
 //!
-//! Below the reserve (`disk.reserve.bytes`), producers are refused with a retriable error until a
-//! quarter more is free. Everything else continues, above all deletion. One task keeps the ledger
-//! up to date.
+//! When free space falls below the reserve (`disk.reserve.bytes`), producers get a retriable error
+//! until free space exceeds the reserve by 25%. All other operations continue, in particular
+//! deletion. One task keeps the ledger up to date.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

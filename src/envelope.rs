@@ -1,7 +1,8 @@
-//! Asks the cluster's brokers in the name of somebody whom one of them knows.
+//! Forwards a Kafka request to another broker on behalf of a principal.
 //!
-//! Kafka has such envelopes too (KIP-590), there from brokers to their controller. A request goes as a client would send it, from
-//! broker to broker, with who sends it; its handlers see that person's rights.
+//! An envelope carries the request as a client would encode it, together with the principal. The
+//! receiving broker authorizes the request as that principal. Kafka uses similar envelopes from
+//! brokers to the controller (KIP-590).
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,7 +1,8 @@
-//! How far groups are behind, for `/metrics` and the console.
+//! Computes consumer lag for `/metrics` and the console.
 //!
-//! A group's coordinator knows its offsets, and the leader of a partition how far the log goes. So the one asks the others, once for
-//! all its groups.
+//! A group's coordinator has the committed offsets, and the partition leaders have the log end
+//! offsets. The coordinator's broker therefore queries the leaders, in one batch for all of its
+//! groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

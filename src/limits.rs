@@ -1,6 +1,8 @@
-//! All fixed limits of the broker on bytes and counts, with assertions between those that depend on
-//! each other. Limits that an operator can change are settings in `config`; timeouts and intervals
-//! are where they are used.
+//! The broker's fixed limits on bytes and counts, with assertions for those that depend on each
+//! other.
+//!
+//! Limits that an operator can change are settings in `config`. Most timeouts and intervals are
+//! defined where they are used.
 
 use drave_protocol::limits::{UNPACKED_BYTES_FREE, WRITE_COPY_BYTES_MAX};
 

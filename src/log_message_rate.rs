@@ -1,4 +1,4 @@
-//! Limits log messages that clients or peers can cause at will to one per second and kind.
+//! Rate-limits log messages that clients or peers can trigger, to one per second for each kind.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,6 +1,8 @@
-//! What a broker does when the others have lost what was committed here, as after their disks were put back from
-//! copies: it keeps its data, says what it has, and ends. Its directory is refused from then on, until a person has
-//! decided which past goes on.
+//! Handles divergence: the other brokers have lost entries that were committed on this broker, for
+//! example because their disks were restored from backups.
+//!
+//! The broker keeps its data, logs what the other brokers lack, and exits. It then refuses to start
+//! on this data directory until an operator has chosen which history to keep.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
-//! How a broker shares out its memory: `memory.max.bytes` among what is cached, queued and not yet sent.
+//! The memory budget: divides `memory.max.bytes` among caches, queues and unsent responses.
 //!
-//! What a partition, a connection or an idempotent producer takes comes on top: it grows with their number, not with the load.
+//! The memory for each partition, connection and idempotent producer is not part of the budget. It
+//! grows with their number, not with the load.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Regular expressions that clients filter names with. They are matched in linear time, whatever the pattern.
+//! Regular expressions with which clients filter names. Matching takes linear time for any pattern.
 
 use regex::{Regex, RegexBuilder};
 

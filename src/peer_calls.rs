@@ -1,7 +1,8 @@
-//! Calls from one broker to another: which there are, and how they are sent.
+//! Inter-broker RPCs: the service ids, and the functions that send and serve requests.
 //!
-//! A request type says by [`PeerRequest`] which service it is for and what the response is. Whoever owns a service registers it
-//! with [`serve`]; everybody else uses [`call`], or [`tell`] where there is nothing to answer.
+//! A request type implements [`PeerRequest`] to name its service and its response type. The owner
+//! of a service registers it with [`serve`]. Callers use [`call`], or [`tell`] if they need no
+//! response.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
-//! What this broker says of itself for `drave doctor --bundle`: settings, metrics, the end of its log, its Raft groups, and what takes
-//! its processor time. Settings name files with secrets, and have none.
+//! This broker's part of `drave doctor --bundle`: its settings, metrics, recent log lines, Raft
+//! groups and CPU profile.
+//!
+//! The settings contain the paths of files with secrets, but no secrets.
 
 mod profile;
 

@@ -1,5 +1,5 @@
-//! What systemd is told of a broker: that it is alive, that it has started, and that it stops. Without `NOTIFY_SOCKET`, as in a
-//! terminal, all of it does nothing.
+//! Sends systemd the watchdog, ready and stopping notifications. Without `NOTIFY_SOCKET`, as in a
+//! terminal, the functions do nothing.
 
 use sd_notify::NotifyState;
 use tokio::task::JoinHandle;

@@ -1,4 +1,4 @@
-//! Finds the name that somebody probably meant.
+//! Suggests the closest known name for a misspelled one.
 
 /// The name that a few slips would have turned into `typed`.
 pub(crate) fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {

@@ -1,4 +1,4 @@
-//! Points in time, for people.
+//! Reads the wall clock, and formats timestamps in UTC.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

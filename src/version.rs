@@ -1,7 +1,7 @@
-//! Version of drave, and the commit that it was built from.
+//! The version of drave, and the commit that it was built from.
 //!
-//! `make` passes the commit in the environment of the build. Only `main.rs` reads it, so that a new commit
-//! links the program again and does not compile the library.
+//! `make` passes the commit in the build environment. Only `main.rs` reads it, so a new commit
+//! relinks the binary without recompiling the library.
 
 use std::sync::OnceLock;
 

@@ -1,4 +1,5 @@
-//! What groups may set as their timeouts, intervals and limits.
+//! The allowed range of each per-group timeout, interval and limit, derived from the broker's
+//! settings.
 
 use super::Config;
 

@@ -1,9 +1,9 @@
-//! Metrics of `/metrics`, in Prometheus' text formats.
+//! The metrics of `/metrics`, in the Prometheus text formats.
 //!
-//! [`series`] has the table of all metrics. Requests are counted as they complete, by
-//! [`crate::server::request_metrics`], without a lock; everything else is read from the live broker
-//! at each scrape, by [`snapshot`]. The number of series is bounded by the served APIs, the
-//! partitions with a replica here, the brokers of the cluster and the committed offsets.
+//! [`series`] has the table of all metrics. [`crate::server::request_metrics`] counts requests as
+//! they complete, without a lock. [`snapshot`] reads all other values from the live broker at each
+//! scrape. The number of series is bounded by the served APIs, the partitions with a replica on
+//! this broker, the brokers of the cluster and the committed offsets.
 
 pub(crate) mod process;
 pub(crate) mod series;

@@ -1,5 +1,5 @@
-//! Table of all metrics: name, help, labels, and where the samples come from.
-//! The table in docs/MONITORING.md is written from this one.
+//! The table of all metrics: name, help text, labels and the source of the samples. The table in
+//! docs/MONITORING.md is generated from it.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,8 @@
-//! Metrics of large clusters: one series for each topic, or for all, where there would be one for each partition.
+//! Aggregates per-partition metrics by topic or over all topics, to reduce their cardinality in
+//! large clusters.
 //!
-//! The label `partition` is `all` then, and so may be `topic`: what sums over them goes on working.
+//! An aggregated series has `all` as its `partition` label, and as its `topic` label if it covers
+//! all topics. Queries that sum over these labels therefore work unchanged.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,5 +1,7 @@
-//! Prometheus' two text formats. Samples are written alike in both; OpenMetrics leaves a counter's `_total` out of its
-//! description, and has an end.
+//! The two text formats of Prometheus: the classic format and OpenMetrics.
+//!
+//! Samples are identical in both. OpenMetrics omits `_total` from a counter's metadata lines, and
+//! ends with an EOF marker.
 
 use super::series::SERIES;
 

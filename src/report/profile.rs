@@ -1,4 +1,5 @@
-//! Which functions take this process's processor time. The kernel takes the samples: nothing interrupts a thread that may hold a lock.
+//! A sampling CPU profiler for this process. The kernel takes the samples, so the profiler never
+//! interrupts a thread that may hold a lock.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
