@@ -79,7 +79,9 @@ impl Provider {
         let claims = token.claims()?;
         let lifetime = self.expected.check(&claims, get_current_timestamp())?;
         let name = claims.get(&self.name_claim).and_then(Value::as_str);
-        let name = name.map(str::trim).filter(|name| !name.is_empty());
+        // As Java trims. Trimming Unicode spaces too would give two users one principal.
+        let name = name.map(|name| name.trim_matches(|it: char| it <= ' '));
+        let name = name.filter(|name| !name.trim().is_empty());
         let name = name.ok_or_else(|| Refused::Claim(self.name_claim.clone()))?;
         let roles = self.roles_claim.as_deref();
         let roles = roles.and_then(|path| claim(&claims, path));
@@ -103,7 +105,7 @@ fn claim<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
 fn read_roles(claim: &Value) -> Roles {
     let names: Vec<&str> = match claim {
         Value::Array(names) => names.iter().filter_map(Value::as_str).collect(),
-        Value::String(names) => names.split_whitespace().collect(),
+        Value::String(names) => names.split_ascii_whitespace().collect(),
         _ => Vec::new(),
     };
     let names = names.into_iter().filter(|name| !name.is_empty());

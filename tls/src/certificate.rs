@@ -74,12 +74,17 @@ impl Certificate {
                 extensions.unsupported = Some(oid);
             }
         }
+        // x509-parser silently drops the rest of a name at the first part that is not DER.
+        let name = DistinguishedName::parse(parsed.subject().as_raw())?;
+        if name.attribute_count() != parsed.subject().iter_attributes().count() {
+            return Err(Malformed);
+        }
         Ok(Certificate {
             der: der.to_vec().into(),
             signed,
             key: PublicKey::parse(parsed.public_key().raw)?,
             serial: der::magnitude(parsed.raw_serial()),
-            subject: DistinguishedName::parse(parsed.subject().as_raw())?,
+            subject: name,
             issuer: DistinguishedName::parse(parsed.issuer().as_raw())?,
             subject_der: parsed.subject().as_raw().to_vec(),
             issuer_der: parsed.issuer().as_raw().to_vec(),

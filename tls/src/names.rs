@@ -22,6 +22,10 @@ enum Attribute {
 pub(crate) struct DistinguishedName(Vec<Vec<(String, Attribute)>>);
 
 impl DistinguishedName {
+    pub(crate) fn attribute_count(&self) -> usize {
+        self.0.iter().map(Vec::len).sum()
+    }
+
     pub(crate) fn parse(der: &[u8]) -> Result<DistinguishedName, Malformed> {
         let mut parts = Vec::new();
         for part in Element::parse(der)?.children()? {

@@ -49,7 +49,9 @@ fn string<'a>(value: &Any<'a>) -> Option<&'a str> {
         Tag::GeneralString,
         Tag::BmpString,
     ];
-    let is_string = STRINGS.contains(&value.tag());
+    // UTF-16 without a NUL byte could be read as another client's ASCII name.
+    let is_ambiguous = value.tag() == Tag::BmpString && !value.data.contains(&0);
+    let is_string = STRINGS.contains(&value.tag()) && !is_ambiguous;
     std::str::from_utf8(value.data).ok().filter(|_| is_string)
 }
 
@@ -89,6 +91,12 @@ mod tests {
         let bytes = digits.map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
         let bytes: Vec<_> = bytes.collect();
         text(&X509Name::from_der(&bytes).unwrap().1)
+    }
+
+    #[test]
+    fn a_utf_16_name_is_not_read_as_ascii() {
+        let bytes_of_root = "300f310d300b06035504031e04726f6f74";
+        assert_eq!(name(bytes_of_root), "CN=#1e04726f6f74");
     }
 
     /// What `X500Principal.getName()` of Java 17 says.

@@ -21,7 +21,7 @@ use crate::store_error::StoreError;
 /// Certificates in a path, without the trusted CA.
 const PATH_LENGTH_MAX: usize = 10;
 /// Signatures that are verified for one chain. This bounds the search for a path.
-const SIGNATURES_MAX: usize = 100;
+const SIGNATURES_MAX: usize = 32;
 /// Java rejects handshake messages of more than 32 KiB.
 const HINTS_LENGTH_MAX: usize = 24 << 10;
 
