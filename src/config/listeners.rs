@@ -601,7 +601,7 @@ mod tests {
         let files = manual.split("```toml\n").skip(1);
         let files = files.filter_map(|rest| rest.split("```").next());
         let counts: Vec<_> = files.map(|file| listeners(file).len()).collect();
-        assert_eq!(counts, [1, 1, 1, 1, 2, 2, 1]);
+        assert_eq!(counts, [1, 1, 1, 1, 1, 2, 2]);
     }
 
     #[test]
