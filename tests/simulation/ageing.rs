@@ -128,6 +128,7 @@ impl AgeingLog {
 }
 
 /// The time of the brokers' simulated clock.
+#[expect(clippy::disallowed_methods, reason = "the simulation replaces it")]
 fn clock_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
