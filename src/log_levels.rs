@@ -18,8 +18,9 @@ const CRATES: [&str; 5] = [
     "drave_protocol",
     "drave_raft",
     "drave_storage",
-    "openraft",
+    OPENRAFT,
 ];
+const OPENRAFT: &str = "openraft";
 
 /// Puts another filter in force.
 type Reload = Box<dyn Fn(EnvFilter) + Send>;
@@ -83,7 +84,7 @@ impl Levels {
 /// at a shutdown, a topic deletion or a reassignment. The callers receive these errors.
 pub(crate) fn without_false_errors(filter: EnvFilter) -> EnvFilter {
     let modules = ["stream_append", "raft_inner"].into_iter();
-    let directives = modules.map(|module| format!("openraft::raft::{module}=off").parse());
+    let directives = modules.map(|module| format!("{OPENRAFT}::raft::{module}=off").parse());
     directives.fold(filter, |filter, directive| {
         filter.add_directive(directive.expect("a valid directive"))
     })
