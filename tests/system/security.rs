@@ -249,7 +249,8 @@ fn clients_log_in_over_tls_with_what_up_writes_for_them() {
             "-X",
             "sasl.password=wonder, land=",
         ])
-        .args(["-C", "-t", "orders"])
+        // Without `-E`, kcat exits when all its connections close, and never authenticates again.
+        .args(["-E", "-C", "-t", "orders"])
         .stdout(Stdio::null())
         .stderr(std::fs::File::create(&told).unwrap())
         .spawn()
