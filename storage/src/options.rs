@@ -81,9 +81,13 @@ pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     db.set_stats_persist_period_sec(0);
     db.set_keep_log_file_num(3);
     db.set_max_log_file_size((sizes.table_bytes / 8).max(256 << 10) as usize);
-    // The bindings have no setters for these: they keep RocksDB from freeing many blocks at once, preallocated ones included.
-    // Disks that are told of it make syncs wait.
     let is_stepped = sizes.is_stepped;
+    if is_stepped {
+        // The default starts 16 threads per column family, which costs a simulation 10% of its time.
+        db.set_max_file_opening_threads(1);
+    }
+    // The bindings have no setters for these. They keep RocksDB from freeing many blocks at once,
+    // including preallocated blocks, because a large discard stalls syncs.
     db.get_options_from_string(format!(
         "allow_fallocate=false;env=quiet-files;avoid_flush_during_shutdown={is_stepped}"
     ))
