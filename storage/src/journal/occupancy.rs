@@ -493,6 +493,32 @@ mod tests {
     }
 
     #[test]
+    fn a_full_disk_examines_a_segment_again_after_a_small_deletion() {
+        const ENTRY_BYTES: u64 = 100 + ENTRY_DISK_OVERHEAD_BYTES;
+        let victim = |occupancy: &Occupancy, pressure| {
+            occupancy.victim(2, pressure, true, |_| 200 * ENTRY_BYTES)
+        };
+        let mut occupancy = Occupancy::default();
+        let payloads: Vec<Content> = (0..200).map(payload).collect();
+        apply(&mut occupancy, 1, &payloads);
+        let stored = occupancy.unstored(1).expect("it was written");
+        occupancy.examined(1, 200 * ENTRY_BYTES);
+        assert_eq!(victim(&occupancy, Pressure::Critical), None);
+
+        // 1% of every segment of a 1 TiB disk is ten times its reserve.
+        apply(&mut occupancy, 2, &[Content::Purged(GROUP, 1)]);
+        assert!(is_live(&mut occupancy, 1, &stored));
+        assert_eq!(victim(&occupancy, Pressure::Tight), None);
+        let for_holes = Victim {
+            segment: 1,
+            may_move: false,
+        };
+        assert_eq!(victim(&occupancy, Pressure::Critical), Some(for_holes));
+        occupancy.examined(1, 198 * ENTRY_BYTES);
+        assert_eq!(victim(&occupancy, Pressure::Critical), None);
+    }
+
+    #[test]
     fn what_a_process_before_this_one_has_purged_is_asked_of_the_database() {
         let mut written = Occupancy::default();
         apply(&mut written, 1, &[payload(4), payload(5)]);
