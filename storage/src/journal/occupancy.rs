@@ -23,7 +23,7 @@ const DEAD_FRACTION_MIN: u64 = 4;
 /// … and, while the disk has space, at least one byte in this many of all segments.
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
 /// Under pressure, a segment is examined again when one more byte in this many may be dead. Under
-/// critical pressure, that is also enough to move its payloads.
+/// critical pressure, that is enough to move its payloads, and any deletion to examine it.
 const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
 
 /// Payloads of one group in one segment.
@@ -364,9 +364,14 @@ impl Occupancy {
             let bytes = bytes_of(*number);
             let dead = known.dead(bytes);
             let is_small = |part: u64| part * DEAD_FRACTION_MIN_PRESSED < bytes;
-            let may_move = pressure == Pressure::None || known.unexamined().is_some_and(is_small);
+            let is_movable = can_move && Victim::is_worth_moving(dead, bytes, pressure);
+            // On a large disk, a small part of every segment can be many times the reserve.
+            let needs_holes =
+                pressure == Pressure::Critical && !is_movable && known.unexamined() > Some(0);
+            let may_move = pressure == Pressure::None
+                || known.unexamined().is_some_and(is_small) && !needs_holes;
             let is_candidate = if may_move {
-                can_move && Victim::is_worth_moving(dead, bytes, pressure)
+                is_movable
             } else {
                 // An estimate misses truncated entries, and those that an earlier process moved.
                 !is_small(dead) || pressure == Pressure::Critical
