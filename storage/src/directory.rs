@@ -444,6 +444,23 @@ mod tests {
     }
 
     #[test]
+    fn a_restarted_peer_is_recorded_on_a_full_disk_that_has_a_ballast() {
+        let path = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::open_or_format(path.path(), 1).unwrap();
+        let ballast = directory.store_path().join("ballast");
+        fs::create_dir(directory.store_path()).unwrap();
+        fs::write(&ballast, b"").unwrap();
+        let first = Incarnations::default().with_next();
+        assert!(directory.record_peer(2, 20, &first, None).unwrap());
+        assert!(ballast.exists(), "the disk has space");
+
+        crate::files::FULL_WHILE_EXISTS.set(Some(ballast));
+        let second = first.with_next();
+        assert!(directory.record_peer(2, 20, &second, None).unwrap());
+        assert_eq!(directory.met(), [(2, 20, second.current())]);
+    }
+
+    #[test]
     fn a_directory_in_use_is_refused() {
         let path = tempfile::tempdir().unwrap();
         let _held = DataDirectory::open_or_format(path.path(), 1).unwrap();

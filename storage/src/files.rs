@@ -4,8 +4,19 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+#[cfg(test)]
+thread_local! {
+    /// Simulates a full disk: [`replace_file`] fails on this thread while this file exists.
+    pub(crate) static FULL_WHILE_EXISTS: std::cell::RefCell<Option<std::path::PathBuf>> =
+        const { std::cell::RefCell::new(None) };
+}
+
 /// Replaces a file, durably. After a crash, either the old or the new file is there, complete.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    #[cfg(test)]
+    if FULL_WHILE_EXISTS.with_borrow(|file| file.as_deref().is_some_and(Path::exists)) {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let next = path.with_extension("new");
     let mut file = fs::File::create(&next)?;
     file.write_all(bytes)?;

@@ -116,3 +116,20 @@ impl Ballast {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::simulated_device::SimulatedDevice;
+
+    #[test]
+    fn a_ballast_that_another_component_deleted_is_created_again() {
+        let device: Arc<dyn Device> = Arc::new(SimulatedDevice::new(0, 1 << 20));
+        let path = PathBuf::from("ballast");
+        let ballast = Ballast::open(device.clone(), path.clone(), 8_192, true).unwrap();
+        ballast.restore().unwrap();
+        device.remove(&path).unwrap();
+        ballast.restore().unwrap();
+        assert_eq!(device.open(&path).unwrap().size().unwrap().allocated, 8_192);
+    }
+}
