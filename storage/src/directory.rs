@@ -22,6 +22,7 @@ use crate::error::StorageError;
 use crate::files::sync_directory;
 use crate::identity::{IDENTITY, Identity, lost, refused};
 use crate::incarnations::{Incarnations, start_number};
+use crate::journal::is_out_of_space;
 use crate::layout::{STORE, is_kept, lock};
 use crate::poison::Unpoisoned;
 
@@ -292,7 +293,15 @@ impl DataDirectory {
         let outcome = change(&mut next);
         if next != before {
             let next = next.sealed();
-            next.write(&self.path)?;
+            match next.write(&self.path) {
+                // A restarted peer cannot connect until its incarnation is stored.
+                Err(StorageError::Io { source, .. })
+                    if is_out_of_space(&source) && engine::delete_ballast(&self.store_path()) =>
+                {
+                    next.write(&self.path)?;
+                }
+                written => written?,
+            }
             *self.identity() = next;
         }
         Ok(outcome)

@@ -69,6 +69,19 @@ pub(crate) fn has_watermark(path: &Path) -> io::Result<bool> {
     }
 }
 
+/// Deletes the ballast of the store in `path`, which may be open. Returns whether there was one.
+pub(crate) fn delete_ballast(path: &Path) -> bool {
+    let path = path.join(BALLAST);
+    let is_deleted = fs::remove_file(&path).is_ok();
+    if is_deleted {
+        tracing::warn!(
+            path = %path.display(),
+            "the disk is full: the ballast file is deleted so that reads and deletions continue"
+        );
+    }
+    is_deleted
+}
+
 /// A [`LogStore`] on disk.
 pub struct Engine {
     /// The logs that it hands out keep it open.

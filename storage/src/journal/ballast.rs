@@ -72,6 +72,11 @@ impl Ballast {
     /// Creates a missing ballast if the disk has ample space.
     pub(crate) fn restore(&self) -> io::Result<()> {
         let mut state = self.state.lock().unpoisoned();
+        // The data directory deletes the file if it cannot write its identity otherwise.
+        let is_missing = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+        if *state == State::Allocated && self.device.open(&self.path).is_err_and(is_missing) {
+            *state = State::Missing;
+        }
         if *state != State::Missing || self.device.space()?.free < FREE_MULTIPLE_MIN * self.bytes {
             return Ok(());
         }

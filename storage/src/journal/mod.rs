@@ -62,7 +62,7 @@ use crate::planted_bugs::SKIP_HEADER_SYNC;
 
 pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
-pub(crate) use device::{Device, FileSystem};
+pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use occupancy::{Held, Occupancy, Victim};
 pub(crate) use record::{Place, ReadRecord, Record};
 pub(crate) use replay::{Applier, Replayed, replay};
