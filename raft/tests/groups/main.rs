@@ -5,6 +5,7 @@
 
 mod cluster;
 mod corruption;
+mod purges;
 
 use std::time::Duration;
 
