@@ -188,7 +188,11 @@ impl Replica {
         let moved = inner.progress.checkpoints.advance_boundary(index);
         // openraft ignores the request while it builds the snapshot for an earlier boundary.
         let is_pending = |boundary| boundary < index && inner.log.state().first_index() <= boundary;
-        (moved || self.purge_boundary().is_some_and(is_pending)) && inner.raft.purge().await
+        let pending = self.purge_boundary().filter(|it| is_pending(*it));
+        if let Some(boundary) = pending {
+            inner.raft.resume_purge(boundary).await;
+        }
+        (moved || pending.is_some()) && inner.raft.purge().await
     }
 
     /// Whether this replica refuses its leader's entries for lack of disk space. That leader has

@@ -184,6 +184,15 @@ impl OpenraftGroup {
         self.request(self.core.trigger().snapshot()).await
     }
 
+    /// Purges up to the group's snapshot, which is at `boundary` or before it. openraft purges only
+    /// when the snapshot advances. After it has stepped down, it does not resume a purge that it
+    /// postponed as the leader.
+    pub(crate) async fn resume_purge(&self, boundary: u64) {
+        // openraft ignores an index that is scheduled, and limits a later one to the snapshot.
+        self.request(self.core.trigger().purge_log(boundary + 1))
+            .await;
+    }
+
     async fn request<E: std::fmt::Display>(
         &self,
         call: impl Future<Output = Result<(), E>>,
