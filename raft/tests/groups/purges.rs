@@ -1,6 +1,8 @@
 //! Purges that are interrupted by a leader change or a crash.
 
+use bytes::Bytes;
 use drave_raft::{Group, GroupId};
+use drave_storage::{Entry, Write};
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::cluster::{Cluster, LONG, Recorder};
@@ -53,4 +55,45 @@ async fn a_postponed_purge_is_completed_after_a_leadership_transfer() {
     }
     assert!(raft.hand_over_group(GroupId(GROUP), None, LONG).await);
     purge(&group, boundary).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_replaces_a_shorter_log_of_a_later_term_after_a_crash() {
+    let mut cluster = Cluster::start(1).await;
+    let group = cluster.open(0, GROUP, None).await;
+    let applied = write_and_checkpoint(&cluster, &group, "one").await;
+    drop(group);
+    cluster.stop_node(0).await;
+
+    // The replica had an uncommitted entry of a later term than the snapshot. It crashed after the
+    // snapshot was stored, and before the log was purged.
+    let snapshot_index = applied + 10;
+    {
+        let store = cluster.open_store(0).await;
+        let log = store.log(GroupId(GROUP)).unwrap();
+        let mut checkpoint = log.checkpoint(applied).unwrap().unwrap();
+        checkpoint.index = snapshot_index;
+        let uncommitted = Entry {
+            index: log.state().next_index(),
+            term: checkpoint.term + 1,
+            tag: 0,
+            stamp: 0,
+            checksum: 0,
+            payload: Bytes::new(),
+        };
+        log.submit(Write::Append(vec![uncommitted]), None);
+        let write = Write::Checkpoint {
+            checkpoint,
+            keep: Vec::new(),
+            keys: Vec::new(),
+        };
+        log.submit(write, None);
+        store.flush().unwrap();
+    }
+
+    cluster.restart_node(0).await;
+    let group = cluster.open(0, GROUP, None).await;
+    assert_eq!(group.log().state().first_index(), snapshot_index + 1);
+    cluster.write(GROUP, "two").await;
+    cluster.expect(0, &["one".into(), "two".into()]).await;
 }
