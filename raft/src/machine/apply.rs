@@ -157,13 +157,7 @@ impl Driver {
         if let Some(id) = &applied {
             progress.set(id);
         }
-        // A snapshot was installed, but the log before it is not purged yet: openraft does that
-        // first.
-        let last = state.last.map(|(index, term)| entry_id(term, index));
-        let purged = match &applied {
-            Some(id) if last.as_ref() < Some(id) => Some(id.index()),
-            _ => state.purged.map(|(index, _)| index),
-        };
+        let purged = state.purged.map(|(index, _)| index);
         progress.checkpoints.open(&state.checkpoints, purged);
         Ok(Driver {
             group,

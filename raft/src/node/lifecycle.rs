@@ -18,6 +18,7 @@ use crate::log::entry::membership_entry;
 use crate::log::owner::{self, StoredLog};
 use crate::log::storage::LogStorage;
 use crate::machine::apply::{CheckpointPolicy, Driver};
+use crate::machine::checkpoint;
 use crate::machine::state_machine::AnyMachine;
 use crate::node::learner_pace::Learners;
 use crate::node::state::NodeInner;
@@ -123,6 +124,15 @@ async fn open(
         }
         owner::note(&stored, spec.replica)?;
         let mut state = stored.state();
+        // A crash has interrupted the installation of a snapshot before the purge. openraft would
+        // miss the gap if the log ends with an uncommitted entry of a later term.
+        if state.checkpoints.last().copied() >= Some(state.next_index())
+            && let Some(snapshot) = checkpoint::newest(&stored, &state)?
+        {
+            let (index, term) = (snapshot.index, snapshot.term);
+            stored.submit(Write::Purge { index, term }, None);
+            state = stored.state();
+        }
         let is_new = state.last.is_none() && !founders.is_empty();
         if is_new {
             // All founders write the same first entry, so that any majority of them can elect a
