@@ -123,6 +123,11 @@ fn a_copy_resumes_only_with_the_same_prefix_and_deletes_what_it_replaces() {
         ..prefix.clone()
     };
     assert_eq!(resumed(&recompressed), None);
+    assert!(stored(&copy, 1).is_empty(), "the new copy needs that space");
+    assert_eq!(resumed(&prefix), None);
+
+    copy.log.begin_copy(&prefix).expect("begun");
+    copy.log.add_to_copy(1, stored(&source, 1)).expect("added");
     copy.log.store_next_prefix(&prefix).expect("stored");
     let newer = Prefix { round: 2, ..prefix };
     copy.log.begin_copy(&newer).expect("begun");
