@@ -117,10 +117,12 @@ impl<R: RaftLog> PartitionLog<R> {
         write_durably(self.raft.store(), Write::Keys(pairs))
     }
 
-    /// Returns the position at which an interrupted copy of `theirs` resumes. Blocks.
+    /// Returns the position at which an interrupted copy of `theirs` resumes. Deletes a partial
+    /// copy of any other prefix, whose space the new copy may need to reserve. Blocks.
     pub(crate) fn interrupted_copy(&self, theirs: &Prefix) -> Result<Option<u64>, ReadError> {
         // Equal digests are not enough: another version may have compressed the batches.
         if self.stored_prefix(keys::COPIED_PREFIX)?.as_ref() != Some(theirs) {
+            self.discard_copy()?;
             return Ok(None);
         }
         let last = (self.raft.store()).run_position(theirs.round, i64::MAX as u64)?;
