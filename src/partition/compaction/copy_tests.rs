@@ -5,10 +5,11 @@ use drave_raft::Command as _;
 use drave_storage::{RunRecord, Write};
 
 use super::copy_check::{is_only_trimmed, matches_digest};
-use super::run_tests::{PLAIN, append, clean, distinct_keys, ordered, run_round, stored};
+use super::run_tests::{PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored};
 use super::space::tests::TestSpace;
 use super::tests::First;
 use crate::partition::command::Command;
+use crate::partition::log::ReadError;
 use crate::partition::log::prefix::Prefix;
 use crate::partition::log::tests::replica::Replica;
 
@@ -132,6 +133,26 @@ fn a_copy_resumes_only_with_the_same_prefix_and_deletes_what_it_replaces() {
     let newer = Prefix { round: 2, ..prefix };
     copy.log.begin_copy(&newer).expect("begun");
     assert!(stored(&copy, 1).is_empty());
+}
+
+#[test]
+fn a_prefix_that_is_trimmed_ahead_of_the_log_start_offset_is_not_misread() {
+    let (mut replica, prefix) = cleaned();
+    let point = prefix.points[2].base_offset.0;
+    append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
+    let round = ordered(&mut replica);
+    confirm(&mut replica, 2, 7);
+    replica.log.trim_prefix(point).expect("trimmed");
+    let check = |replica: &Replica| {
+        let read = |offset| replica.log.read(Replica::range(offset, 1 << 20));
+        assert!(matches!(read(point - 1), Err(ReadError::Missing { .. })));
+        assert!(read(point).is_ok());
+        let ran = run_round(replica, &round, &TestSpace::unlimited(), &mut None);
+        assert!(matches!(ran, Err(ReadError::Missing { .. })));
+    };
+    check(&replica);
+    let replica = replica.reopened(&replica.checkpoint());
+    check(&replica);
 }
 
 #[test]
