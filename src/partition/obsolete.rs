@@ -6,11 +6,12 @@
 //!
 //! - those before the leader's log start offset, if the follower refuses entries and no round of
 //!   compaction is open;
+//! - those before its own log start offset, if it has no space for a confirmed round;
 //! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy of
 //!   that prefix fits only in their place.
 //!
-//! Both facts are committed. A read of purged entries fails until the follower has applied the
-//! deletion or copied the prefix. It copies the result of a round that needs those entries.
+//! These facts are committed. A read of purged records fails until the follower has applied the
+//! deletion or copied the prefix. It copies the result of a round that needs those records.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,18 +25,38 @@ use super::{Partition, Partitions};
 /// Requests to leaders that are in flight at the same time.
 const REQUESTS_MAX: usize = 16;
 
-/// The offset before which a replica's records are known to be obsolete.
+/// The offsets before which a replica's records are known to be obsolete.
 #[derive(Debug, Default)]
-pub(super) struct Obsolete(AtomicI64);
+pub(super) struct Obsolete {
+    /// Applies to the Raft log and to the compacted prefix.
+    deleted_end: AtomicI64,
+    /// Applies to the Raft log only.
+    compacted_end: AtomicI64,
+}
 
 impl Obsolete {
-    pub(super) fn end(&self) -> i64 {
-        self.0.load(Ordering::Relaxed)
+    pub(super) fn deleted_end(&self) -> i64 {
+        self.deleted_end.load(Ordering::Relaxed)
     }
 
-    /// Returns whether more records are obsolete than before.
-    pub(super) fn extend(&self, end: i64) -> bool {
-        self.0.fetch_max(end, Ordering::Relaxed) < end
+    pub(super) fn compacted_end(&self) -> i64 {
+        self.compacted_end.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether more records are deleted than before.
+    fn extend_deleted(&self, end: i64) -> bool {
+        self.deleted_end.fetch_max(end, Ordering::Relaxed) < end
+    }
+}
+
+/// Called when compaction lacks disk space. A confirmed round no longer needs the deleted records
+/// of this replica, which can copy the result instead.
+pub(super) fn release_deleted(replica: &Partition) {
+    // Read first: a round that is ordered after the next check starts at this offset or later.
+    let start = replica.view.log_start_offset();
+    let rounds = replica.view.read().rounds;
+    if rounds.unconfirmed().is_none() && rounds.last() > replica.log.prefix().round {
+        replica.obsolete.extend_deleted(start);
     }
 }
 
@@ -55,7 +76,7 @@ pub(super) async fn request_all(
 
 async fn request(partitions: &Partitions, replica: Arc<Partition>) -> Option<GroupId> {
     let end = deleted_end(partitions, &replica).await?;
-    let is_extended = replica.group.refuses_entries() && replica.obsolete.extend(end);
+    let is_extended = replica.group.refuses_entries() && replica.obsolete.extend_deleted(end);
     is_extended.then(|| replica.group())
 }
 
@@ -73,7 +94,7 @@ pub(super) async fn make_room_for_copy(
     if freed.await.is_ok_and(|freed| free + freed >= bytes) {
         // The last record stays, so that the log reaches the end of the copy.
         let end = replica.view.high_watermark().min(prefix_end);
-        replica.obsolete.extend(end - 1);
+        (replica.obsolete.compacted_end).fetch_max(end - 1, Ordering::Relaxed);
     }
 }
 
@@ -89,7 +110,7 @@ impl Partitions {
     /// Does what a follower does when it refuses entries. Simulated disks are never full.
     pub(crate) async fn find_obsolete(&self, replica: &Partition) {
         if let Some(end) = deleted_end(self, replica).await {
-            replica.obsolete.extend(end);
+            replica.obsolete.extend_deleted(end);
         }
     }
 }

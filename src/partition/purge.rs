@@ -32,9 +32,9 @@ const REBUILDS_MAX: usize = 4;
 /// The last purge of a replica.
 struct Purged {
     replica: Weak<Partition>,
-    /// Log start offset or end of the obsolete records, round of the compacted prefix, and whether
-    /// the purge is ahead of this replica's log start offset.
-    inputs: (i64, u64, bool),
+    /// Log start offset or end of the obsolete records, round of the compacted prefix, and the end
+    /// of the deleted records if the purge is one of obsolete records.
+    inputs: (i64, u64, Option<i64>),
     first: FirstEntry,
     slack_bytes: u64,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
@@ -71,19 +71,24 @@ impl Purger {
         if is_full && replica.group.refuses_entries() {
             self.refusing.push(Arc::clone(replica));
         }
-        let obsolete_end = replica.obsolete.end();
-        let is_early = obsolete_end > start.max(replica.log.prefix().end.base_offset.0);
+        let deleted_end = replica.obsolete.deleted_end();
+        let obsolete_end = deleted_end.max(replica.obsolete.compacted_end());
+        let is_held = replica.needs_log_before_prefix();
+        let is_early = obsolete_end > start.max(replica.log.prefix().end.base_offset.0)
+            || deleted_end > start
+            || (is_held && deleted_end == start && start > 0);
         let (start, is_needed) = if is_early {
             (obsolete_end, replica.compaction.holds_log())
         } else {
-            (start, replica.needs_log_before_prefix())
+            (start, is_held)
         };
         if is_needed {
             self.purged.remove(&group);
             return Ok(());
         }
-        let inputs = (start, replica.log.prefix().round, is_early);
-        if inputs == (0, 0, false) {
+        let deleted_end = is_early.then_some(deleted_end);
+        let inputs = (start, replica.log.prefix().round, deleted_end);
+        if inputs == (0, 0, None) {
             return Ok(());
         }
         let weak = Arc::downgrade(replica);
@@ -99,10 +104,7 @@ impl Purger {
             None => {
                 let log = Arc::clone(&replica.log);
                 let first = partitions.run_blocking(move || {
-                    // A prefix or an index with a gap would be misread instead of failing.
-                    if !is_early {
-                        log.trim_prefix(start)?;
-                    }
+                    log.trim_prefix(deleted_end.unwrap_or(start))?;
                     log.first_entry(start)
                 });
                 first.await?
@@ -115,6 +117,7 @@ impl Purger {
             _ => {
                 let log = Arc::clone(&replica.log);
                 let slack_bytes = partitions.run_blocking(move || {
+                    // An index with a gap would be misread instead of failing.
                     if is_purging && !is_early {
                         log.delete_index_before(first)?;
                     }

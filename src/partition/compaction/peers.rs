@@ -103,7 +103,10 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                 Response::Nothing
             }
         },
-        Question::StartOffset => Response::StartOffset(replica.view.log_start_offset()),
+        Question::StartOffset => {
+            let start = replica.view.log_start_offset();
+            Response::StartOffset(start.max(replica.log.prefix_start()))
+        }
         Question::ObsoleteEnd => {
             // Read first: a round that is ordered after the next check starts at this offset or later.
             let start = replica.view.log_start_offset();

@@ -126,8 +126,11 @@ impl<R: RaftLog> Job<'_, R> {
         written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))
     }
 
+    /// Also fails if the prefix lacks batches of the round, both before and after they are read.
     fn dirty(&self) -> Result<Dirty<'_, R>, ReadError> {
-        let start = self.log.position(Offset(self.round.start_offset))?;
+        let offset = Offset(self.round.start_offset);
+        self.log.check_untrimmed(self.prefix, offset)?;
+        let start = self.log.position(offset)?;
         Ok(Dirty {
             log: self.log,
             start: start.max(self.prefix.end),

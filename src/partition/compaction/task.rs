@@ -33,6 +33,7 @@ use crate::metadata::state::topic_configs::{Compaction, config_in_force};
 use crate::partition::command::Command;
 use crate::partition::log::ReadError;
 use crate::partition::log::prefix::Prefix;
+use crate::partition::obsolete::release_deleted;
 use crate::partition::{Partition, Partitions};
 use crate::planted_bugs::{end_after, last_step};
 
@@ -195,6 +196,7 @@ fn delete_former(replica: &Partition) {
 fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
     let delay = if let ReadError::NoRoom { bytes } = error {
         postpone(partitions, replica, *bytes);
+        release_deleted(replica);
         RETRY_POSTPONED
     } else {
         let (topic, partition) = (&replica.topic, replica.index);

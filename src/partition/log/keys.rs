@@ -25,6 +25,8 @@ const ROUND: &[u8] = b"c";
 
 /// Key of the compacted prefix that readers get.
 pub(super) const PREFIX: &[u8] = b"p";
+/// Key of the offset before which that prefix is trimmed.
+pub(super) const PREFIX_START: &[u8] = b"ps";
 /// Key of the compacted prefix that is to replace it.
 pub(super) const NEXT_PREFIX: &[u8] = b"q";
 /// Key of the round and digest of the last next prefix that another replica was serving.

@@ -54,6 +54,8 @@ pub(crate) struct PartitionLog<R = Replica> {
     first: ArcSwapOption<Position>,
     /// Readers keep the prefix that they have begun with, and it is deleted after that.
     prefix: ArcSwap<Prefix>,
+    /// The prefix may lack batches before this offset, which a committed deletion has passed.
+    prefix_start: AtomicI64,
     searches: expiry::Searches,
 }
 
@@ -74,6 +76,7 @@ impl<R> PartitionLog<R> {
             dead_start: AtomicU64::new(0),
             first: ArcSwapOption::empty(),
             prefix: ArcSwap::default(),
+            prefix_start: AtomicI64::new(0),
             searches: expiry::Searches::default(),
         }
     }

@@ -5,6 +5,7 @@
 //! as its next prefix.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use drave_protocol::batches::Batches;
@@ -21,6 +22,7 @@ use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
 
 const CONFIRMED_VERSION: u8 = 1;
+const START_VERSION: u8 = 1;
 
 /// Value of [`keys::CONFIRMED_PREFIX`] for a prefix.
 fn confirmation(prefix: &Prefix) -> Bytes {
@@ -38,6 +40,10 @@ impl<R: RaftLog> PartitionLog<R> {
         let prefix = self.stored_prefix(keys::PREFIX)?.unwrap_or_default();
         let mut next = self.stored_prefix(keys::NEXT_PREFIX)?;
         let copied = self.stored_prefix(keys::COPIED_PREFIX)?;
+        if let Some(stored) = self.raft.store().get(keys::PREFIX_START)? {
+            let start: i64 = codec::decode_fixed(START_VERSION, &stored)?;
+            self.prefix_start.store(start, Ordering::SeqCst);
+        }
         self.prefix.store(Arc::new(prefix));
         if let Some(complete) = &next
             && self.has_to_adopt(complete)?
@@ -188,12 +194,32 @@ impl<R: RaftLog> PartitionLog<R> {
         write_durably(store, Write::Run { run, records })
     }
 
-    /// Deletes the batches of the prefix that are before the log start offset. Blocks.
+    /// Deletes the batches of the prefix that are before a committed log start offset. This replica
+    /// may not have applied that offset yet. Blocks.
     pub(crate) fn trim_prefix(&self, start_offset: i64) -> Result<(), ReadError> {
         let (store, prefix) = (self.raft.store(), self.prefix());
         let (run, before) = (prefix.round, prefix.first_retained(start_offset));
         if run > 0 && before > 0 && store.run_position(run, before - 1)?.is_some() {
+            // Noted first, so that the gap is never taken for compacted records.
+            self.prefix_start.fetch_max(start_offset, Ordering::SeqCst);
+            let key = Bytes::from_static(keys::PREFIX_START);
+            let value = codec::encode_fixed(START_VERSION, &self.prefix_start());
+            store.submit(Write::Keys(vec![(key, Some(value))]), None);
             store.submit(Write::TrimRun { run, before }, None);
+        }
+        Ok(())
+    }
+
+    /// The offset before which the prefix is trimmed.
+    pub(crate) fn prefix_start(&self) -> i64 {
+        self.prefix_start.load(Ordering::SeqCst)
+    }
+
+    /// Fails if a trim has deleted batches of `prefix` from `offset` on. Call it after the read.
+    pub(crate) fn check_untrimmed(&self, prefix: &Prefix, offset: Offset) -> Result<(), ReadError> {
+        if prefix.covers(offset) && offset.0 < self.prefix_start() {
+            let index = prefix.end.index.0;
+            return Err(ReadError::Missing { index });
         }
         Ok(())
     }

@@ -93,6 +93,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 end: self.view.high_watermark(),
             });
         }
+        self.check_untrimmed(&prefix, offset)?;
         read.map(|()| collector.finish())
     }
 }
