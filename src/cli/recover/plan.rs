@@ -283,6 +283,48 @@ mod tests {
     }
 
     #[test]
+    fn the_preferred_history_is_kept_whichever_of_its_brokers_is_named() {
+        let restored = || copy(PARTITION, &[(1, 0), (2, 30)], 33, 33);
+        for broker in [1, 2] {
+            let copies = [restored(), restored(), copy(PARTITION, &[(1, 0)], 50, 50)];
+            assert_eq!(decide(copies, Some(broker)).leader, broker);
+        }
+    }
+
+    #[test]
+    fn the_latest_copy_of_the_longest_history_is_kept_in_any_order() {
+        let other = copy(PARTITION, &[(1, 0), (2, 30)], 50, 50);
+        // The last entries may be acknowledged although no copy has stored their commit index.
+        let same_term = [
+            copy(PARTITION, &[(1, 0)], 70, 60),
+            copy(PARTITION, &[(1, 0)], 65, 60),
+            other.clone(),
+        ];
+        let later_term = [
+            copy(PARTITION, &[(1, 0), (3, 30), (4, 60)], 62, 30),
+            copy(PARTITION, &[(1, 0), (3, 30)], 60, 60),
+            other,
+        ];
+        for mut copies in [same_term, later_term] {
+            let expected = copies[0].lineage.last();
+            // Alternating swaps visit all six orders.
+            for step in 0..6 {
+                assert_eq!(Some(decide(copies.clone(), None).last), expected, "{step}");
+                copies.swap(step % 2, step % 2 + 1);
+            }
+        }
+    }
+
+    #[test]
+    fn a_log_that_starts_after_the_end_of_the_others_is_kept() {
+        let restored = || copy(PARTITION, &[(1, 0), (2, 30)], 33, 33);
+        let mut purged = copy(PARTITION, &[(1, 100)], 200, 200);
+        let lineage = json!({ "first": 100, "end": 200, "terms": [(1, 100)] });
+        purged.lineage = serde_json::from_value(lineage).expect("a lineage");
+        assert_eq!(decide([restored(), restored(), purged], None).leader, 3);
+    }
+
+    #[test]
     fn no_copy_is_forgotten() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
