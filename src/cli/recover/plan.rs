@@ -133,23 +133,33 @@ fn check_voters(groups: &[GroupPlan], reports: &[Report], lost: &[u32]) -> anyho
 
 /// Committed entries of `copy` that `other` lacks.
 fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
+    // If the logs do not overlap, `other` lacks at least the entries after its end.
     let fork = copy.lineage.fork(&other.lineage);
-    fork.map_or(0, |fork| copy.committed_end.saturating_sub(fork))
+    (copy.committed_end).saturating_sub(fork.unwrap_or(other.lineage.end()))
 }
 
-/// The broker whose copy goes on.
+/// The broker whose copy is kept.
+///
+/// Each copy narrows the candidates to those that can replace it, unless none can. The preferred
+/// copy goes first, then the copies with the most committed entries. Raft's election rule chooses
+/// among the remaining candidates.
 fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 {
-    let reach = |copy: &ReplicaReport| copy.lineage.last().map(|(index, term)| (term, index));
-    let by_raft = copies.iter().max_by_key(|(_, copy)| reach(copy));
-    let (mut leader, mut best) = by_raft.expect("a group has a copy");
-    for (broker, copy) in copies {
-        let (more, less) = (surplus(copy, best), surplus(best, copy));
-        let is_preferred = prefer == Some(*broker) && more > 0;
-        if prefer != Some(*leader) && (more > less || is_preferred) {
-            (leader, best) = (broker, copy);
+    let reach = |id: &u32| copies[id].lineage.last().map(|(index, term)| (term, index));
+    let mut candidates: Vec<u32> = copies.keys().copied().collect();
+    let mut by_priority = candidates.clone();
+    by_priority
+        .sort_by_key(|id| Reverse((prefer == Some(*id), copies[id].committed_end, reach(id))));
+    for id in &by_priority {
+        let can_replace =
+            |other: &u32| surplus(copies[id], copies[other]) == 0 && reach(other) >= reach(id);
+        if candidates.iter().any(can_replace) {
+            candidates.retain(can_replace);
         }
     }
-    *leader
+    let latest = candidates
+        .into_iter()
+        .max_by_key(|id| (reach(id), prefer == Some(*id)));
+    latest.expect("a group has a copy")
 }
 
 fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> GroupPlan {
