@@ -334,6 +334,33 @@ mod tests {
         assert_eq!(decide([restored(), restored(), purged], None).leader, 3);
     }
 
+    /// Sets a field in the JSON of a report or a replica.
+    fn with_field<T>(object: T, name: &str, value: serde_json::Value) -> T
+    where
+        T: serde::Serialize + serde::de::DeserializeOwned,
+    {
+        let mut object = serde_json::to_value(object).expect("JSON");
+        object[name] = value;
+        serde_json::from_value(object).expect("a valid field")
+    }
+
+    #[test]
+    fn histories_that_have_used_the_same_term_are_distinguished() {
+        let restored = || copy(PARTITION, &[(1, 0), (2, 30)], 90, 90);
+        let original = copy(PARTITION, &[(1, 0), (2, 33)], 80, 80);
+        let plan = decide([restored(), restored(), original], Some(3));
+        assert_eq!(plan.forks, BTreeMap::from([(1, 30), (2, 30), (3, 80)]));
+
+        // The term starts at the same index in both histories.
+        let written_at = |stamp: i64| {
+            let commands = BTreeMap::from([(2_u64, (stamp, 7_u32))]);
+            with_field(restored(), "first_commands", json!(commands))
+        };
+        let plan = decide([written_at(6), written_at(6), written_at(5)], Some(3));
+        assert_eq!(plan.forks, BTreeMap::from([(1, 30), (2, 30), (3, 90)]));
+        assert_eq!(plan.losses[0].brokers, [1, 2]);
+    }
+
     #[test]
     fn no_copy_is_forgotten() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
