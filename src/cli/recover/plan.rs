@@ -131,10 +131,27 @@ fn check_voters(groups: &[GroupPlan], reports: &[Report], lost: &[u32]) -> anyho
     Ok(())
 }
 
+/// Index after the last entry that both copies have; `None` if their logs do not overlap.
+///
+/// A restored cluster reuses the terms that followed its backup, so equal terms at one index do not
+/// prove that the logs are equal up to it.
+fn fork_of(copy: &ReplicaReport, other: &ReplicaReport) -> Option<u64> {
+    let differs = |index: &u64| {
+        let terms = (copy.lineage.term_at(*index)).zip(other.lineage.term_at(*index));
+        terms.is_some_and(|(term, other_term)| {
+            let commands = (copy.first_commands.get(&term)).zip(other.first_commands.get(&term));
+            term != other_term || commands.is_some_and(|(one, another)| one != another)
+        })
+    };
+    let terms = copy.lineage.terms().iter().chain(other.lineage.terms());
+    let differing = terms.map(|(_, start)| *start).filter(differs);
+    differing.chain(copy.lineage.fork(&other.lineage)).min()
+}
+
 /// Committed entries of `copy` that `other` lacks.
 fn surplus(copy: &ReplicaReport, other: &ReplicaReport) -> u64 {
     // If the logs do not overlap, `other` lacks at least the entries after its end.
-    let fork = copy.lineage.fork(&other.lineage);
+    let fork = fork_of(copy, other);
     (copy.committed_end).saturating_sub(fork.unwrap_or(other.lineage.end()))
 }
 
@@ -165,7 +182,7 @@ fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 
 fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> GroupPlan {
     let best = copies[&leader];
     // Logs without a known entry in common: the older one has nothing that is still of use.
-    let fork = |copy: &ReplicaReport| copy.lineage.fork(&best.lineage).unwrap_or(0);
+    let fork = |copy: &ReplicaReport| fork_of(copy, best).unwrap_or(0);
     let mut losing: Vec<_> = (copies.iter())
         .map(|(broker, copy)| (*broker, *copy, surplus(copy, best)))
         .filter(|(_, _, entries)| *entries > 0)
@@ -235,6 +252,7 @@ mod tests {
             voters: vec![1, 2, 3],
             last_ms: 5,
             offsets: starts.map(|index| (index, index as i64 * 10)).collect(),
+            first_commands: BTreeMap::new(),
         }
     }
 

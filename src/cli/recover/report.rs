@@ -1,11 +1,12 @@
 //! `drave recover report`: describes a stopped broker's replica of each Raft group, as input for
 //! `drave recover restore`. The command changes no data.
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use anyhow::anyhow;
-use drave_raft::{GroupId, Lineage, restoration};
-use drave_storage::{DataDirectory, SharedStore};
+use drave_raft::{COMMAND_TAG_MIN, GroupId, Lineage, restoration};
+use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -18,6 +19,8 @@ use crate::partition::log::stored::offset_before;
 const FORMAT: u32 = 1;
 /// Of a log's terms, the offsets of so many are told, from the last one on back.
 const OFFSETS: usize = 16;
+/// Entries searched for a command at the start of a term.
+const FIRST_ENTRIES: usize = 16;
 
 /// What a stopped broker has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,6 +52,9 @@ pub(super) struct ReplicaReport {
     pub(super) last_ms: i64,
     /// Of a partition: the offsets at the beginnings of terms and at the end, by index.
     pub(super) offsets: Vec<(u64, i64)>,
+    /// Timestamp and checksum of the first command of each term whose start is still in the log.
+    #[serde(default)]
+    pub(super) first_commands: BTreeMap<u64, (i64, u32)>,
 }
 
 impl Report {
@@ -107,9 +113,10 @@ fn replica(
     let Some(stored) = restoration::read(store, group)? else {
         return Ok(None);
     };
+    let log = store.log(group).map_err(|error| error.to_string())?;
+    let first_commands = first_commands(&log, &stored.lineage);
     let mut offsets = Vec::new();
     if group.0 >= PARTITION_GROUP_MIN {
-        let log = store.log(group).map_err(|error| error.to_string())?;
         let starts = stored.lineage.terms().iter().rev();
         let starts = starts.map(|(_, index)| *index).take(OFFSETS);
         for index in [stored.lineage.end()].into_iter().chain(starts) {
@@ -125,7 +132,22 @@ fn replica(
         voters: stored.voters.iter().map(|voter| voter.broker).collect(),
         last_ms: stored.last_ms,
         offsets,
+        first_commands,
     }))
+}
+
+/// Reads [`ReplicaReport::first_commands`]. A term is omitted if its first entries are unreadable.
+fn first_commands(log: &SharedLog, lineage: &Lineage) -> BTreeMap<u64, (i64, u32)> {
+    let first_index = log.state().first_index();
+    let retained = lineage.terms().iter().filter(|it| it.1 >= first_index);
+    let commands = retained.filter_map(|&(term, start)| {
+        let indexes = (start..lineage.end()).take(FIRST_ENTRIES);
+        let entries = indexes.map_while(|index| log.read(index, index + 1, 1).ok()?.pop());
+        let mut of_term = entries.take_while(|entry| entry.term == term);
+        let command = of_term.find(|entry| entry.tag >= COMMAND_TAG_MIN)?;
+        Some((term, (command.stamp, command.checksum)))
+    });
+    commands.collect()
 }
 
 /// Directories of brokers with the incarnations that this one has met, or that its metadata has.
