@@ -380,6 +380,25 @@ mod tests {
     }
 
     #[test]
+    fn a_topic_is_not_restored_from_another_topic_with_the_same_group_id() {
+        let of_topic = |broker: u32, topic: u128, end: u64| {
+            let replica = copy(PARTITION, &[(1, 0)], end, end);
+            let topics = BTreeMap::from([(PARTITION, Uuid::from_u128(topic))]);
+            with_field(report(broker, replica), "topics", json!(topics))
+        };
+        let mut reports = [of_topic(1, 7, 90), of_topic(2, 7, 90), of_topic(3, 8, 20)];
+        reports[2].replicas[0] = copy(METADATA_GROUP.0, &[(1, 0), (2, 4)], 9, 9);
+        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let partition = &plan.groups[1];
+        assert_eq!(partition.leader, 3);
+        assert_eq!(partition.forks, BTreeMap::from([(1, 0), (2, 0), (3, 20)]));
+        assert_eq!(plan.unknown, [format!("group-{PARTITION}")]);
+
+        reports[2].replicas.pop();
+        assert!(choose(&reports, &Wishes::default()).is_err());
+    }
+
+    #[test]
     fn no_copy_is_forgotten() {
         let whole = || copy(PARTITION, &[(1, 0)], 9, 9);
         let two = [report(1, whole()), report(2, whole())];
