@@ -72,25 +72,40 @@ pub(super) fn choose(reports: &[Report], wishes: &Wishes) -> anyhow::Result<Plan
             of_group.insert(report.broker, replica);
         }
     }
-    let plans = copies.into_iter().map(|(group, copies)| {
-        let leader = furthest(&copies, wishes.prefer);
-        plan(group, &copies, leader)
-    });
-    let plans: Vec<GroupPlan> = plans.collect();
-    let Some(metadata) = plans.iter().find(|plan| plan.group == METADATA_GROUP.0) else {
+    let Some(metadata) = copies.get(&METADATA_GROUP.0) else {
         bail!("no report has the metadata of the cluster");
     };
-    let leads = |report: &&Report| report.broker == metadata.leader;
-    let known = reports.iter().find(leads).map(|report| &report.known[..]);
-    let known: BTreeSet<u64> = known.unwrap_or_default().iter().copied().collect();
-    let (groups, unknown): (Vec<_>, Vec<_>) = plans
-        .into_iter()
-        .partition(|plan| known.contains(&plan.group));
+    let by_broker: BTreeMap<u32, &Report> = reports.iter().map(|it| (it.broker, it)).collect();
+    let kept = by_broker[&furthest(metadata, wishes.prefer)];
+    let known: BTreeSet<u64> = kept.known.iter().copied().collect();
+    let (mut groups, mut unknown) = (Vec::new(), Vec::new());
+    for (group, copies) in copies {
+        // Diverged histories give the same group id to partitions of different topics.
+        let (own, foreign): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            copies.into_iter().partition(|(id, _)| {
+                let topics = (by_broker[id].topics.get(&group)).zip(kept.topics.get(&group));
+                topics.is_none_or(|(topic, kept_topic)| topic == kept_topic)
+            });
+        if let Some((broker, copy)) = foreign.first_key_value() {
+            ensure!(
+                !own.is_empty(),
+                "the metadata of broker {} assigns the Raft group of {} to another topic, of which \
+                 no broker has a copy: use --prefer {broker}",
+                kept.broker,
+                copy.name
+            );
+            unknown.push(copy.name.clone());
+        }
+        let mut planned = plan(group, &own, furthest(&own, wishes.prefer));
+        planned.forks.extend(foreign.into_keys().map(|id| (id, 0)));
+        if known.contains(&group) {
+            groups.push(planned);
+        } else {
+            unknown.push(planned.name);
+        }
+    }
     check_voters(&groups, reports, &wishes.without)?;
-    Ok(Plan {
-        groups,
-        unknown: unknown.into_iter().map(|plan| plan.name).collect(),
-    })
+    Ok(Plan { groups, unknown })
 }
 
 fn check(reports: &[Report]) -> anyhow::Result<()> {
@@ -264,6 +279,7 @@ mod tests {
             cluster: Some(Uuid::from_u128(9)),
             met: vec![(1, Uuid::from_u128(1), u64::from(broker) + 70)],
             known: vec![METADATA_GROUP.0, PARTITION],
+            topics: BTreeMap::new(),
             replicas: vec![copy(METADATA_GROUP.0, &[(1, 0)], 5, 5), replica],
         }
     }

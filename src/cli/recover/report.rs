@@ -33,6 +33,9 @@ pub(super) struct Report {
     pub(super) met: Vec<(u32, Uuid, u64)>,
     /// Ids of all groups that its metadata knows.
     pub(super) known: Vec<u64>,
+    /// Topic id of each partition in its metadata, by group id.
+    #[serde(default)]
+    pub(super) topics: BTreeMap<u64, Uuid>,
     /// The groups of which it has a replica.
     pub(super) replicas: Vec<ReplicaReport>,
 }
@@ -94,6 +97,10 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         let replica = replica(store, *group, name);
         replicas.extend(replica.map_err(|reason| anyhow!("{name} can't be read: {reason}"))?);
     }
+    let topics = image.topics.values().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(move |placement| (placement.group, topic.id))
+    });
     Ok(Report {
         format: FORMAT,
         broker: directory.broker_id(),
@@ -101,6 +108,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         cluster: directory.cluster_id().map(Uuid::from_u128),
         met: met(directory, &image),
         known: groups.iter().map(|(group, _)| group.0).collect(),
+        topics: topics.collect(),
         replicas,
     })
 }
