@@ -18,7 +18,7 @@ use crate::error::StorageError;
 use crate::fatal::AbortOnPanic;
 use crate::index::{TABLE_BYTES, families, property};
 use crate::keys;
-use crate::ledger::Pressure;
+use crate::ledger::{Ledger, Pressure};
 use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
 use crate::reader::io_error;
 use crate::shared::Shared;
@@ -170,12 +170,7 @@ impl Reclaimer {
         let garbage = shared.housekeeper.take_garbage();
         self.unsurveyed.add(garbage);
         self.blob_garbage.add(garbage);
-        // At least this many dead bytes, and one of them in this many that are rewritten.
-        let (bytes_min, fraction) = match pressure {
-            Pressure::None => (table / 4, 2),
-            Pressure::Tight => (table / 16, 4),
-            Pressure::Critical => (table / 64, 32),
-        };
+        let (bytes_min, _) = thresholds(table, pressure);
         let blob_bytes_min = match pressure {
             Pressure::None => BLOB_BYTES_MIN.max(4 * shared.index.table_bytes()),
             Pressure::Tight | Pressure::Critical => 1,
@@ -193,19 +188,40 @@ impl Reclaimer {
             };
             let mut gaps = gaps(db, &family, name, prefix_bytes)?;
             if !self.is_for_blobs || name != keys::LOG {
-                gaps.retain(|gap| gap.bytes > 0);
-                let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
-                // Level 0, the base level, and the tables at both ends of each gap.
-                let touched = dead + (8 + 2 * gaps.len() as u64) * table;
-                let touched = touched.min(property(db, &family, TABLE_BYTES));
-                if dead < bytes_min || dead * fraction < touched {
-                    gaps.retain(|gap| gap.bytes >= 4 * table);
-                }
+                let family_bytes = property(db, &family, TABLE_BYTES);
+                retain_worthwhile(&mut gaps, family_bytes, table, pressure, &shared.ledger);
             }
             self.plan.append(&mut gaps);
         }
         self.plan.sort_by_key(|gap| gap.bytes);
         Ok(())
+    }
+}
+
+/// The minimum of dead bytes for a compaction, and the maximum of rewritten bytes per dead byte.
+fn thresholds(table: u64, pressure: Pressure) -> (u64, u64) {
+    match pressure {
+        Pressure::None => (table / 4, 2),
+        Pressure::Tight => (table / 16, 4),
+        Pressure::Critical => (table / 64, 32),
+    }
+}
+
+/// Keeps the gaps of a column family that are worth compacting. `table` is the size of a table.
+fn retain_worthwhile(
+    gaps: &mut Vec<Gap>,
+    family_bytes: u64,
+    table: u64,
+    pressure: Pressure,
+    _ledger: &Ledger,
+) {
+    let (bytes_min, fraction) = thresholds(table, pressure);
+    gaps.retain(|gap| gap.bytes > 0);
+    let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
+    // Level 0, the base level, and the tables at both ends of each gap.
+    let touched = (dead + (8 + 2 * gaps.len() as u64) * table).min(family_bytes);
+    if dead < bytes_min || dead * fraction < touched {
+        gaps.retain(|gap| gap.bytes >= 4 * table);
     }
 }
 
@@ -247,4 +263,35 @@ fn approximate_bytes(db: &DB, family: &ColumnFamilyRef<'_>, gaps: &[Gap]) -> Vec
         .map(|gap| Range::new(&gap.from, &gap.to))
         .collect();
     db.get_approximate_sizes_cf(family, &ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk_space::DiskSpace;
+    use crate::limits::TABLE_BYTES_MAX;
+
+    /// How many of `count` gaps of 3 MiB are compacted on a 1 TiB disk, whose reserve is 1 GiB.
+    fn compacted(count: usize, free: u64) -> usize {
+        let (ledger, total) = (Ledger::new(None), 1 << 40);
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        let pressure = ledger.pressure();
+        assert_eq!(pressure, Pressure::Critical);
+        let gap = |_| Gap {
+            family: keys::LOG,
+            from: Vec::new(),
+            to: Vec::new(),
+            bytes: 3 << 20,
+        };
+        let mut gaps: Vec<Gap> = (0..count).map(gap).collect();
+        retain_worthwhile(&mut gaps, total / 2, TABLE_BYTES_MAX, pressure, &ledger);
+        gaps.len()
+    }
+
+    #[test]
+    fn a_full_disk_compacts_small_deletions_in_many_partitions() {
+        assert_eq!(compacted(1_000, 1_000 << 20), 1_000);
+        assert_eq!(compacted(1_000, 1_400 << 20), 0, "producers are served");
+        assert_eq!(compacted(10, 1_000 << 20), 0, "too little would be freed");
+    }
 }
