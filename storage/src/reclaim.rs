@@ -213,14 +213,18 @@ fn retain_worthwhile(
     family_bytes: u64,
     table: u64,
     pressure: Pressure,
-    _ledger: &Ledger,
+    ledger: &Ledger,
 ) {
     let (bytes_min, fraction) = thresholds(table, pressure);
     gaps.retain(|gap| gap.bytes > 0);
     let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
     // Level 0, the base level, and the tables at both ends of each gap.
     let touched = (dead + (8 + 2 * gaps.len() as u64) * table).min(family_bytes);
-    if dead < bytes_min || dead * fraction < touched {
+    // On a large disk, a small part of every table can be many times the reserve.
+    let is_needed = pressure == Pressure::Critical
+        && ledger.refuses_producers()
+        && dead >= ledger.default_reserve() / 4;
+    if !is_needed && (dead < bytes_min || dead * fraction < touched) {
         gaps.retain(|gap| gap.bytes >= 4 * table);
     }
 }
