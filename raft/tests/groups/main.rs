@@ -6,6 +6,7 @@
 mod cluster;
 mod corruption;
 mod purges;
+mod transfers;
 
 use std::time::Duration;
 
