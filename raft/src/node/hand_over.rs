@@ -51,7 +51,9 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
         }
         // After a time-out this replica still leads, and another one is asked.
         drop(timeout_at(deadline, leads_no_more(&group)).await);
-        actions = group.step(Event::TransferTimedOut(successor(&node, &group)));
+        // The log no longer grows, so a voter that still lags may never catch up.
+        let next = successor_within(&node, &group, 0);
+        actions = group.step(Event::TransferTimedOut(next));
     }
 }
 
@@ -80,11 +82,16 @@ pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) ->
 /// The live voter with the longest log. A voter that lacks disk space is passed over if another
 /// one has caught up.
 pub(crate) fn successor(node: &NodeInner, group: &ReplicaInner) -> Option<ReplicaId> {
+    successor_within(node, group, BALANCE_LAG_ENTRIES)
+}
+
+/// As [`successor`], where a voter has caught up if it lacks at most `lag_max` entries.
+fn successor_within(node: &NodeInner, group: &ReplicaInner, lag_max: u64) -> Option<ReplicaId> {
     let is_alive = |replica| node.is_replica_alive(replica);
     let has_space = |it: ReplicaId| is_alive(it) && !is_avoided(node, group, it.broker);
     let with_space = group.raft.successor(has_space);
     with_space
-        .filter(|it| group.raft.lag_entries(*it) <= BALANCE_LAG_ENTRIES)
+        .filter(|it| group.raft.lag_entries(*it) <= lag_max)
         .or_else(|| group.raft.successor(is_alive))
 }
 
