@@ -29,3 +29,21 @@ async fn a_voter_with_a_full_disk_takes_over_if_the_target_does_not_catch_up() {
     assert!(transferred.await);
     cluster.write(GROUP, "two").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_voter_accepts_writes_after_a_transfer_to_a_removed_voter() {
+    let cluster = Cluster::start(2).await;
+    for at in 0..2 {
+        cluster.open(at, GROUP, None).await;
+    }
+    let (leader, group) = cluster.leader(GROUP).await;
+    // The target is chosen before the change of voters, and the transfer begins after it.
+    let target = Some(cluster.replica(1 - leader));
+    let (tenure, voters) = (group.tenure().unwrap(), vec![cluster.replica(leader)]);
+    tenure.change_voters(voters, LONG).await.unwrap();
+    let raft = &cluster.nodes[leader].as_ref().unwrap().raft;
+    raft.hand_over_group(GroupId(GROUP), target, LONG).await;
+
+    cluster.write(GROUP, "one").await;
+    cluster.expect(leader, &["one".into()]).await;
+}
