@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 
 use crate::limits::HAND_BACKS_PER_ROUND_MAX;
 use crate::log::activity::Selection;
+use crate::log::entry::entry_id;
 use crate::node::disk_states::DiskState;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
@@ -48,6 +49,11 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
         if let Action::TransferTo(successor) = attempt {
             debug!(group = %group.id, to = %successor, "handing over");
             group.raft.transfer_to(successor).await;
+        } else if group.raft.is_only_voter().await {
+            // The other voters were removed after `to` was chosen, so no successor will appear.
+            let last = group.log.state().last;
+            let last = last.map(|(index, term)| entry_id(term, index));
+            group.raft.abort_transfer(to, last).await;
         }
         // After a time-out this replica still leads, and another one is asked.
         drop(timeout_at(deadline, leads_no_more(&group)).await);

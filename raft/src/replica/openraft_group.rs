@@ -6,6 +6,7 @@ use std::future::Future;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
+use openraft::raft::VoteRequest;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Raft, ReadPolicy, ServerState};
 use tracing::debug;
@@ -136,6 +137,24 @@ impl OpenraftGroup {
     pub(crate) async fn transfer_to(&self, successor: ReplicaId) {
         self.request(self.core.trigger().transfer_leader(successor))
             .await;
+    }
+
+    /// Ends the transfer of an only voter, whose log ends with `last`. openraft cannot cancel a
+    /// transfer, and a leader cannot start an election. This replica therefore steps down by voting
+    /// for `target`, which never receives that vote, and is elected again in the term after it.
+    pub(crate) async fn abort_transfer(&self, target: ReplicaId, last: Option<EntryId>) {
+        let Some(term) = self.leading_term().filter(|_| target != self.replica) else {
+            return;
+        };
+        let request = VoteRequest::<Types> {
+            vote: RaftVote::new(term + 1, target),
+            last_log_id: last,
+            leadership_transfer: true,
+        };
+        let response = self.core.vote(request).await;
+        if response.is_ok_and(|response| response.vote_granted) {
+            self.take_over().await;
+        }
     }
 
     /// Whether this replica has written nothing since it was opened, and found all up to `last` then, as a follower of
