@@ -156,6 +156,30 @@ fn a_prefix_that_is_trimmed_ahead_of_the_log_start_offset_is_not_misread() {
 }
 
 #[test]
+fn a_trim_of_the_former_prefix_does_not_apply_to_an_untrimmed_copy() {
+    let (mut source, prefix) = cleaned();
+    append(&mut source, PLAIN, &[(Some(1), Some(1))]);
+    let next = clean(&mut source);
+    let point = prefix.points[2].base_offset.0;
+    for is_copy_trimmed in [false, true] {
+        // The deletion is never applied here, as after a restore from older backups.
+        let (mut replica, _) = cleaned();
+        replica.log.trim_prefix(point).expect("trimmed");
+        append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
+        let mut records = stored(&source, next.round);
+        records.retain(|record| !is_copy_trimmed || record.position as i64 >= point);
+        replica.log.begin_copy(&next).expect("begun");
+        replica.log.add_to_copy(next.round, records).expect("added");
+        (replica.log.replace_prefix(next.clone().into())).expect("replaced");
+        let reopened = replica.reopened(&replica.checkpoint());
+        for replica in [replica, reopened] {
+            let read = replica.log.read(Replica::range(0, 1 << 20));
+            assert_eq!(read.is_err(), is_copy_trimmed);
+        }
+    }
+}
+
+#[test]
 fn a_restart_adopts_only_a_confirmed_prefix() {
     let mut replica = distinct_keys(10);
     replica.push(Command::TrimPrefix { offset: 5 }.encode());
