@@ -176,9 +176,27 @@ impl<R: RaftLog> PartitionLog<R> {
         let mut pairs: Keys = rounds.into_iter().map(|(key, _)| (key, None)).collect();
         pairs.push(pair(keys::PREFIX, Some(&next)));
         pairs.push(pair(keys::NEXT_PREFIX, None));
+        // A restore from backups can undo a deletion, so the log start offset may never reach the
+        // offset to which the former prefix was trimmed.
+        let clears_start = self.prefix_start() > 0 && !self.is_trimmed(&next)?;
+        if clears_start {
+            pairs.push((Bytes::from_static(keys::PREFIX_START), None));
+        }
         write_durably(self.raft.store(), Write::Keys(pairs))?;
+        if clears_start {
+            self.prefix_start.store(0, Ordering::SeqCst);
+        }
         self.prefix.store(next);
         Ok(())
+    }
+
+    /// Whether the store lacks the first batch of `prefix`. Blocks.
+    fn is_trimmed(&self, prefix: &Prefix) -> Result<bool, ReadError> {
+        let Some(first) = prefix.points.first() else {
+            return Ok(false);
+        };
+        let (store, position) = (self.raft.store(), first.base_offset.0 as u64);
+        Ok(store.run_position(prefix.round, position)?.is_none())
     }
 
     /// Adds the values of the present prefix to the next one: see [`crate::planted_bugs::MIX_ROUNDS`]. Blocks.
