@@ -72,12 +72,16 @@ impl Purger {
             self.refusing.push(Arc::clone(replica));
         }
         let deleted_end = replica.obsolete.deleted_end();
-        let obsolete_end = deleted_end.max(replica.obsolete.compacted_end());
+        let compacted_end = replica.obsolete.compacted_end();
         let is_held = replica.needs_log_before_prefix();
-        let is_early = obsolete_end > start.max(replica.log.prefix().end.base_offset.0)
-            || deleted_end > start
-            || (is_held && deleted_end == start && start > 0);
+        // The leader's deletion or compacted prefix has not reached this replica yet.
+        let is_deletion_ahead = deleted_end > start;
+        let is_prefix_ahead = compacted_end > start.max(replica.log.prefix().end.base_offset.0);
+        // This replica has a round to run, but no open round needs the deleted records.
+        let is_deletion_released = is_held && start > 0 && deleted_end == start;
+        let is_early = is_deletion_ahead || is_prefix_ahead || is_deletion_released;
         let (start, is_needed) = if is_early {
+            let obsolete_end = deleted_end.max(compacted_end);
             (obsolete_end, replica.compaction.holds_log())
         } else {
             (start, is_held)
