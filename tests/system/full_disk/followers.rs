@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::noise;
 use crate::cluster::filler::{Filler, Shape};
@@ -24,9 +25,17 @@ fn make_broker_1_the_leader(kafka: &Kafka) {
     });
 }
 
-/// Writes more than the disk of broker 3 can store, and lets `free` make most of it obsolete. Broker 3
-/// must then catch up, and have the same records as the others.
-fn check_full_follower_catches_up(shape: Shape, free: impl FnOnce(&Kafka)) {
+fn write_160_mib(_: &Cluster, filler: &mut Filler) {
+    filler.write(160 * MIB);
+}
+
+/// `fill` writes more than the disk of broker 3 can store, and `free` makes enough of it obsolete.
+/// Broker 3 must then catch up, and have the same records as the others.
+fn check_full_follower_catches_up(
+    shape: Shape,
+    fill: impl FnOnce(&Cluster, &mut Filler),
+    free: impl FnOnce(&Kafka),
+) {
     let flags = [
         "--replica-lag-time-max-ms=1000",
         "--log-cleaner-backoff-ms=100",
@@ -38,7 +47,7 @@ fn check_full_follower_catches_up(shape: Shape, free: impl FnOnce(&Kafka)) {
     let kafka = cluster.kafka();
     let mut filler = Filler::create(&cluster, TOPIC, shape, &[]);
     make_broker_1_the_leader(&kafka);
-    filler.write(160 * MIB);
+    fill(&cluster, &mut filler);
     let is_in_sync = || partitions(&kafka, TOPIC)[&0].isr_nodes.contains(&3.into());
     eventually("broker 3 to lag", || (!is_in_sync()).then_some(()));
     free(&kafka);
@@ -53,7 +62,7 @@ fn check_full_follower_catches_up(shape: Shape, free: impl FnOnce(&Kafka)) {
 #[test]
 fn a_full_follower_purges_deleted_records_before_the_deletion_reaches_it() {
     // The follower has about 1,200 records, so the leader sends no snapshot.
-    check_full_follower_catches_up(Shape::LARGE, |kafka| {
+    check_full_follower_catches_up(Shape::LARGE, write_160_mib, |kafka| {
         assert_eq!(kafka.delete_before(TOPIC, 1_000).0, code::NONE);
     });
 }
@@ -64,11 +73,35 @@ fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
         keys: 100,
         ..Shape::LARGE
     };
-    check_full_follower_catches_up(shape, |kafka| {
+    check_full_follower_catches_up(shape, write_160_mib, |kafka| {
         assert_eq!(
             alter(kafka, TOPIC, "cleanup.policy", "compact").0,
             code::NONE
         );
+    });
+}
+
+#[test]
+fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
+    let fill = |cluster: &Cluster, filler: &mut Filler| {
+        let kafka = cluster.kafka();
+        let set_policy = |policy: &str| {
+            assert_eq!(alter(&kafka, TOPIC, "cleanup.policy", policy).0, code::NONE);
+        };
+        // The keys are distinct, so the prefix keeps all 423 records.
+        filler.write(40 * MIB);
+        set_policy("compact");
+        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        while cluster.node(3).metric("drave_cleaner_rounds_total") < 1.0 {
+            assert!(Instant::now() < deadline, "broker 3 does not compact");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        set_policy("delete");
+        filler.write(95 * MIB);
+    };
+    // All deleted records are in the prefix, so a purge of the Raft log frees nothing.
+    check_full_follower_catches_up(Shape::LARGE, fill, |kafka| {
+        assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
     });
 }
 
