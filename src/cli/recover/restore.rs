@@ -160,3 +160,42 @@ fn prepare(
         "done: start broker {broker} when every broker has come so far"
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+    use drave_storage::{Entry, MemoryDisk, Write, memory};
+
+    use super::*;
+    use crate::metadata::state::image::PARTITION_GROUP_MIN;
+
+    const PARTITION: GroupId = GroupId(PARTITION_GROUP_MIN);
+
+    /// A store with a partition's log, whose metadata an earlier restore has emptied.
+    fn store_without_metadata() -> SharedStore {
+        let store: SharedStore = Arc::new(MemoryDisk::new(memory::Sync::Always));
+        let blank = Entry {
+            index: 0,
+            term: 1,
+            tag: 0,
+            stamp: 0,
+            checksum: 0,
+            payload: Bytes::new(),
+        };
+        let log = store.log(PARTITION).unwrap();
+        log.submit(Write::Append(vec![blank]), None);
+        store
+    }
+
+    #[test]
+    fn a_report_includes_logs_that_the_local_metadata_lacks() {
+        let path = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::open_or_format(path.path(), 1).unwrap();
+        let report = report::read(&directory, &store_without_metadata()).unwrap();
+        let groups: Vec<u64> = report.replicas.iter().map(|it| it.group).collect();
+        assert_eq!(groups, [PARTITION.0]);
+        assert!(!report.known.contains(&PARTITION.0));
+    }
+}
