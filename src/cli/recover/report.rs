@@ -92,8 +92,13 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
     let image = stored_image::read(store)
         .map_err(|reason| anyhow!("the metadata can't be read: {reason}"))?;
     let groups: Vec<(GroupId, String)> = stored_image::groups(&image).collect();
+    // An earlier run of `drave recover restore` may have emptied the metadata and kept these logs.
+    let stored = store.groups()?.into_iter();
+    let mut names: BTreeMap<GroupId, String> =
+        stored.map(|id| (id, format!("group {}", id.0))).collect();
+    names.extend(groups.iter().cloned());
     let mut replicas = Vec::new();
-    for (group, name) in &groups {
+    for (group, name) in &names {
         let replica = replica(store, *group, name);
         replicas.extend(replica.map_err(|reason| anyhow!("{name} can't be read: {reason}"))?);
     }

@@ -19,6 +19,7 @@ use super::report::{self, Report};
 use super::{BrokerArgs, confirm, open};
 use crate::cli::output::{count, print_line, table};
 use crate::cli::times;
+use crate::metadata::state::image::METADATA_GROUP;
 use crate::metadata::state::names::summarize;
 
 /// Groups with losses that are listed.
@@ -138,7 +139,11 @@ fn prepare(
     // Until the end, nobody may start on a part of it.
     directory.require_decision(INTERRUPTED)?;
     let mut adapted = Vec::new();
-    for group in &plan.groups {
+    for group in plan.groups.iter().rev() {
+        if group.group == METADATA_GROUP.0 {
+            // The metadata changes last: a repeated run needs it to recognize logs of other topics.
+            store.flush()?;
+        }
         let fork = group.forks.get(&broker).copied();
         if fork.is_none() && !group.voters.contains(&broker) {
             continue;
