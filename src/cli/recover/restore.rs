@@ -203,4 +203,14 @@ mod tests {
         assert_eq!(groups, [PARTITION.0]);
         assert!(!report.known.contains(&PARTITION.0));
     }
+
+    #[test]
+    fn a_restore_deletes_logs_that_the_kept_metadata_lacks() {
+        let path = tempfile::tempdir().unwrap();
+        let directory = DataDirectory::open_or_format(path.path(), 1).unwrap();
+        let store = store_without_metadata();
+        let reports = [report::read(&directory, &store).unwrap()];
+        prepare(&directory, &store, &Plan::default(), &reports).unwrap();
+        assert_eq!(store.log(PARTITION).unwrap().state().last, None);
+    }
 }
