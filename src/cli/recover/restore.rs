@@ -4,6 +4,7 @@
 //! The operator runs the command for every broker with the same reports. Each run therefore
 //! computes the same plan, and prepares that broker's data directory for it.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
@@ -11,7 +12,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use drave_raft::GroupId;
 use drave_raft::restoration::{self, Adapted};
-use drave_storage::{DataDirectory, SharedStore};
+use drave_storage::{DataDirectory, SharedStore, Write};
 use uuid::Uuid;
 
 use super::plan::{self, GroupPlan, Plan, Wishes};
@@ -138,6 +139,14 @@ fn prepare(
     let broker = directory.broker_id();
     // Until the end, nobody may start on a part of it.
     directory.require_decision(INTERRUPTED)?;
+    // The kept metadata may assign these group ids to new topics before this broker has started.
+    let planned: BTreeSet<u64> = plan.groups.iter().map(|group| group.group).collect();
+    let own = reports.iter().filter(|report| report.broker == broker);
+    for replica in own.flat_map(|report| &report.replicas) {
+        if !planned.contains(&replica.group) {
+            store.log(GroupId(replica.group))?.submit(Write::Drop, None);
+        }
+    }
     let mut adapted = Vec::new();
     for group in plan.groups.iter().rev() {
         if group.group == METADATA_GROUP.0 {
@@ -171,7 +180,7 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
-    use drave_storage::{Entry, MemoryDisk, Write, memory};
+    use drave_storage::{Entry, MemoryDisk, memory};
 
     use super::*;
     use crate::metadata::state::image::PARTITION_GROUP_MIN;
