@@ -15,6 +15,7 @@ use crate::groups::classic::subscription::subscribes;
 use crate::groups::command::{
     DropTopics, ExpireOffsets, ExpireUnsubscribed, GroupCommand, Unsubscribed,
 };
+use crate::groups::machine::State;
 use crate::groups::stored_group::GroupState;
 use crate::metadata::Metadata;
 use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
@@ -96,12 +97,7 @@ impl Coordinator {
         let mut term = self.serving().ok()?;
         term.classic.drop_idle();
         term.consumer.drop_idle();
-        let state = self.state();
-        let expired = state.groups.iter().filter(|(id, group)| {
-            let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
-            group.needs_expiry(now, retention_ms) && !is_live
-        });
-        let groups: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        let groups = due_groups(&self.state(), &term, now, retention_ms);
         (!groups.is_empty()).then_some(Expiry::Groups(ExpireOffsets {
             retention_ms,
             groups,
@@ -157,6 +153,15 @@ impl Coordinator {
     }
 }
 
+/// Ids of the groups for the next [`ExpireOffsets`] command.
+fn due_groups(state: &State, term: &Term, now: i64, retention_ms: i64) -> Vec<String> {
+    let expired = state.groups.iter().filter(|(id, group)| {
+        let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
+        group.needs_expiry(now, retention_ms) && !is_live
+    });
+    expired.map(|(id, _)| id.clone()).collect()
+}
+
 /// Whether a group has members, and none of them subscribes to the topic. As in Kafka, that is known
 /// of a classic group only if it is a stable group of consumers.
 fn is_unsubscribed(term: &Term, group: &str, topic: &str) -> bool {
@@ -203,6 +208,18 @@ mod tests {
         let mut term = Term::default();
         (term.classic).insert("g", ClassicGroup::restore("g", limits, &record, 0));
         term
+    }
+
+    #[test]
+    fn an_expiry_command_has_a_limited_size() {
+        let mut state = State::default();
+        for number in 0..600 {
+            let id = format!("{number}{}", "g".repeat(32_000));
+            state.groups.get_or_default(id);
+        }
+        let due = due_groups(&state, &Term::default(), 1_000, 1);
+        let bytes: usize = due.iter().map(String::len).sum();
+        assert!((15 << 20..=16 << 20).contains(&bytes), "{bytes}");
     }
 
     #[test]
