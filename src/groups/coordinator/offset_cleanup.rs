@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::Coordinator;
@@ -17,6 +17,7 @@ use crate::groups::command::{
 };
 use crate::groups::machine::State;
 use crate::groups::stored_group::GroupState;
+use crate::limits::COORDINATOR_BYTES_MAX;
 use crate::metadata::Metadata;
 use crate::metadata::broker::confirmation::{Confirmed, Decision, Premise};
 use crate::metadata::state::changes::TopicChange;
@@ -88,8 +89,11 @@ impl Coordinator {
                 GroupCommand::ExpireUnsubscribed(it),
             ),
         };
-        let outcome = self.propose(command).await;
-        info!(coordinator = %self.group.id(), count, kind, ?outcome, "deleted expired offsets");
+        let coordinator = self.group.id();
+        match self.propose(command).await {
+            Ok(_) => info!(%coordinator, count, kind, "deleted expired offsets"),
+            Err(error) => warn!(%coordinator, count, kind, %error, "can't delete expired offsets"),
+        }
     }
 
     /// Finds groups without members that have offsets older than `retention_ms`.
@@ -121,7 +125,9 @@ impl Coordinator {
                 topics,
             })
         });
-        let groups: Vec<Unsubscribed> = groups.collect();
+        let groups = one_command(groups, |it: &Unsubscribed| {
+            it.group.len() + size_of_val(it.topics.as_slice())
+        });
         (!groups.is_empty()).then_some(Expiry::Topics(ExpireUnsubscribed {
             retention_ms,
             groups,
@@ -147,8 +153,13 @@ impl Coordinator {
             let topics: Vec<_> = deleted.into_iter().collect();
             let count = topics.len();
             let drop = GroupCommand::DropTopics(DropTopics { topics });
-            let outcome = self.propose(drop).await;
-            info!(coordinator = %self.group.id(), count, ?outcome, "deleted offsets of deleted topics");
+            let coordinator = self.group.id();
+            match self.propose(drop).await {
+                Ok(_) => info!(%coordinator, count, "deleted offsets of deleted topics"),
+                Err(error) => {
+                    warn!(%coordinator, count, %error, "can't delete offsets of deleted topics");
+                }
+            }
         }
     }
 }
@@ -159,7 +170,22 @@ fn due_groups(state: &State, term: &Term, now: i64, retention_ms: i64) -> Vec<St
         let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
         group.needs_expiry(now, retention_ms) && !is_live
     });
-    expired.map(|(id, _)| id.clone()).collect()
+    one_command(expired.map(|(id, _)| id.clone()), String::len)
+}
+
+/// Takes the items for one expiry command, at least one. The next pass finds the rest.
+///
+/// A coordinator's state can be larger than the largest command that Raft accepts.
+fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize) -> Vec<T> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for item in items {
+        bytes += bytes_of(&item);
+        if bytes > COORDINATOR_BYTES_MAX / 8 && !taken.is_empty() {
+            break;
+        }
+        taken.push(item);
+    }
+    taken
 }
 
 /// Whether a group has members, and none of them subscribes to the topic. As in Kafka, that is known
