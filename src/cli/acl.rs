@@ -28,11 +28,11 @@ const MATCH: i8 = 2;
 /// Subcommands of `drave acl`.
 #[derive(Subcommand)]
 pub(super) enum AclCommand {
-    /// Let a user do something
+    /// Add ACLs that allow operations on a resource
     Allow(Rule),
-    /// Forbid a user something, whatever else is allowed
+    /// Add ACLs that deny operations on a resource; they override ACLs that allow them
     Deny(Rule),
-    /// Remove what was allowed or denied in these words
+    /// Remove the allow and deny ACLs that match the arguments exactly
     Remove(Rule),
     /// List all ACLs
     List {
@@ -41,16 +41,16 @@ pub(super) enum AclCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Say whether ACLs allow something, and which one decides
+    /// Check whether ACLs allow an operation, and show the ACL that decides
     Check {
-        /// The user, or Role:NAME
+        /// The principal: a user name or Role:NAME
         user: User,
         /// read, write, create, delete, alter, describe, …
         #[arg(value_parser = operation)]
         operation: Operation,
         /// topic:NAME, group:NAME, transactional-id:NAME, token:ID, user:NAME or cluster
         resource: Pattern,
-        /// Where the client is
+        /// IP address of the client
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
         host: IpAddr,
         #[command(flatten)]
@@ -60,17 +60,19 @@ pub(super) enum AclCommand {
     },
 }
 
-/// What ACLs are about.
+/// Arguments that specify one ACL for each operation.
 #[derive(Args)]
 pub(super) struct Rule {
-    /// The user, or Role:NAME; * for everybody
+    /// The principal: a user name, Role:NAME, or * for all users
     user: User,
-    /// read, write, create, delete, alter, describe, describe-configs, alter-configs, all, …; several with commas
+    /// Comma-separated operations: read, write, create, delete, alter, describe, describe-configs,
+    /// alter-configs, all, …
     #[arg(value_delimiter = ',', value_parser = operation)]
     operations: Vec<Operation>,
-    /// topic:NAME, group:NAME, transactional-id:NAME, token:ID, user:NAME or cluster; NAME* for all names that begin so
+    /// topic:NAME, group:NAME, transactional-id:NAME, token:ID, user:NAME or cluster; NAME* matches
+    /// all names with that prefix
     resource: Pattern,
-    /// Only from this address, or from a range as 10.0.0.0/8
+    /// Apply only to clients at this IP address, or in a CIDR range such as 10.0.0.0/8
     #[arg(long, value_name = "ADDRESS", value_parser = host)]
     host: Option<String>,
     #[command(flatten)]
@@ -79,7 +81,7 @@ pub(super) struct Rule {
     output: OutputArgs,
 }
 
-/// A principal with Kafka's type.
+/// A principal, including its type prefix (`User:` or `Role:`).
 #[derive(Clone)]
 pub(super) struct User(String);
 
@@ -94,15 +96,15 @@ impl FromStr for User {
     }
 }
 
-/// A user's principal.
+/// Parses a user name into a `User:` principal.
 pub(super) fn user(text: &str) -> Result<String, String> {
     match text.strip_prefix("User:").unwrap_or(text) {
-        "" => Err("a name is expected".to_owned()),
+        "" => Err("expected a user name".to_owned()),
         name => Ok(format!("User:{name}")),
     }
 }
 
-/// A principal as one types it.
+/// Returns the principal without its `User:` prefix.
 pub(super) fn short(principal: &str) -> String {
     principal
         .strip_prefix("User:")
@@ -114,7 +116,7 @@ fn host(text: &str) -> Result<String, String> {
     match text.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
         Err(_) if AddressRange::parse(text).is_some() => Ok(text.to_owned()),
-        Err(_) => Err("an address is expected, or a range as 10.0.0.0/8".to_owned()),
+        Err(_) => Err("expected an IP address, or a CIDR range such as 10.0.0.0/8".to_owned()),
     }
 }
 
@@ -126,14 +128,11 @@ fn operation(text: &str) -> Result<Operation, String> {
         let known = Operation::ALL
             .iter()
             .map(|it| it.name().to_lowercase().replace('_', "-"));
-        format!(
-            "expected is one of {}",
-            known.collect::<Vec<_>>().join(", ")
-        )
+        format!("expected one of {}", known.collect::<Vec<_>>().join(", "))
     })
 }
 
-/// Resources, as one types them.
+/// A resource pattern in command-line syntax, such as `topic:orders*`.
 #[derive(Clone)]
 pub(super) struct Pattern {
     of: ResourceType,
@@ -152,7 +151,8 @@ impl FromStr for Pattern {
                 name: CLUSTER.to_owned(),
             });
         }
-        let expected = "topic:NAME, group:NAME, transactional-id:NAME, token:ID, user:NAME or cluster is expected";
+        let expected = "expected topic:NAME, group:NAME, transactional-id:NAME, token:ID, \
+                        user:NAME or cluster";
         let (of, name) = text.split_once(':').ok_or(expected)?;
         let of = match of {
             "topic" => ResourceType::Topic,
@@ -245,7 +245,7 @@ pub(super) async fn run(command: AclCommand) -> anyhow::Result<()> {
                 .run(async |cluster| describe(cluster, None).await)
                 .await?;
             let lines: Vec<AclLine> = all.into_iter().map(AclLine::of).collect();
-            let heads = ["PERMISSION", "USER", "OPERATION", "RESOURCE", "FROM"];
+            let heads = ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"];
             print_list(output, &lines, &heads, AclLine::cells)
         }
         AclCommand::Check {
@@ -258,7 +258,7 @@ pub(super) async fn run(command: AclCommand) -> anyhow::Result<()> {
         } => {
             ensure!(
                 resource.pattern == PatternType::Literal,
-                "a whole name is expected"
+                "a prefix cannot be checked: specify the full resource name"
             );
             let about = async |cluster: &Cluster| -> anyhow::Result<_> {
                 let acls = describe(cluster, Some(&resource)).await?;
@@ -281,7 +281,8 @@ pub(super) async fn run(command: AclCommand) -> anyhow::Result<()> {
                 Answer::Denied(acl) => bail!("denied by {acl}"),
                 Answer::Unmentioned | Answer::WithoutAcls => {
                     bail!(
-                        "denied: no ACL allows it (unless the brokers have other rules for super users, or for what has no ACLs)"
+                        "denied: no ACL allows it (this check ignores super.users and \
+                         allow.everyone.if.no.acl.found)"
                     )
                 }
             }
@@ -308,12 +309,12 @@ async fn add(rule: Rule, permission: Permission) -> anyhow::Result<()> {
     let done = json!({ "added": rule.operations.len() });
     print_done(
         rule.output,
-        &format!("{} ACLs are there", rule.operations.len()),
+        &format!("added {} ACLs", rule.operations.len()),
         done,
     )
 }
 
-/// Adds ACLs, which are `about` something in errors.
+/// Creates ACLs. Errors name the resource as `about`.
 pub(super) async fn create(
     cluster: &Cluster,
     creations: Vec<AclCreation>,
@@ -368,7 +369,7 @@ async fn remove(rule: Rule) -> anyhow::Result<()> {
         Ok(removed)
     };
     let removed = rule.connect.run(delete).await?;
-    ensure!(removed > 0, "there are no such ACLs: `drave acl list`");
+    ensure!(removed > 0, "no matching ACLs: see `drave acl list`");
     let done = json!({ "removed": removed });
     print_done(rule.output, &format!("removed {removed} ACLs"), done)
 }
@@ -397,7 +398,10 @@ async fn describe(cluster: &Cluster, about: Option<&Pattern>) -> anyhow::Result<
             let (Some(resource_type), Some(pattern), Some(operation), Some(permission)) =
                 (of, pattern, operation, permission)
             else {
-                bail!("the brokers know ACLs that this program does not");
+                bail!(
+                    "the cluster has ACLs that this version of drave cannot decode: \
+                     use a newer version"
+                );
             };
             found.push(Acl {
                 resource_type,

@@ -28,20 +28,21 @@ const REVOKED: &str = "revoked.pem";
 /// Subcommands of `drave cert`.
 #[derive(Subcommand)]
 pub(super) enum CertCommand {
-    /// Make an authority: ca.pem, which clients and brokers trust, and ca.key, with which certificates are made
+    /// Create a CA: the certificate ca.pem, which clients and brokers trust, and the signing key
+    /// ca.key
     Ca {
-        /// Directory for the files
+        /// Output directory
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
-        /// How long it is valid
+        /// Validity period in days
         #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Make the key and the certificate of a broker, for clients and for the other brokers: broker-ID.pem
+    /// Issue a broker's key and certificate, for client and inter-broker TLS, as broker-ID.pem
     Broker {
-        /// Directory with the authority's files
+        /// Directory with the CA's ca.pem and ca.key
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
         /// The broker's node_id
@@ -50,61 +51,63 @@ pub(super) enum CertCommand {
         /// Host name or address that clients connect to, as in advertise; may be repeated
         #[arg(long = "name", value_name = "HOST")]
         names: Vec<String>,
-        /// Id of the only cluster that it is for, as `drave cluster status` shows it
+        /// Restrict the certificate to the cluster with this ID, as shown by `drave cluster status`
         #[arg(long, value_name = "ID", value_parser = cluster)]
         cluster: Option<String>,
-        /// Directory for the file [default: that of the authority]
+        /// Output directory [default: the CA's directory]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is valid
+        /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Make the key and the certificate of a client, who is User:CN=NAME in ACLs: NAME.pem
+    /// Issue a client's key and certificate for mTLS, as NAME.pem; its principal is User:CN=NAME
     Client {
-        /// Directory with the authority's files
+        /// Directory with the CA's ca.pem and ca.key
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
         /// Name of the client
         #[arg(long, value_name = "NAME")]
         name: String,
-        /// Directory for the file [default: that of the authority]
+        /// Output directory [default: the CA's directory]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// How long it is valid
+        /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Make files of brokers and clients anew before they end, with another key and the same names
+    /// Renew broker and client certificates before they expire, with new keys and the same names
     Renew {
-        /// Directory with the authority's files
+        /// Directory with the CA's ca.pem and ca.key
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
-        /// Files that this authority has made, which are replaced
+        /// PEM files issued by this CA; they are replaced in place
         #[arg(value_name = "FILE", required = true)]
         files: Vec<PathBuf>,
-        /// How long they are valid
+        /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Have certificates count no more: adds them to revoked.pem, which brokers read (ssl.crl.location, peer.ssl.crl.location)
+    /// Revoke certificates by adding them to the CRL revoked.pem, which brokers read from
+    /// ssl.crl.location and peer.ssl.crl.location
     Revoke {
-        /// Directory with the authority's files
+        /// Directory with the CA's ca.pem and ca.key
         #[arg(long, value_name = "DIR")]
         ca: PathBuf,
-        /// Files with the certificates; none: the list is only renewed
+        /// Certificate files to revoke; without any, the CRL is only renewed
         #[arg(value_name = "FILE")]
         certificates: Vec<PathBuf>,
-        /// Directory for the list [default: that of the authority]
+        /// Directory of the CRL [default: the CA's directory]
         #[arg(long, value_name = "DIR")]
         out: Option<PathBuf>,
-        /// When the next list is due; a broker goes on with an old one, and says so
+        /// Days until the next CRL update is due; brokers keep using an outdated CRL and log a
+        /// warning
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
         #[command(flatten)]
@@ -116,7 +119,8 @@ fn cluster(text: &str) -> Result<String, String> {
     match BASE64_URL_SAFE_NO_PAD.decode(text) {
         Ok(id) if id.len() == size_of::<u128>() => Ok(text.to_owned()),
         _ => Err(
-            "22 characters are expected, as in the first line of `drave cluster status`".to_owned(),
+            "expected a 22-character cluster ID, as in the first line of `drave cluster status`"
+                .to_owned(),
         ),
     }
 }
@@ -133,7 +137,9 @@ pub(super) fn run(command: CertCommand) -> anyhow::Result<()> {
             create(&certificate, authority.certificate())?;
             let (certificate, key) = (certificate.display(), key.display());
             let done = json!({ "certificate": certificate.to_string(), "key": key.to_string() });
-            let said = format!("{certificate} is for clients and brokers; keep {key} to yourself");
+            let said = format!(
+                "created CA certificate {certificate} for clients and brokers; keep {key} secret"
+            );
             print_done(output, &said, done)
         }
         CertCommand::Broker {
@@ -150,7 +156,7 @@ pub(super) fn run(command: CertCommand) -> anyhow::Result<()> {
             let file = out.unwrap_or(ca).join(format!("broker-{id}.pem"));
             create(&file, &pem)?;
             let file = file.display().to_string();
-            let said = format!("{file} is for broker {id} alone");
+            let said = format!("created {file}; it contains the private key of broker {id}");
             print_done(output, &said, json!({ "file": file }))
         }
         CertCommand::Client {
@@ -164,7 +170,8 @@ pub(super) fn run(command: CertCommand) -> anyhow::Result<()> {
             let file = out.unwrap_or(ca).join(format!("{name}.pem"));
             create(&file, &pem)?;
             let file = file.display().to_string();
-            let said = format!("{file} is for {name} alone, who is User:CN={name} in ACLs");
+            let said =
+                format!("created {file}; it contains the private key of principal User:CN={name}");
             print_done(output, &said, json!({ "file": file }))
         }
         CertCommand::Renew {
@@ -210,8 +217,10 @@ pub(super) fn run(command: CertCommand) -> anyhow::Result<()> {
             let earlier = earlier.with_context(|| shown.clone())?;
             let list = authority.revoke(earlier.as_deref(), &revoked, days);
             replace(&file, &list.with_context(|| shown.clone())?)?;
-            let said =
-                format!("{shown} has what brokers refuse: ssl.crl.location, peer.ssl.crl.location");
+            let said = format!(
+                "wrote CRL {shown}; use it as the brokers' ssl.crl.location and \
+                 peer.ssl.crl.location"
+            );
             print_done(output, &said, json!({ "file": shown }))
         }
     }

@@ -17,11 +17,13 @@ use super::output::{OutputArgs, print_done, print_list};
 /// Subcommands of `drave quota`.
 #[derive(Subcommand)]
 pub(super) enum QuotaCommand {
-    /// Limit what somebody may take at each broker
+    /// Set quotas for a user, role, client ID or IP address; each broker enforces them separately
     Set {
-        /// user:NAME, role:NAME, client:ID, user:NAME/client:ID or ip:ADDRESS; * for all without a quota of their own
+        /// user:NAME, role:NAME, client:ID, user:NAME/client:ID or ip:ADDRESS; the name * sets the
+        /// default quota
         who: Who,
-        /// producer_byte_rate, consumer_byte_rate, request_percentage, controller_mutation_rate; connection_creation_rate of an ip
+        /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
+        /// for an IP address, connection_creation_rate
         #[arg(required = true, value_name = "QUOTA=NUMBER", value_parser = quota)]
         quotas: Vec<(String, f64)>,
         #[command(flatten)]
@@ -36,9 +38,9 @@ pub(super) enum QuotaCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Remove the quotas that somebody has
+    /// Delete all quotas of a user, role, client ID or IP address
     Delete {
-        /// As in the list
+        /// The entity, as shown by `drave quota list`
         who: Who,
         #[command(flatten)]
         connect: Connect,
@@ -55,7 +57,7 @@ const TYPES: [(&str, &str); 4] = [
     ("ip", "ip"),
 ];
 
-/// Names by Kafka's entity type; `None` for all others.
+/// A quota entity: a name for each of Kafka's entity types, or `None` for the default.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Who(Vec<(String, Option<String>)>);
 
@@ -75,7 +77,7 @@ impl FromStr for Who {
             Some((user, client)) if user.starts_with("user:") => (user, Some(client)),
             _ => (text, None),
         };
-        let expected = || "user:NAME, role:NAME, client:ID or ip:ADDRESS is expected".to_owned();
+        let expected = || "expected user:NAME, role:NAME, client:ID or ip:ADDRESS".to_owned();
         let (word, name) = first.split_once(':').ok_or_else(expected)?;
         let (_, kind) = (TYPES.iter().find(|(it, _)| *it == word)).ok_or_else(expected)?;
         let parts = [(*kind, Some(name)), ("client-id", second)].into_iter();
@@ -99,7 +101,9 @@ impl fmt::Display for Who {
 
 pub(super) fn quota(text: &str) -> Result<(String, f64), String> {
     let (name, value) = super::configs::key_value(text)?;
-    let value = value.parse().map_err(|_| format!("{value} is no number"))?;
+    let value = value
+        .parse()
+        .map_err(|_| format!("{value} is not a number"))?;
     Ok((name, value))
 }
 
@@ -121,11 +125,11 @@ pub(super) async fn run(command: QuotaCommand) -> anyhow::Result<()> {
             let set = async |cluster: &Cluster| set(cluster, &who, &quotas).await;
             connect.run(set).await?;
             let done = json!({ "who": who.to_string() });
-            print_done(output, &format!("{who} has the quota"), done)
+            print_done(output, &format!("set the quotas of {who}"), done)
         }
         QuotaCommand::List { connect, output } => {
             let quotas = connect.run(list).await?;
-            print_list(output, &quotas, &["WHO", "QUOTA", "VALUE"], |line| {
+            print_list(output, &quotas, &["ENTITY", "QUOTA", "VALUE"], |line| {
                 vec![line.who.clone(), line.quota.clone(), line.value.to_string()]
             })
         }
@@ -137,7 +141,7 @@ pub(super) async fn run(command: QuotaCommand) -> anyhow::Result<()> {
             let delete = async |cluster: &Cluster| delete(cluster, &who).await;
             connect.run(delete).await?;
             let done = json!({ "who": who.to_string() });
-            print_done(output, &format!("{who} has no quota any more"), done)
+            print_done(output, &format!("deleted the quotas of {who}"), done)
         }
     }
 }
@@ -164,7 +168,10 @@ async fn alter(cluster: &Cluster, who: &Who, ops: Vec<OpData>) -> anyhow::Result
         .with_ops(ops);
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let answer = cluster.call(&request).await?;
-    let entry = answer.entries.first().context("no answer")?;
+    let entry = answer
+        .entries
+        .first()
+        .context("the AlterClientQuotas response is empty")?;
     let message = entry.error_message.as_ref().map(|it| it.as_str());
     check(entry.error_code, || who.to_string(), message)?;
     Ok(())
@@ -176,7 +183,7 @@ async fn delete(cluster: &Cluster, who: &Who) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes all quotas of somebody, and returns how many there were.
+/// Removes all quotas of an entity, and returns how many there were.
 pub(super) async fn clear(cluster: &Cluster, who: &Who) -> anyhow::Result<usize> {
     let (quotas, name) = (list(cluster).await?, who.to_string());
     let own = quotas.iter().filter(|line| line.who == name);

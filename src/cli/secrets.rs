@@ -1,6 +1,7 @@
-//! Keys and passwords of a local cluster that clients log in to: `drave up --secure`.
+//! Keys, certificates and passwords of a local cluster started with `drave up --secure`.
 //!
-//! `DATA/security` is for the brokers, `DATA/clients` has what clients need, in the files that they take.
+//! `DATA/security` holds the brokers' files. `DATA/clients` holds the CA certificate and the
+//! configuration files for clients.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::Write;
@@ -21,11 +22,11 @@ const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// A local cluster is nobody's to renew.
 const DAYS: u32 = 36_500;
 
-/// Where they are.
+/// The security files in a local cluster's directory.
 pub(super) struct Secrets(PathBuf);
 
 impl Secrets {
-    /// Those of the cluster in a directory.
+    /// Locates the security files of the cluster in `data`.
     pub(super) fn of(data: &Path) -> Secrets {
         Secrets(data.to_owned())
     }
@@ -55,7 +56,7 @@ impl Secrets {
         self.0.join("clients/ca.pem")
     }
 
-    /// The file for Kafka's tools, and for `--command-config` of ours.
+    /// The properties file for `--command-config`, in Kafka's tools and in drave.
     pub(super) fn java(&self) -> PathBuf {
         self.0.join("clients/java.properties")
     }
@@ -65,13 +66,13 @@ impl Secrets {
         self.0.join("clients/drave.toml")
     }
 
-    /// How this program connects.
+    /// The security settings with which `drave up` connects to the brokers.
     pub(super) fn security(&self) -> anyhow::Result<Security> {
         let file = self.java().display().to_string();
         command_config::read(&file).map_err(|why| anyhow::anyhow!("{file}: {why}"))
     }
 
-    /// Flags of a broker.
+    /// The security flags of a broker's command line.
     pub(super) fn flags(&self, node: u32) -> Vec<String> {
         let mut flags = vec![
             "--listener-security-protocol=SASL_SSL".to_owned(),
@@ -90,8 +91,8 @@ impl Secrets {
         flags
     }
 
-    /// Makes a certificate authority, a certificate for all brokers and a password for `admin`. The authority's key is not
-    /// kept: whoever has it could pass for a broker.
+    /// Creates a CA, one certificate for all brokers, and a password for `admin`. The CA's key is
+    /// discarded, because it could be used to impersonate a broker.
     pub(super) fn create(&self) -> anyhow::Result<()> {
         // The brokers' data has what passwords are checked with.
         for folder in ["", "security", "clients"] {
@@ -107,8 +108,8 @@ impl Secrets {
         write(&self.password(), &format!("{}\n", random_text()))
     }
 
-    /// Makes what brokers show each other, unless it is there. The authority is one of their own, so that nothing that
-    /// clients have can pass for a broker. None of them may run.
+    /// Creates the certificates for inter-broker mTLS, unless they exist. They have a separate CA,
+    /// so that no client certificate can authenticate as a broker. All brokers must be stopped.
     pub(super) fn create_for_peers(&self, nodes: u32) -> anyhow::Result<()> {
         let trusted = self.peer_authority();
         if trusted.exists() {

@@ -29,18 +29,19 @@ const OWN: [ResourceType; 3] = [
 /// Subcommands of `drave tenant`.
 #[derive(Subcommand)]
 pub(super) enum TenantCommand {
-    /// Add a tenant, which may do everything to topics, groups and transactional ids called NAME.…, or change its limits
+    /// Create a tenant or change its limits; a tenant has full access to the topics, groups and
+    /// transactional IDs with the prefix `NAME.`
     Add {
-        /// Letters, digits and -
+        /// Name of the tenant: letters, digits and hyphens
         #[arg(value_parser = tenant)]
         name: String,
-        /// A user who belongs to it; may be repeated
+        /// Add this user as a member; may be repeated
         #[arg(long, value_name = "USER", value_parser = acl::user)]
         member: Vec<String>,
-        /// Partitions that its topics may have together
+        /// Maximum total number of partitions in the tenant's topics
         #[arg(long, value_name = "NUMBER")]
         partitions_max: Option<u32>,
-        /// What its members may take together at each broker, as for `drave quota set`; may be repeated
+        /// Per-broker quota shared by all members, as for `drave quota set`; may be repeated
         #[arg(long, value_name = "QUOTA=NUMBER", value_parser = quota::quota)]
         quota: Vec<(String, f64)>,
         #[command(flatten)]
@@ -55,11 +56,11 @@ pub(super) enum TenantCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Have users belong to a tenant
+    /// Add users to a tenant
     AddMember(Members),
-    /// Have users belong to it no more
+    /// Remove users from a tenant
     RemoveMember(Members),
-    /// Take its rights and limits from a tenant; its topics stay
+    /// Remove a tenant with its ACLs and limits; its topics are kept
     Remove {
         /// The tenant
         name: String,
@@ -70,7 +71,7 @@ pub(super) enum TenantCommand {
     },
 }
 
-/// Who comes or goes.
+/// Arguments of `drave tenant add-member` and `remove-member`.
 #[derive(clap::Args)]
 pub(super) struct Members {
     /// The tenant
@@ -88,7 +89,7 @@ pub(super) struct Members {
 fn tenant(text: &str) -> Result<String, String> {
     let is_valid = |it: char| it.is_ascii_alphanumeric() || it == '-';
     if text.is_empty() || !text.chars().all(is_valid) {
-        return Err("a tenant's name has letters, digits and -".to_owned());
+        return Err("a tenant name must consist of letters, digits and hyphens".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -147,7 +148,8 @@ pub(super) async fn run(command: TenantCommand) -> anyhow::Result<()> {
             };
             connect.run(add).await?;
             let done = json!({ "tenant": name });
-            let text = format!("tenant {name} may do everything to what is called {name}.…");
+            let text =
+                format!("tenant {name} has full access to resources with the prefix `{name}.`");
             print_done(output, &text, done)
         }
         TenantCommand::List { connect, output } => {
@@ -166,7 +168,7 @@ pub(super) async fn run(command: TenantCommand) -> anyhow::Result<()> {
                 .run(async |cluster| remove(cluster, &name).await)
                 .await?;
             let done = json!({ "tenant": name });
-            print_done(output, &format!("{name} is no tenant any more"), done)
+            print_done(output, &format!("removed tenant {name}"), done)
         }
     }
 }
@@ -190,7 +192,7 @@ fn rights(tenant: &str, of: ResourceType) -> AclCreation {
 
 async fn known(cluster: &Cluster, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let known = roles::one(cluster, name).await?;
-    known.with_context(|| format!("there is no tenant {name}"))
+    known.with_context(|| format!("tenant {name} does not exist"))
 }
 
 async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
@@ -203,16 +205,16 @@ async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
             return operate::configs::alter(cluster, Owner::Role(name), &set, &[]).await;
         }
         for (user, key) in users.iter().zip(&keys) {
-            ensure!(known.contains_key(key), "{user} is no member of {name}");
+            ensure!(known.contains_key(key), "{user} is not a member of {name}");
         }
         operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
     };
     args.connect.run(change).await?;
     let done = json!({ "tenant": name, "users": users });
-    let verb = if are_in { "belongs" } else { "does not belong" };
+    let verb = if are_in { "added to" } else { "removed from" };
     print_done(
         args.output,
-        &format!("{} {verb} to {name}", users.join(", ")),
+        &format!("{} {verb} tenant {name}", users.join(", ")),
         done,
     )
 }

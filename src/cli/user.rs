@@ -27,11 +27,11 @@ const ITERATIONS: u32 = 4_096;
 /// Subcommands of `drave user`.
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
-    /// Add a user, or give one another password
+    /// Create a user, or change a user's password
     Add {
         /// The user
         name: String,
-        /// File with the password [default: standard input, which is not shown]
+        /// File with the password [default: read it from standard input, without echo]
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
         #[command(flatten)]
@@ -39,14 +39,14 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// List the users who can log in, admin aside
+    /// List the users with SCRAM credentials, except the built-in admin
     List {
         #[command(flatten)]
         connect: Connect,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Take the password from a user
+    /// Delete a user's SCRAM credentials
     Delete {
         /// The user
         name: String,
@@ -75,7 +75,7 @@ pub(super) async fn run(command: UserCommand) -> anyhow::Result<()> {
             let add = async |cluster: &Cluster| add(cluster, &name, &password).await;
             connect.run(add).await?;
             let done = json!({ "user": name });
-            print_done(output, &format!("user {name} can log in"), done)
+            print_done(output, &format!("set the password of user {name}"), done)
         }
         UserCommand::List { connect, output } => {
             let users = connect.run(list).await?;
@@ -92,7 +92,7 @@ pub(super) async fn run(command: UserCommand) -> anyhow::Result<()> {
                 .run(async |cluster| delete(cluster, &name).await)
                 .await?;
             let done = json!({ "user": name });
-            print_done(output, &format!("user {name} can't log in any more"), done)
+            print_done(output, &format!("deleted user {name}"), done)
         }
     }
 }
@@ -112,7 +112,10 @@ fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
     };
     let password = text.trim_end_matches(['\r', '\n']);
     ensure!(!password.is_empty(), "the password is empty");
-    ensure!(!password.contains(['\r', '\n']), "a password is one line");
+    ensure!(
+        !password.contains(['\r', '\n']),
+        "the password must be a single line"
+    );
     Ok(password.to_owned())
 }
 
@@ -151,7 +154,7 @@ async fn add(cluster: &Cluster, name: &str, password: &str) -> anyhow::Result<()
 async fn delete(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let users = list(cluster).await?;
     let known = users.into_iter().find(|user| user.name == name);
-    let known = known.with_context(|| format!("there is no user {name}"))?;
+    let known = known.with_context(|| format!("user {name} does not exist"))?;
     for (mechanism, hash) in HASHES {
         if !known
             .mechanisms
