@@ -21,10 +21,10 @@ pub(in crate::cli) struct DurabilityArgs {
         conflicts_with = "bootstrap"
     )]
     pub(super) target: Vec<Target>,
-    /// The binary for the brokers of the target drave, such as an earlier version [default: this one]
+    /// Binary to run for the `drave` target, such as an earlier version [default: this binary]
     #[arg(long, value_name = "FILE", conflicts_with = "bootstrap")]
     program: Option<PathBuf>,
-    /// Folder of Apache Kafka's jars
+    /// Directory with Apache Kafka's JAR files
     #[arg(
         long,
         env = "DRAVE_KAFKA_LIBS",
@@ -35,20 +35,20 @@ pub(in crate::cli) struct DurabilityArgs {
     /// The scenarios to run; may be repeated [default: all]
     #[arg(long, value_enum, conflicts_with = "bootstrap")]
     scenario: Vec<Scenario>,
-    /// Test this running cluster instead, HOST:PORT separated by commas
+    /// Test a running cluster instead, given as a comma-separated list of HOST:PORT
     #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
     pub(super) bootstrap: Option<String>,
     /// Shell command that injects a fault into the cluster of --bootstrap when DRAVE_FAULT is
     /// `begin`, and repairs it when it is `end`
     #[arg(long, value_name = "COMMAND", requires = "bootstrap")]
     pub(super) on_fault: Option<String>,
-    /// How often each fault is repeated
+    /// Number of times each fault is injected
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(super) rounds: u32,
     /// Seed for the choice and timing of faults [default: random]
     #[arg(long)]
     pub(super) seed: Option<u64>,
-    /// What a power cut leaves of bytes that were not synced
+    /// Which unsynced data survives a power cut
     #[arg(
         long,
         value_enum,
@@ -74,40 +74,41 @@ pub(in crate::cli) struct DurabilityArgs {
     /// Transactional producers, if the brokers support transactions
     #[arg(long, default_value_t = 1)]
     transactional_producers: u32,
-    /// Members of a consumer group that derive records from others in transactions; some crash, some stand still
+    /// Consumers that run transactional consume-transform-produce loops; some are crashed or paused
     #[arg(long, default_value_t = 2)]
     transformers: u32,
-    /// Members of a share group, if the brokers have any; some crash, some stand still beyond their locks
+    /// Share consumers, if the brokers support share groups; some are crashed, or paused until
+    /// their record locks expire
     #[arg(long, default_value_t = 3)]
     sharers: u32,
     /// Consumers that read during the faults
     #[arg(long, default_value_t = 2)]
     consumers: u32,
-    /// Records per second, of all producers together
+    /// Total records per second across all producers
     #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: u32,
-    /// Bytes of a record's value
+    /// Size of each record value in bytes
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(16..=900_000))]
     value_bytes: u32,
     /// Compact the topic, in every scenario: records get keys, and all producers are idempotent
     #[arg(long)]
     compacted: bool,
-    /// Duration of the scenario ageing, without its final reads
+    /// Duration of the `ageing` scenario, excluding its final reads
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     ageing_seconds: u64,
-    /// Capacity of each broker's disk in the scenario ageing
+    /// Capacity of each broker's disk in the `ageing` scenario
     #[arg(long, value_name = "MIB", default_value_t = 256, value_parser = clap::value_parser!(u64).range(128..=1 << 20))]
     ageing_disk_mib: u64,
-    /// Write rate in the scenario ageing
+    /// Write rate in the `ageing` scenario
     #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     ageing_mib_per_second: u64,
-    /// Folder for the report
+    /// Directory for the report
     #[arg(long, value_name = "DIR", default_value = "durability-report")]
     pub(super) report: PathBuf,
     /// Save the history of each scenario except ageing next to the report, for `drave bench judge`
     #[arg(long)]
     pub(super) histories: bool,
-    /// Folder for the brokers' data and logs, kept [default: a temporary one]
+    /// Keep the brokers' data and logs in this directory [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
     #[command(flatten)]
@@ -117,11 +118,11 @@ pub(in crate::cli) struct DurabilityArgs {
 /// Values of `--target`.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Target {
-    /// This program
+    /// drave
     Drave,
-    /// Apache Kafka with its defaults: it acknowledges before it syncs
+    /// Apache Kafka with default settings, which acknowledges writes before fsync
     Kafka,
-    /// Apache Kafka that syncs before it acknowledges
+    /// Apache Kafka configured to fsync before it acknowledges writes
     KafkaFsync,
 }
 
@@ -130,9 +131,9 @@ pub(super) enum Target {
 enum TornWrites {
     /// Nothing
     Lost,
-    /// A random half of the pages of 4096 bytes
+    /// A random half of the 4096-byte pages
     Pages,
-    /// A random half of the sectors of 512 bytes
+    /// A random half of the 512-byte sectors
     Sectors,
 }
 
@@ -208,7 +209,9 @@ impl DurabilityArgs {
 impl Target {
     /// Name on the command line.
     pub(super) fn name(self) -> String {
-        let value = self.to_possible_value().expect("none is skipped");
+        let value = self
+            .to_possible_value()
+            .expect("every target has a command-line name");
         value.get_name().to_owned()
     }
 }

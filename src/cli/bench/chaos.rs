@@ -12,13 +12,13 @@ use crate::cli::output::print_line;
 /// Arguments of `drave bench chaos`.
 #[derive(Args)]
 pub(in crate::cli) struct ChaosArgs {
-    /// How long processes are killed
+    /// Duration of fault injection in seconds
     #[arg(long, value_name = "N", default_value_t = 300)]
     seconds: u64,
     /// Records per second
     #[arg(long, value_name = "N", default_value_t = 500)]
     rate: u32,
-    /// Seed for the order and the pauses of the kills [default: random]
+    /// Seed for the order and timing of the kills [default: random]
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -54,8 +54,9 @@ pub(super) async fn run(args: &ChaosArgs) -> anyhow::Result<()> {
     };
     let found = chaos.run(folder.path(), command).await?;
     print_line(&format!(
-        "seed {seed}: {} kills of brokers, {} of applications; {} records in the input, {} acknowledged, {} of them lost; \
-         in the output {} are missing, {} repeated, {} unknown",
+        "seed {seed}: {} broker kills, {} application kills; \
+         input: {} records, {} acknowledged, {} lost; \
+         output: {} missing, {} duplicated, {} unknown",
         found.brokers_killed,
         found.applications_killed,
         found.input,
@@ -67,7 +68,7 @@ pub(super) async fn run(args: &ChaosArgs) -> anyhow::Result<()> {
     ))?;
     ensure!(
         found.is_exactly_once(),
-        "the output does not have each record exactly once"
+        "exactly-once check failed: the output does not contain each record exactly once"
     );
     Ok(())
 }

@@ -49,7 +49,8 @@ fn sentence(load: &Load) -> String {
         .map(|(count, kind)| format!("{count} {kind}"))
         .collect();
     format!(
-        "{} records a second of {} bytes to {} partitions; producers: {}; transformers: {}; sharers: {}; consumers: {}",
+        "{} records/s of {} bytes to {} partitions; producers: {}; transformers: {}; \
+         share consumers: {}; consumers: {}",
         load.rate,
         load.value_bytes,
         load.partitions,
@@ -86,8 +87,9 @@ mod tests {
         assert!(!of("Machine").contains(" 0 "), "{}", of("Machine"));
         assert_eq!(
             of("Load"),
-            "2000 records a second of 512 bytes to 6 partitions; \
-             producers: 2 idempotent, 1 transactional; transformers: 2; sharers: 3; consumers: 2"
+            "2000 records/s of 512 bytes to 6 partitions; \
+             producers: 2 idempotent, 1 transactional; transformers: 2; \
+             share consumers: 3; consumers: 2"
         );
     }
 }

@@ -133,7 +133,11 @@ impl Benchmark<'_> {
     /// Adds a scenario to the report and writes the report, so that an interrupted run leaves
     /// one too.
     fn add(&mut self, scenario: ScenarioReport) -> anyhow::Result<()> {
-        let target = self.report.targets.last_mut().context("it has begun")?;
+        let target = self
+            .report
+            .targets
+            .last_mut()
+            .context("the report has no target")?;
         self.progress.done(&summary(&target.name, &scenario));
         target.scenarios.push(scenario);
         let folder = &self.args.report;
@@ -154,7 +158,11 @@ impl Benchmark<'_> {
         if !self.args.histories || outcome.verdict.is_some() {
             return Ok(());
         }
-        let current = self.report.targets.last().context("it has begun")?;
+        let current = self
+            .report
+            .targets
+            .last()
+            .context("the report has no target")?;
         let saved = Saved {
             version: saved::FORMAT_VERSION,
             target: current.name.clone(),

@@ -16,18 +16,18 @@ use crate::cli::output::{Output, OutputArgs, print_json, print_line, table};
 /// Arguments of `drave bench judge`.
 #[derive(Args)]
 pub(in crate::cli) struct JudgeArgs {
-    /// Files that `drave bench durability --histories` wrote
+    /// History files written by `drave bench durability --histories`
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
-/// Judges all files and prints the results. Returns how many scenarios failed.
+/// Checks all files and prints the results. Returns how many scenarios failed.
 pub(super) fn run(args: &JudgeArgs) -> anyhow::Result<usize> {
     let mut report = Report {
         version: FORMAT_VERSION,
-        title: "Histories judged again".to_owned(),
+        title: "Recheck of saved histories".to_owned(),
         started: String::new(),
         seed: 0,
         command: String::new(),

@@ -25,12 +25,12 @@ const BYTES_COMPARED_MIN: u64 = 1_000_000;
 /// Arguments of `drave bench produce`.
 #[derive(Args)]
 pub(in crate::cli) struct ProduceBenchArgs {
-    /// The topic; records go to each partition in turn
+    /// The topic; records are distributed round-robin over its partitions
     topic: String,
-    /// Bytes of each record
+    /// Size of each record in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     record_bytes: usize,
-    /// How many keys the records have, in random order [default: they have none]
+    /// Number of distinct keys, used in random order [default: no keys]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     keys: Option<u64>,
     /// Records per second [default: as many as possible]
@@ -48,7 +48,7 @@ pub(in crate::cli) struct ProduceBenchArgs {
     /// When the producer considers a record written
     #[arg(long, value_enum, default_value_t = Acks::All, value_name = "WHEN")]
     acks: Acks,
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, value_enum, default_value_t = Compression::None, value_name = "KIND")]
     compression: Compression,
     /// How long a batch waits for more records, in ms
@@ -78,7 +78,7 @@ pub(in crate::cli) struct ConsumeBenchArgs {
 pub(in crate::cli) struct ShareBenchArgs {
     /// The topic, which a new group reads from start to end
     topic: String,
-    /// Members of the group
+    /// Number of share consumers
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=200))]
     members: u32,
     /// Records that a member fetches and acknowledges at a time
@@ -94,12 +94,12 @@ pub(in crate::cli) struct ShareBenchArgs {
 /// Arguments of `drave bench latency`.
 #[derive(Args)]
 pub(in crate::cli) struct LatencyBenchArgs {
-    /// The topic; nobody else may write to it during the measurement
+    /// The topic; no other producer may write to it during the measurement
     topic: String,
     /// Number of records, sent one after the other
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// Bytes of each record
+    /// Size of each record in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 100)]
     record_bytes: usize,
     /// When the producer considers a record written

@@ -18,27 +18,27 @@ use self::judge::JudgeArgs;
 use self::load::{ConsumeBenchArgs, LatencyBenchArgs, ProduceBenchArgs, ShareBenchArgs};
 use super::client;
 
-const INTERRUPTED: &str = "interrupted; everything that was started is stopped";
+const INTERRUPTED: &str = "interrupted; all processes of the benchmark were stopped";
 
 /// Subcommands of `drave bench`.
 #[derive(Subcommand)]
 pub(super) enum BenchCommand {
-    /// Measure how fast records are acknowledged, at full speed or at a given rate
+    /// Measure produce throughput and latency, at full speed or at a given rate
     Produce(ProduceBenchArgs),
-    /// Measure how fast a topic can be read
+    /// Measure consume throughput
     Consume(ConsumeBenchArgs),
-    /// Measure how fast the members of a share group read a topic and acknowledge each record
+    /// Measure the throughput of a share group that acknowledges each record
     Share(ShareBenchArgs),
-    /// Measure how long single records take from producer to consumer
+    /// Measure end-to-end latency from producer to consumer
     Latency(LatencyBenchArgs),
     /// Inject faults into a cluster under load, and check that no acknowledged record is lost
     Durability(Box<DurabilityArgs>),
-    /// Kill brokers and applications by turns, and check that each record is processed exactly once
+    /// Kill brokers and applications in turn, and check that each record is processed exactly once
     Chaos(ChaosArgs),
     /// One instance of the application that `chaos` kills
     #[command(hide = true)]
     Copy(CopyArgs),
-    /// Judge saved histories again
+    /// Run the checker again on saved histories
     Judge(JudgeArgs),
 }
 
@@ -54,7 +54,10 @@ pub(super) fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::Durability(args) => until_signal(durability::run(&args))?,
         BenchCommand::Judge(args) => judge::run(&args)?,
     };
-    ensure!(bad == 0, "{bad} scenarios broke a promise or ended early");
+    ensure!(
+        bad == 0,
+        "{bad} scenarios violated a guarantee or did not complete"
+    );
     Ok(())
 }
 

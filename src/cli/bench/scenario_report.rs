@@ -24,7 +24,7 @@ pub(super) fn not_started(name: &str, description: &str, why: String) -> Scenari
     }
 }
 
-/// Judges the history of a scenario.
+/// Checks the history of a scenario and builds its report.
 pub(super) fn judged(name: &str, description: &str, outcome: ScenarioOutcome) -> ScenarioReport {
     let history = outcome.history;
     ScenarioReport {
@@ -47,7 +47,7 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
         return format!("{target}: {name}: {why}");
     }
     if let Some(why) = &report.not_started {
-        return format!("{target}: {name}: it did not start: {why}");
+        return format!("{target}: {name}: failed to start: {why}");
     }
     let counts = &report.verdict.counts;
     let gap = report.availability.longest_gap();
@@ -59,14 +59,12 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
         .map(|finding| format!("{} {}", finding.count, finding.kind.label()))
         .collect();
     let mut verdict = match violations.as_slice() {
-        [] if counts.acknowledged == 0 => {
-            "nothing was acknowledged, so nothing is proven".to_owned()
-        }
+        [] if counts.acknowledged == 0 => "inconclusive, no record was acknowledged".to_owned(),
         [] => "nothing lost".to_owned(),
         some => some.join(", "),
     };
     if let Some(why) = &report.broken_off {
-        verdict += &format!("; broken off: {why}");
+        verdict += &format!("; aborted: {why}");
     }
     format!(
         "{target}: {name}: {verdict}; {} records acknowledged, longest gap {gap_ms} ms",
@@ -74,7 +72,7 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
     )
 }
 
-/// Whether the scenario kept all promises, or was skipped because it can't run on this machine.
+/// Whether the scenario passed, or was skipped because it can't run on this machine.
 pub(super) fn is_ok(report: &ScenarioReport) -> bool {
     matches!(
         report.result(),
@@ -91,10 +89,10 @@ mod tests {
         let report = not_started("kill", "", "no Java here".to_owned());
         assert_eq!(
             summary("Kafka", &report),
-            "Kafka: kill: it did not start: no Java here"
+            "Kafka: kill: failed to start: no Java here"
         );
         assert!(!is_ok(&report));
         let silent = judged("kill", "", ScenarioOutcome::default());
-        assert!(summary("Kafka", &silent).contains("nothing is proven"));
+        assert!(summary("Kafka", &silent).contains("inconclusive"));
     }
 }
