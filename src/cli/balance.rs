@@ -17,13 +17,14 @@ const BY_ITSELF: &str = "balancer.enable";
 /// Arguments of `drave cluster balance`.
 #[derive(Args)]
 pub(super) struct BalanceArgs {
-    /// Show what would be moved, and move nothing
+    /// Show the planned reassignments without starting them
     #[arg(long, conflicts_with_all = ["pause", "resume"])]
     dry_run: bool,
-    /// Have the brokers move nothing by themselves until --resume, nor go on with what they have begun
+    /// Pause automatic rebalancing, including a rebalance in progress, until --resume
     #[arg(long, conflicts_with = "resume")]
     pause: bool,
-    /// Have them do so again: when a broker has joined, is lost, or its disk fills up
+    /// Resume automatic rebalancing, which runs when a broker joins, is lost, or runs low on disk
+    /// space
     #[arg(long)]
     resume: bool,
     #[command(flatten)]
@@ -39,9 +40,9 @@ pub(super) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
             async |cluster: &Cluster| configs::alter(cluster, Owner::Brokers, &set, &[]).await;
         args.connect.run(alter).await?;
         let said = if args.resume {
-            "brokers even themselves out again"
+            "automatic rebalancing is resumed"
         } else {
-            "brokers move nothing by themselves until --resume"
+            "automatic rebalancing is paused until --resume"
         };
         return print_done(args.output, said, json!({ "by_itself": args.resume }));
     }
@@ -69,8 +70,8 @@ pub(super) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
     let bytes: u64 = planned.iter().map(|it| it.bytes).sum();
     let (partitions, size) = (count(planned.len(), "partition"), mib(bytes));
     let sentence = match (planned.len(), plan.shortage) {
-        (0, Some(shortage)) => format!("nothing is moved: {shortage}"),
-        (0, None) => "brokers have about as much as each other: nothing is moved".to_owned(),
+        (0, Some(shortage)) => format!("no replicas moved: {shortage}"),
+        (0, None) => "the cluster is already balanced: no replicas moved".to_owned(),
         _ => format!("changed the replicas of {partitions}, {size} moved"),
     };
     let done = json!({ "partitions": planned.len(), "bytes": bytes });
@@ -93,5 +94,5 @@ fn show(args: &BalanceArgs, planned: &[Change]) -> anyhow::Result<()> {
             mib(it.bytes),
         ]
     });
-    print_line(&table(&["PARTITION", "REPLICAS", "WOULD BE", "TO MOVE"], rows).trim_fmt())
+    print_line(&table(&["PARTITION", "REPLICAS", "TARGET", "TO MOVE"], rows).trim_fmt())
 }

@@ -21,7 +21,7 @@ use crate::inspect::overview::{BrokerLine, load_free_disk_space, named, overview
 /// Subcommands of `drave cluster`.
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Show brokers, liveness, leaders and replicas that are behind
+    /// Show the brokers, their state, leaders and under-replicated partitions
     Status {
         #[command(flatten)]
         connect: Connect,
@@ -39,26 +39,27 @@ pub(super) enum ClusterCommand {
     /// Compare the committed records of all replicas; the exit code is 0 if they are identical, 3
     /// if they differ, 4 if a replica could not be compared
     Verify(VerifyArgs),
-    /// Show Kafka's features, and their levels in the cluster
+    /// Show the supported and finalized levels of Kafka's feature flags
     Features {
         #[command(flatten)]
         connect: Connect,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show and change what brokers let you change while they run; also the defaults of topics
+    /// Show and alter dynamic broker configs, including topic defaults
     Config(ConfigArgs),
     /// Add a live broker to the voters of the metadata group
     AddVoter(MemberArgs),
     /// Remove a broker from the voters of the metadata group; it keeps its partitions
     RemoveVoter(MemberArgs),
-    /// Move all replicas of a broker to the others, and give it no more
+    /// Reassign all replicas of a broker to other brokers, and cordon it so that it gets no new
+    /// ones
     Drain(DrainArgs),
-    /// Move replicas and leaders until brokers have about as much to do as each other
+    /// Rebalance replicas and leaders across the brokers
     Balance(BalanceArgs),
-    /// Move all replicas of a broker to the others, and take it out of the cluster once it is stopped
+    /// Decommission a broker: drain it, wait until it is stopped, and unregister it
     Remove(MemberArgs),
-    /// Remove a dead broker that holds no replicas from the cluster
+    /// Unregister a broker that is down and has no replicas
     ForgetBroker(MemberArgs),
     /// Show the cluster's feature level, and raise it after an upgrade
     #[command(subcommand)]
@@ -120,7 +121,7 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     ))?;
     if let Some(reason) = overview.no_controller() {
         print_line(&format!(
-            "{reason}.\nWhat follows is what was known before."
+            "{reason}.\nThe following information may be stale."
         ))?;
     }
     print_line(&overview.sentence())?;
@@ -134,7 +135,7 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     let mut unheard = overview.brokers.iter().filter_map(|broker| {
         let reason = broker.no_answer_because.as_ref()?;
         Some(format!(
-            "broker {} does not answer here: {reason}",
+            "broker {} is unreachable from this host: {reason}",
             broker.id
         ))
     });
@@ -161,7 +162,8 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
     }
     for broker in &overview.cordoned {
         print_line(&format!(
-            "broker {broker} gets no replicas (see `drave cluster drain {broker} --cancel`)"
+            "broker {broker} is cordoned and gets no new replicas \
+             (see `drave cluster drain {broker} --cancel`)"
         ))?;
     }
     if let (Some(count), [_, ..]) = (overview.default_replicas, &overview.fewer_replicas[..]) {

@@ -12,14 +12,14 @@ use crate::operate::configs::alter;
 pub(super) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err("KEY=VALUE is expected".to_owned()),
+        _ => Err("expected KEY=VALUE".to_owned()),
     }
 }
 
 /// Arguments of `drave cluster config`.
 #[derive(Args)]
 pub(super) struct ConfigArgs {
-    /// Only of this broker [default: what holds for all brokers]
+    /// Show or alter the configs of this broker only [default: the cluster-wide configs]
     #[arg(long, value_name = "ID")]
     broker: Option<u32>,
     /// Set a config; may be repeated

@@ -13,7 +13,7 @@ use super::{command_config, waiting};
 /// Options of all client commands.
 #[derive(Args, Clone)]
 struct ConnectArgs {
-    /// Brokers to begin with, HOST:PORT separated by commas
+    /// Bootstrap brokers, as a comma-separated list of HOST:PORT
     #[arg(
         long,
         env = "DRAVE_BOOTSTRAP",
@@ -22,7 +22,7 @@ struct ConnectArgs {
         value_parser = addresses
     )]
     bootstrap: String,
-    /// How to log in and speak TLS: a file as Kafka's tools or librdkafka's take it
+    /// Client properties file with TLS and SASL settings, in Kafka's or librdkafka's format
     #[arg(
         long,
         env = "DRAVE_COMMAND_CONFIG",
@@ -36,7 +36,7 @@ struct ConnectArgs {
     timeout: Duration,
 }
 
-/// What these options say together.
+/// The connection settings that result from the options and the profile.
 #[derive(Clone)]
 pub(super) struct Connect {
     bootstrap: String,
@@ -88,7 +88,7 @@ pub(super) fn seconds(text: &str) -> Result<Duration, String> {
         .ok()
         .filter(|seconds| *seconds > 0.0 && *seconds < 1e9);
     let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.ok_or_else(|| "a number of seconds is expected".to_owned())
+    duration.ok_or_else(|| "expected a positive number of seconds".to_owned())
 }
 
 impl Connect {

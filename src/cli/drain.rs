@@ -31,7 +31,8 @@ const DELETE: i8 = 1;
 /// Arguments of `drave cluster drain`.
 #[derive(Args)]
 pub(super) struct DrainArgs {
-    /// Let the broker get replicas again; what has moved stays where it is
+    /// Uncordon the broker so that it can get replicas again; replicas that have moved are not
+    /// moved back
     #[arg(long)]
     cancel: bool,
     #[command(flatten)]
@@ -53,7 +54,7 @@ pub(super) async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let moved = waiting::with_messages(&cluster, follow(&cluster, broker));
     let moved = moved.await?;
     let replicas = count(moved, "replica");
-    let sentence = format!("broker {broker} has no replicas any more, {replicas} moved");
+    let sentence = format!("broker {broker} is drained, {replicas} moved");
     print_done(
         args.output,
         &sentence,
@@ -84,7 +85,7 @@ async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
     altered.await?;
     print_done(
         args.output,
-        &format!("broker {broker} gets replicas again"),
+        &format!("broker {broker} is uncordoned and can get replicas again"),
         json!({ "broker": args.broker }),
     )?;
     Ok(ExitCode::SUCCESS)

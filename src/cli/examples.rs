@@ -60,7 +60,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "drave doctor --bundle cluster.tar.gz --anonymize",
     ]),
     ("cluster status", &["drave cluster status --bootstrap 10.0.0.1:9092,10.0.0.2:9092"]),
-    ("cluster health", &["drave cluster health || echo 'look after it'"]),
+    ("cluster health", &["drave cluster health || echo 'cluster is unhealthy'"]),
     ("cluster features", &["drave cluster features"]),
     ("cluster config", &[
         "drave cluster config",

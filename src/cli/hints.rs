@@ -16,7 +16,8 @@ use crate::spelling::nearest;
 /// For the list of topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints a hint, if there is one and the process has printed none: one fault may fail several steps of a command.
+/// Prints a hint for the error, at most once per process, because one fault may fail several steps
+/// of a command.
 pub(super) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     static IS_PRINTED: AtomicBool = AtomicBool::new(false);
     if IS_PRINTED.load(Ordering::Relaxed) {

@@ -29,10 +29,10 @@ const CLIENT_RETRY: Duration = Duration::from_secs(30);
 /// A process that was killed holds its ports for a moment.
 const PORTS_FREED_AFTER: Duration = Duration::from_secs(5);
 
-/// Brokers of a cluster that runs, but not whole.
+/// A local cluster in which only some brokers are running.
 pub(super) struct Partial {
     pub(super) running: Running,
-    /// Ids of the brokers that have ended.
+    /// Ids of the brokers that have exited.
     pub(super) missing: Vec<u32>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Whether a `drave up` looks after the brokers.
+    /// Whether a `drave up` process supervises the brokers.
     pub(super) fn is_supervised(&self) -> bool {
         self.supervisor.as_ref().is_some_and(Process::is_alive)
     }
@@ -65,7 +65,7 @@ pub(super) struct Process {
 
 impl Process {
     fn new(node: u32, pid: u32) -> anyhow::Result<Process> {
-        let started = start_time(pid).with_context(|| format!("node {node} ended at once"))?;
+        let started = start_time(pid).with_context(|| format!("node {node} exited immediately"))?;
         Ok(Process { node, pid, started })
     }
 
@@ -107,13 +107,14 @@ impl Directory {
         self.0.join("cluster.json")
     }
 
-    /// Asks `drave up` to start the brokers that have ended; [`Directory::is_asked_to_start`] takes the question.
+    /// Requests that the supervisor restart the brokers that have exited.
+    /// [`Directory::is_asked_to_start`] consumes the request.
     pub(super) fn ask_to_start(&self) -> anyhow::Result<()> {
         let file = self.0.join(START_FILE);
         std::fs::write(&file, "").with_context(|| format!("{}", file.display()))
     }
 
-    /// Whether somebody wants the brokers to be started that have ended.
+    /// Consumes a pending restart request, and returns whether there was one.
     pub(super) fn is_asked_to_start(&self) -> bool {
         std::fs::remove_file(self.0.join(START_FILE)).is_ok()
     }
@@ -163,7 +164,7 @@ pub(super) struct Plan {
     /// Number of brokers.
     pub(super) nodes: u32,
     pub(super) base_port: u16,
-    /// What clients log in with, if they have to.
+    /// Keys and passwords, if the cluster requires authentication.
     pub(super) secrets: Option<Secrets>,
     /// Whether the brokers continue to run after this process has ended.
     pub(super) detach: bool,
@@ -175,7 +176,7 @@ impl Plan {
         format!("127.0.0.1:{}", self.port(node, 0))
     }
 
-    /// Where browsers see the cluster.
+    /// URL of the web console.
     pub(super) fn console(&self) -> String {
         let scheme = if self.secrets.is_some() {
             "https"
@@ -185,7 +186,7 @@ impl Plan {
         format!("{scheme}://localhost:{}", self.port(1, 2))
     }
 
-    /// A client of some of the brokers.
+    /// Creates a client with the given bootstrap brokers.
     pub(super) fn client(&self, bootstrap: &str) -> anyhow::Result<Cluster> {
         let security = self.secrets.as_ref().map(Secrets::security).transpose()?;
         let security = security.unwrap_or_default();
@@ -210,8 +211,8 @@ impl Plan {
         self.base_port + (node as u16 - 1) * PORTS_PER_NODE + which
     }
 
-    /// Checks the settings and the directory before anything is changed, and the ports of the brokers that are to be
-    /// started. Returns which those are if others run.
+    /// Validates the settings, the directory and the ports of the brokers to start, before anything
+    /// is changed. If some brokers are already running, returns which ones are missing.
     pub(super) fn check(&mut self) -> anyhow::Result<Option<Partial>> {
         if !(1..=64).contains(&self.nodes) {
             bail!("--nodes must be from 1 to 64");
@@ -219,7 +220,7 @@ impl Plan {
         let last = u32::from(self.base_port) + (self.nodes - 1) * u32::from(PORTS_PER_NODE) + 2;
         if self.base_port < 1 || last > u32::from(u16::MAX) {
             bail!(
-                "--base-port {}: there are no ports for {} nodes",
+                "--base-port {}: the ports of {} nodes must be in the range 1 to 65535",
                 self.base_port,
                 self.nodes
             );
@@ -229,7 +230,7 @@ impl Plan {
             0 => {}
             nodes if nodes == self.nodes => {}
             nodes => bail!(
-                "{data} holds a cluster of {nodes} nodes, not of {}",
+                "{data} holds a cluster of {nodes} nodes, but --nodes is {}",
                 self.nodes
             ),
         }
@@ -247,7 +248,7 @@ impl Plan {
             for which in 0..3 {
                 let port = self.port(node, which);
                 wait_for_port(port, patience).with_context(|| {
-                    format!("port {port} can't be used (--base-port chooses others)")
+                    format!("port {port} is not available (choose other ports with --base-port)")
                 })?;
             }
         }
@@ -289,7 +290,7 @@ impl Plan {
         std::fs::create_dir_all(&data).with_context(|| format!("{}", data.display()))?;
         let log = open_log(&self.directory.log(node))?;
         let peers = (1..=self.nodes).map(|node| format!("{node}@127.0.0.1:{}", self.port(node, 1)));
-        let executable = std::env::current_exe().context("own executable")?;
+        let executable = std::env::current_exe().context("cannot locate the drave binary")?;
         let mut command = Command::new(executable);
         command
             .arg("server")
@@ -321,7 +322,7 @@ impl Plan {
         }
         let child = command
             .spawn()
-            .with_context(|| format!("node {node} can't be started"))?;
+            .with_context(|| format!("failed to start node {node}"))?;
         Ok((Process::new(node, child.id())?, child))
     }
 }
@@ -343,14 +344,14 @@ fn open_log(path: &Path) -> anyhow::Result<File> {
     file.with_context(|| format!("{}", path.display()))
 }
 
-/// Last line of a broker's log, which usually explains why it ended.
+/// Last line of a broker's log, which usually explains why the broker exited.
 pub(super) fn last_line(log: &Path) -> String {
     let text = std::fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let last = text
         .unwrap_or_default()
         .lines()
         .last()
-        .unwrap_or("it logged nothing")
+        .unwrap_or("its log is empty")
         .to_owned();
     last.strip_prefix("error: ")
         .map(str::to_owned)
@@ -412,7 +413,7 @@ mod tests {
         };
         let refused = plan.check().err().unwrap().to_string();
         assert!(
-            refused.contains("a cluster of 3 nodes, not of 1"),
+            refused.contains("a cluster of 3 nodes, but --nodes is 1"),
             "{refused}"
         );
     }

@@ -42,7 +42,12 @@ pub(super) async fn add_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
         let answer = cluster.call(&request).await?;
         let message = answer.error_message.as_deref();
         check(answer.error_code, || format!("broker {broker}"), message)?;
-        print_result(cluster, args.output, &format!("broker {broker} votes now")).await
+        print_result(
+            cluster,
+            args.output,
+            &format!("broker {broker} is now a voter"),
+        )
+        .await
     });
     changed.await.map(|()| ExitCode::SUCCESS)
 }
@@ -54,7 +59,7 @@ pub(super) async fn remove_voter(args: MemberArgs) -> anyhow::Result<ExitCode> {
         print_result(
             cluster,
             args.output,
-            &format!("broker {broker} votes no more"),
+            &format!("broker {broker} is no longer a voter"),
         )
         .await
     });
@@ -68,14 +73,14 @@ pub(super) async fn forget_broker(args: MemberArgs) -> anyhow::Result<ExitCode> 
         print_result(
             cluster,
             args.output,
-            &format!("broker {broker} is forgotten"),
+            &format!("broker {broker} is unregistered"),
         )
         .await
     });
     changed.await.map(|()| ExitCode::SUCCESS)
 }
 
-/// Takes a broker from the voters of the metadata group.
+/// Removes a broker from the voters of the metadata group.
 pub(super) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let request = RemoveRaftVoterRequest::default()
         .with_cluster_id(None)
@@ -86,7 +91,7 @@ pub(super) async fn stop_voting(cluster: &Cluster, broker: i32) -> anyhow::Resul
         .map_err(unsafe_change::or_other)
 }
 
-/// Takes a dead broker without replicas from the cluster.
+/// Unregisters a broker that is down and has no replicas.
 pub(super) async fn forget(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
     let answer = cluster.call(&request).await?;
@@ -104,7 +109,7 @@ async fn print_result(cluster: &Cluster, output: OutputArgs, done: &str) -> anyh
     let may_fail = voters.len().saturating_sub(1) / 2;
     let names: Vec<String> = voters.iter().map(i32::to_string).collect();
     let sentence = format!(
-        "{done}; voters: {}; of them {may_fail} may be down",
+        "{done}; voters: {}; tolerated failures: {may_fail}",
         names.join(", ")
     );
     print_done(
@@ -122,7 +127,9 @@ pub(super) async fn voters(cluster: &Cluster) -> anyhow::Result<Vec<i32>> {
     let request = DescribeQuorumRequest::default().with_topics(vec![asked]);
     let answer = cluster.call(&request).await?;
     let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
-    let quorum = partitions.next().context("no answer about the voters")?;
+    let quorum = partitions
+        .next()
+        .context("the DescribeQuorum response contains no partition")?;
     let voters = quorum.current_voters.iter();
     Ok(voters.map(|voter| *voter.replica_id).collect())
 }

@@ -2,7 +2,7 @@
 //!
 //! Results go to standard output, everything else to standard error. A command that fails
 //! prints one line, `error: …`, and exits with 1; invalid arguments exit with 2. While a
-//! command waits for the cluster it says what for, and it gives up after `--timeout`: see
+//! command waits for the cluster, it reports the reason, and it fails after `--timeout`: see
 //! [`waiting`].
 
 mod acl;
@@ -67,7 +67,8 @@ use crate::{planted_bugs, version};
     arg_required_else_help = true
 )]
 struct Cli {
-    /// How to reach a cluster: a file as `drave up --secure` writes it, or the NAME of ~/.config/drave/NAME.toml
+    /// Connection profile: a TOML file like the one that `drave up --secure` writes, or NAME for
+    /// ~/.config/drave/NAME.toml
     #[arg(
         long,
         global = true,
@@ -88,51 +89,51 @@ enum Command {
     /// Convert a Kafka configuration file
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Start a local cluster of real brokers, for development
+    /// Start a local cluster for development
     Up(up::UpArgs),
     /// Stop a local cluster
     Down(up::DownArgs),
-    /// Decide what becomes of the data of stopped brokers, after disks were lost or restored
+    /// Recover stopped brokers after disks were lost or restored from a backup
     Recover(recover::RecoverArgs),
-    /// Create, list, describe, change and delete topics
+    /// Create, list, describe, alter, reassign and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Write lines to a topic
+    /// Produce records to a topic from standard input or a file
     Produce(produce::ProduceArgs),
-    /// Print topics' records, alone or as a member of a group
+    /// Consume and print records, optionally as a member of a consumer group
     Consume(consume::ConsumeArgs),
-    /// Show the cluster's brokers and health, change its voters and members
+    /// Show cluster status, and configure, rebalance, decommission and upgrade brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Find out why a cluster can't be used, and what to change
+    /// Diagnose connection and cluster problems, and suggest fixes
     Doctor(doctor::DoctorArgs),
-    /// Show and delete consumer groups, reset their offsets
+    /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// Show and abort transactions
+    /// List, describe and abort transactions
     #[command(subcommand)]
     Txn(transactions::TxnCommand),
-    /// Add, list and delete users who can log in
+    /// Manage SASL users and their SCRAM credentials
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Say who may do what
+    /// Manage ACLs
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Say how much a client may take
+    /// Manage client quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Have teams share the cluster, each with names and limits of its own
+    /// Manage tenants: teams that share the cluster, each with its own name prefix and limits
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Make certificates for brokers, without an authority of your own
+    /// Create a CA, and issue, renew and revoke TLS certificates
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Show the producers that a topic's partitions know
+    /// List the idempotent and transactional producers of a topic's partitions
     Producers(producers::ProducersArgs),
     /// Benchmark a cluster
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Print a script that completes commands in a shell
+    /// Print a shell completion script
     Completion {
         /// The shell
         shell: clap_complete::Shell,
@@ -140,7 +141,7 @@ enum Command {
     /// Write a man page for each command
     #[command(hide = true)]
     Man {
-        /// The folder, which has to be there
+        /// Output directory, which must exist
         folder: PathBuf,
     },
 }

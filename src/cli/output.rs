@@ -16,7 +16,7 @@ pub(super) use crate::inspect::words::count;
 /// Option `--output`, for all commands with results.
 #[derive(Args, Clone, Copy)]
 pub(super) struct OutputArgs {
-    /// How to print results
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table, value_name = "KIND")]
     pub(super) output: Output,
 }
@@ -24,9 +24,9 @@ pub(super) struct OutputArgs {
 /// Output formats.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Output {
-    /// Columns for people
+    /// Human-readable tables
     Table,
-    /// JSON for programs
+    /// Machine-readable JSON
     Json,
 }
 

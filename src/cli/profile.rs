@@ -1,7 +1,8 @@
-//! `--profile`: a file in TOML with all that it takes to reach a cluster, its brokers too.
+//! `--profile`: a TOML file with the bootstrap brokers and security settings of a cluster.
 //!
-//! `drave up --secure` writes one. Its keys are those of Kafka's clients; paths count from the file's own folder. A name without a
-//! slash is also looked for in the user's folder of configurations: `~/.config/drave/NAME.toml`.
+//! `drave up --secure` writes such a file. The keys are those of Kafka's clients, and paths are
+//! relative to the file's directory. A name without a slash is also looked up as
+//! `~/.config/drave/NAME.toml`.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -38,7 +39,7 @@ const KEYS: [&str; 19] = [
     "sasl.jaas.config",
 ];
 
-/// What a profile says.
+/// The connection settings of a profile.
 #[derive(Clone, Debug)]
 pub(super) struct Profile {
     pub bootstrap: Option<String>,
@@ -77,7 +78,7 @@ pub(super) fn read(profile: &str) -> Result<Profile, String> {
     })
 }
 
-/// Checks addresses of brokers, separated by commas.
+/// Validates a comma-separated list of broker addresses.
 pub(super) fn addresses(text: &str) -> Result<String, String> {
     let addresses = text.split(',').map(str::trim);
     let mut addresses = addresses.filter(|address| !address.is_empty()).peekable();
@@ -106,10 +107,10 @@ fn find(profile: &str) -> Result<PathBuf, String> {
     match named {
         Some(named) if named.is_file() => Ok(named),
         Some(named) => Err(format!(
-            "there is neither a file {profile} nor {}",
+            "profile not found: neither {profile} nor {} exists",
             named.display()
         )),
-        None => Err(format!("there is no file {profile}")),
+        None => Err(format!("profile not found: {profile} does not exist")),
     }
 }
 

@@ -47,7 +47,7 @@ pub(super) struct ReassignArgs {
         conflicts_with_all = ["cancel", "status"]
     )]
     brokers: Vec<i32>,
-    /// Replicas of each partition [default: as many as it has]
+    /// New replication factor [default: unchanged]
     #[arg(
         long,
         value_name = "COUNT",
@@ -55,13 +55,13 @@ pub(super) struct ReassignArgs {
         value_parser = clap::value_parser!(u16).range(1..)
     )]
     replication_factor: Option<u16>,
-    /// Put the partitions that are being moved back to where they were
+    /// Cancel the reassignments in progress and restore the original replicas
     #[arg(long, conflicts_with = "status")]
     cancel: bool,
-    /// Show how far the moves are
+    /// Show the progress of the reassignments
     #[arg(long)]
     status: bool,
-    /// Return when the moves have begun
+    /// Start the reassignments without waiting for them to complete
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
@@ -99,7 +99,7 @@ fn partitions(text: &str) -> Result<PartitionList, String> {
         (0 <= from && from <= to).then_some((from, to))
     };
     let ranges = text.split(',').map(range).collect::<Option<Vec<_>>>();
-    let ranges = ranges.ok_or_else(|| "a list such as 0-3,7 is expected".to_owned());
+    let ranges = ranges.ok_or_else(|| "expected a list of partitions such as 0-3,7".to_owned());
     ranges.map(PartitionList)
 }
 
@@ -119,13 +119,13 @@ pub(super) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
     }
     let counted = count(begun.len(), "partition");
     let (stay, are_moved) = match begun.len() {
-        1 => ("stays where it was", "is being moved"),
-        _ => ("stay where they were", "are being moved"),
+        1 => ("keeps its original replicas", "is being reassigned"),
+        _ => ("keep their original replicas", "are being reassigned"),
     };
     let done = match (args.cancel, args.no_wait) {
         (true, _) => format!("{counted} of {} {stay}", args.topic),
         (_, true) => format!("{counted} of {} {are_moved}", args.topic),
-        _ => format!("moved {counted} of {}", args.topic),
+        _ => format!("reassigned {counted} of {}", args.topic),
     };
     let replicas: BTreeMap<String, &Vec<i32>> = begun
         .iter()
@@ -154,7 +154,10 @@ async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMa
     ensure!(
         !wanted.is_empty(),
         if args.cancel {
-            format!("no such partition of {} is being moved", args.topic)
+            format!(
+                "no matching partition of {} is being reassigned",
+                args.topic
+            )
         } else {
             format!("topic {} has no such partitions", args.topic)
         }
@@ -189,7 +192,7 @@ async fn placement(
     let factor = args.replication_factor.map(usize::from);
     ensure!(
         factor.is_none_or(|factor| factor <= args.brokers.len()),
-        "more replicas than brokers: name as many by --brokers"
+        "--replication-factor exceeds the number of brokers in --brokers"
     );
     let spread = spread(&before, factor, &args.brokers, &racks.collect());
     Ok(present.into_keys().zip(spread).collect())
@@ -215,7 +218,7 @@ async fn follow(
         bar.set_length(total);
         bar.set_position(copied);
         let done = begun.len() - moving.len();
-        let mut message = format!("{done} of {} moved", count(begun.len(), "partition"));
+        let mut message = format!("{done} of {} reassigned", count(begun.len(), "partition"));
         let reasons = moving.iter().flat_map(|it| &it.waits_for);
         if let Some(reason) = reasons.min() {
             message += &format!(", waiting: {reason}");
@@ -260,9 +263,19 @@ async fn status(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<()> {
     moving.retain(|it| chosen.is_none_or(|list| list.contains(it.partition)));
     moving::add_progress(cluster, &args.topic, &mut moving).await?;
     if moving.is_empty() && args.output.output == super::output::Output::Table {
-        return print_line(&format!("no partition of {} is being moved", args.topic));
+        return print_line(&format!(
+            "no partition of {} is being reassigned",
+            args.topic
+        ));
     }
-    let header = ["PARTITION", "TO", "NEW", "LEAVING", "COPIED", "WAITS FOR"];
+    let header = [
+        "PARTITION",
+        "TARGET",
+        "ADDING",
+        "REMOVING",
+        "COPIED",
+        "WAITING FOR",
+    ];
     print_list(args.output, &moving, &header, |it: &Moving| {
         let waits_for = it.waits_for.join("; ");
         vec![

@@ -1,4 +1,4 @@
-//! `drave cluster remove`: empties a broker and takes it out of the cluster.
+//! `drave cluster remove`: decommissions a broker by draining and unregistering it.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::metadata::name_brokers;
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// Moves the broker's replicas to others, waits until somebody has stopped it, and has the cluster forget it. Nothing begins where
-/// the others can't take its replicas, or would be no majority.
+/// Drains the broker, waits until the operator has stopped it, and unregisters it. Refuses to start
+/// if the other brokers cannot take its replicas or would lack a quorum.
 pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     let broker = args.broker;
     let begun = args.connect.run(async |cluster| {
@@ -42,7 +42,7 @@ pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     if is_up(&cluster, broker).await? {
         let replicas = count(moved, "replica");
         let ask = format!(
-            "broker {broker} is empty, {replicas} moved: stop its process, which is waited for"
+            "broker {broker} is drained, {replicas} moved: stop its process to complete the removal"
         );
         print_message("next", &ask);
         while is_up(&cluster, broker).await? {
@@ -53,7 +53,7 @@ pub(super) async fn remove(args: MemberArgs) -> anyhow::Result<ExitCode> {
     forgotten.await?;
     print_done(
         args.output,
-        &format!("broker {broker} is no part of the cluster any more"),
+        &format!("broker {broker} was removed from the cluster"),
         json!({ "broker": broker, "moved": moved }),
     )?;
     Ok(ExitCode::SUCCESS)
@@ -72,7 +72,8 @@ fn check_majority(overview: &Overview, broker: i32) -> Result<(), UnsafeChange> 
         return Ok(());
     }
     Err(UnsafeChange(format!(
-        "without broker {broker} only {} of {} voters would be up, which is no majority: start or remove {} first",
+        "without broker {broker} only {} of {} voters would be up, which is not a majority: \
+         start or remove {} first",
         up.len(),
         up.len() + down.len(),
         name_brokers(&down)

@@ -24,7 +24,8 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Arguments of `drave server`.
 #[derive(Args)]
 pub(super) struct ServerArgs {
-    /// Config file: TOML, or Kafka's format if the name ends in .properties. Variables and flags override it
+    /// Config file: TOML, or Kafka's format if the name ends in .properties. Environment variables
+    /// and flags override it
     #[arg(long, env = "DRAVE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -42,10 +43,11 @@ pub(super) struct ServerArgs {
         value_parser = clap::value_parser!(u8).range(1..)
     )]
     config_error_status: u8,
-    /// Stop when standard input ends: a local cluster's brokers end with their supervisor
+    /// Stop when standard input is closed, so that a local cluster's brokers exit with their
+    /// supervisor
     #[arg(long, hide = true)]
     stop_on_stdin_end: bool,
-    /// Leave the terminal's session: a detached broker outlives the terminal
+    /// Start a new session, so that a detached broker outlives the terminal
     #[arg(long, hide = true)]
     new_session: bool,
 }
@@ -72,7 +74,11 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
         .with_filter_reloading();
     let filter = log.reload_handle();
     log.init();
-    let reload = move |new| filter.reload(new).expect("the log is there until the end");
+    let reload = move |new| {
+        filter
+            .reload(new)
+            .expect("the global log subscriber is never dropped")
+    };
     log_levels::start(&config.log, Box::new(reload));
     for warning in &report.warnings {
         tracing::warn!("{}", printable(warning));
@@ -83,7 +89,7 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
     }
     // A broker that restarts itself leads its session already.
     if args.new_session && rustix::process::getsid(None)? != rustix::process::getpid() {
-        rustix::process::setsid().context("can't leave the terminal's session")?;
+        rustix::process::setsid().context("cannot detach from the terminal's session")?;
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -106,10 +112,11 @@ fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
         let is_level = word.parse::<LevelFilter>().is_ok();
         let is_module = ["drave", "openraft"].iter().any(|it| word.starts_with(it));
         if !is_level && !is_module && !word.contains(['=', '[']) {
-            bail!("log: `{word}` is no level: error, warn, info, debug, trace or off");
+            bail!("log: `{word}` is not a log level: use error, warn, info, debug, trace or off");
         }
     }
-    let filter = EnvFilter::try_new(text).with_context(|| format!("log: `{text}` is no filter"))?;
+    let filter = EnvFilter::try_new(text)
+        .with_context(|| format!("log: `{text}` is not a valid log filter"))?;
     Ok(log_levels::without_false_errors(filter))
 }
 
@@ -120,13 +127,13 @@ async fn read_again_on_hangup(mut hangup: Signal) {
     let had_terminal = has_terminal();
     while hangup.recv().await.is_some() {
         if had_terminal && !has_terminal() {
-            tracing::info!("stopping, since the terminal has gone");
+            tracing::info!("stopping because the terminal was closed");
             let itself = rustix::process::getpid();
             if rustix::process::kill_process(itself, rustix::process::Signal::TERM).is_ok() {
                 return;
             }
         }
-        tracing::info!("SIGHUP: keys and certificates are read again");
+        tracing::info!("reloading keys and certificates on SIGHUP");
         files::read_again();
     }
 }
@@ -155,7 +162,7 @@ fn stop_signal(stop_on_stdin_end: bool) -> anyhow::Result<impl Future<Output = (
         tokio::select! {
             _ = terminate.recv() => tracing::info!(signal = "SIGTERM", "stopping"),
             _ = interrupt.recv() => tracing::info!(signal = "SIGINT", "stopping"),
-            _ = stdin_end => tracing::info!("stopping, since the supervisor has gone"),
+            _ = stdin_end => tracing::info!("stopping because the supervisor exited"),
         }
         tokio::spawn(async move {
             tokio::select! {

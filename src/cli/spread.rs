@@ -1,11 +1,11 @@
-//! Spreads partitions evenly over brokers. Pure.
+//! Computes an even, rack-aware assignment of replicas to brokers. Performs no I/O.
 
 use std::collections::BTreeMap;
 
-/// Chooses brokers for partitions of which each has `present` replicas now. Every partition keeps its number of replicas,
-/// or gets `factor`, and one on each broker if there are fewer. No broker gets two replicas, or two preferred leaders, more than
-/// another. Where there is a choice, replicas stay where they are. `racks` has the racks of the brokers; replicas of a
-/// partition go to different ones first.
+/// Assigns replicas to `brokers`, given the `present` replicas of each partition. Each partition
+/// gets `factor` replicas, or keeps its current count, with at most one per broker. The brokers'
+/// replica and preferred leader counts differ by at most one. Replicas of a partition go to
+/// different `racks` first, and ties favor the current placement.
 pub(super) fn spread(
     present: &[Vec<i32>],
     factor: Option<usize>,

@@ -47,7 +47,7 @@ pub(super) enum TopicCommand {
     },
     /// Change topics' configs or add partitions
     Alter(AlterArgs),
-    /// Move partitions to other brokers, and show how far that is
+    /// Reassign partitions to other brokers, or show or cancel reassignments
     Reassign(reassign::ReassignArgs),
     /// Wait until each partition is led by its preferred leader
     Elect(reassign::ElectArgs),
@@ -69,7 +69,7 @@ pub(super) struct CreateArgs {
     /// The topics
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Don't fail if a topic exists already; it is not changed
+    /// Succeed without changes if a topic already exists
     #[arg(long)]
     if_not_exists: bool,
     /// Partitions [default: the brokers' num.partitions]
@@ -219,7 +219,7 @@ async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow:
     let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
     let counted = count(partitions, "partition");
     let sentence = if exists {
-        format!("topic {name} exists already, with {counted}")
+        format!("topic {name} already exists with {counted}")
     } else {
         format!("created topic {name} with {counted}")
     };
@@ -268,9 +268,9 @@ async fn describe(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::
     let internal = if !topic.internal {
         ""
     } else if name == AUDIT_TOPIC {
-        ", internal: only brokers write it"
+        ", internal: only brokers can write to it"
     } else {
-        ", internal: its partitions are the coordinators of groups"
+        ", internal: its partitions represent the group coordinators"
     };
     print_line(&format!("topic {name}, id {}{internal}", topic.id))?;
     for InForce { name, value, .. } in &topic.configs {
@@ -329,7 +329,7 @@ fn print_partitions(lines: &[PartitionLine]) -> anyhow::Result<()> {
 
 async fn alter(cluster: &Cluster, args: AlterArgs) -> anyhow::Result<()> {
     if args.config.is_empty() && args.delete_config.is_empty() && args.partitions.is_none() {
-        bail!("nothing to change: give --config, --delete-config or --partitions");
+        bail!("nothing to change: specify --config, --delete-config or --partitions");
     }
     for name in matching(cluster, &args.names).await? {
         alter_one(cluster, &name, &args).await?;

@@ -28,7 +28,7 @@ const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 pub(super) enum TxnCommand {
     /// List transactional ids and the states of their transactions
     List {
-        /// Only transactions that are open for longer than this
+        /// Only transactions that have been open for longer than this
         #[arg(long, value_name = "SECONDS", value_parser = seconds)]
         open_for: Option<Duration>,
         #[command(flatten)]
@@ -36,7 +36,7 @@ pub(super) enum TxnCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show the producers of transactional ids, and what their transactions write to
+    /// Show the state, producer and partitions of transactions
     Describe {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]
@@ -46,7 +46,7 @@ pub(super) enum TxnCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Abort open transactions; their producers are fenced and have to start again
+    /// Abort open transactions; their producers are fenced and must be restarted
     Abort {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]

@@ -6,15 +6,15 @@
 use drave_client::ClientError;
 use kafka_protocol::ResponseError;
 
-/// Of a command that ends with an [`UnsafeChange`].
+/// Exit status of a command that fails with an [`UnsafeChange`].
 pub(super) const EXIT_CODE: u8 = 4;
 
-/// Says what the change would cost, and what would help.
+/// A refused change. The message explains the risk and how to resolve it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UnsafeChange(pub(super) String);
 
-/// The error of a request that brokers refuse by their policy for no other reason.
+/// Converts a `POLICY_VIOLATION` error into an [`UnsafeChange`], and passes other errors through.
 pub(super) fn or_other(error: ClientError) -> anyhow::Error {
     if error.code() == Some(ResponseError::PolicyViolation.code()) {
         UnsafeChange(error.to_string()).into()

@@ -1,7 +1,7 @@
 //! `drave up` and `drave down`: a local cluster of broker processes.
 //!
 //! Unless `--detach` is given, `drave up` supervises the processes: it stops them on Ctrl-C and
-//! restarts those that end. They also stop when the supervisor dies.
+//! restarts those that exit. They also stop when the supervisor dies.
 
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
@@ -30,16 +30,17 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// Arguments of `drave up`.
 #[derive(Args)]
 pub(super) struct UpArgs {
-    /// Brokers [default: as many as DATA holds, else 1]
+    /// Number of brokers [default: the number in the data directory, or 1]
     #[arg(long, value_name = "N")]
     nodes: Option<u32>,
     /// Directory of the cluster's data and logs
     #[arg(long, default_value = "data", value_name = "DIR")]
     data: PathBuf,
-    /// Port of the first broker; the next ones lie 10 apart
+    /// Client port of the first broker; each further broker adds 10
     #[arg(long, default_value_t = 9092, value_name = "PORT")]
     base_port: u16,
-    /// Have clients log in over TLS, and brokers prove who they are; DATA/clients gets what clients need. A cluster stays secured
+    /// Enable SASL over TLS for clients and mTLS between brokers, and write client configs to
+    /// DATA/clients. The cluster stays secured on later starts
     #[arg(long)]
     secure: bool,
     /// Leave the brokers running in the background
@@ -111,7 +112,8 @@ pub(super) async fn up(args: UpArgs) -> anyhow::Result<()> {
     if args.secure && !secrets.exist() {
         if partial.is_some() {
             bail!(
-                "{} runs without logins: stop it before it is secured",
+                "the cluster in {} is running without authentication: \
+                 stop it before using --secure",
                 args.data.display()
             );
         }
@@ -155,7 +157,7 @@ pub(super) async fn up(args: UpArgs) -> anyhow::Result<()> {
     outcome?;
     if killed.is_empty() {
         eprintln!(
-            "stopped; `drave up` takes up the data in {} again",
+            "stopped; the data in {} is kept for the next `drave up`",
             args.data.display()
         )
     } else {
@@ -187,7 +189,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
         running.processes.sort_by_key(|process| process.node);
         plan.directory.save(&running)?;
     }
-    eprintln!("the cluster runs without {named}: starting what is missing …");
+    eprintln!("the cluster is partly running: starting {named} …");
     let cluster = plan.client(&plan.bootstrap())?;
     let supervisor_ended = async {
         while !was_supervised || running.is_supervised() {
@@ -196,7 +198,7 @@ async fn complete(mut plan: Plan, partial: Partial, data: &Path) -> anyhow::Resu
     };
     tokio::select! {
         ready = wait_until_ready(&plan, &mut started, &cluster) => ready?,
-        () = supervisor_ended => bail!("the `drave up` that the cluster ran under has ended, and stopped it"),
+        () = supervisor_ended => bail!("the supervising `drave up` exited and stopped the cluster"),
     }
     drop(print_detached(&plan, data, &cluster).await);
     Ok(())
@@ -236,7 +238,7 @@ async fn run(
             }
             lines_shown = shown.lines().count() + 1;
             print_line(&shown)?;
-            print_line(&format!("{}  Ctrl-C stops it.", overview.sentence()))?;
+            print_line(&format!("{}  Press Ctrl-C to stop.", overview.sentence()))?;
             std::io::stdout().flush()?;
         }
         ticks += 1;
@@ -296,7 +298,7 @@ async fn wait_until_ready(
             if let Some(status) = node.child.try_wait()? {
                 let id = node.process.node;
                 let why = last_line(&plan.directory.log(id));
-                bail!("node {id} ended with {status}: {why}");
+                bail!("node {id} exited with {status}: {why}");
             }
         }
         let mut ready = 0;
@@ -315,7 +317,7 @@ async fn wait_until_ready(
         }
         if Instant::now() > deadline {
             bail!(
-                "after {} s {ready} of {} brokers are ready; their logs: {}",
+                "timed out after {} s with {ready} of {} brokers ready; see the logs in {}",
                 READY_TIMEOUT.as_secs(),
                 plan.nodes,
                 plan.directory.0.join("node-*/log").display()
@@ -339,12 +341,12 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
         if node.started.elapsed() < HEALTHY_AFTER {
             node.state = State::Ended(None);
             let why = last_line(&log);
-            eprintln!("node {id} ended with {status} and stays down: {why}");
+            eprintln!("node {id} exited with {status} and will not be restarted: {why}");
         } else {
             node.state = State::Ended(Some(Instant::now() + RESTART_AFTER));
             let pause = RESTART_AFTER.as_secs();
             let log = log.display();
-            eprintln!("node {id} ended with {status}, starting it again in {pause} s; log: {log}");
+            eprintln!("node {id} exited with {status}, restarting it in {pause} s; log: {log}");
         }
     }
     let is_asked = plan.directory.is_asked_to_start();
@@ -357,14 +359,14 @@ fn supervise(plan: &Plan, nodes: &mut [Node]) -> anyhow::Result<bool> {
             nodes[position] = start(plan, id)?;
             save(plan, nodes)?;
             said = true;
-            eprintln!("node {id} is started again");
+            eprintln!("node {id} was restarted");
         }
     }
     if nodes
         .iter()
         .all(|node| matches!(node.state, State::Ended(None)))
     {
-        bail!("no broker is left");
+        bail!("all brokers have exited");
     }
     Ok(said)
 }
@@ -398,7 +400,7 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
   produce             echo 'hello' | drave produce orders{option}
   consume             drave consume orders --from-beginning{option}
   any Kafka client    echo 'hello' | kcat {kcat} -t orders -P{java}
-  see it in a browser {}
+  web console         {}
   logs                {}
 ",
         plan.nodes,
@@ -418,7 +420,7 @@ pub(super) async fn down(args: DownArgs) -> anyhow::Result<()> {
     let data = args.data.display();
     let directory = Directory(args.data.clone());
     let Some(running) = directory.running()? else {
-        bail!("nothing runs in {data}")
+        bail!("no cluster is running in {data}")
     };
     let alive: Vec<Process> = running
         .processes
@@ -430,13 +432,13 @@ pub(super) async fn down(args: DownArgs) -> anyhow::Result<()> {
         stop(&[supervisor], STOP_TIMEOUT + Duration::from_secs(5)).await;
     } else if alive.is_empty() {
         directory.forget();
-        bail!("nothing runs in {data}");
+        bail!("no cluster is running in {data}");
     }
     let killed = stop(&alive, STOP_TIMEOUT).await;
     directory.forget();
     if killed.is_empty() {
         print_line(&format!(
-            "stopped {} of {data}",
+            "stopped {} in {data}",
             count(alive.len(), "broker")
         ))
     } else {

@@ -50,9 +50,9 @@ pub(super) async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
             let finalized = connect.run(async |cluster| finalize(cluster).await);
             let (before, level) = finalized.await?;
             let sentence = if level > before {
-                format!("the cluster is on feature level {level} now, it was on {before}")
+                format!("raised the cluster's feature level from {before} to {level}")
             } else {
-                format!("the cluster is on feature level {level} already")
+                format!("the cluster is already on feature level {level}")
             };
             print_done(
                 output,
@@ -136,9 +136,10 @@ impl Status {
         let silent = self.brokers.iter().filter(|(_, levels)| levels.is_none());
         let silent: Vec<String> = silent.map(|(id, _)| id.to_string()).collect();
         match self.highest {
-            None => format!("{level}; no answer from broker {}", silent.join(", ")),
+            None => format!("{level}; no response from broker {}", silent.join(", ")),
             Some(highest) if Some(highest) > self.level => format!(
-                "{level}; every broker supports {highest}: `drave cluster upgrade finalize` goes there, and not back"
+                "{level}; every broker supports {highest}: run `drave cluster upgrade finalize` to \
+                 raise the level (this cannot be undone)"
             ),
             Some(_) => format!("{level}, the highest that every broker supports"),
         }
@@ -153,7 +154,7 @@ impl Status {
             let levels = levels.map(|Supported { min, max }| format!("{min} to {max}"));
             vec![
                 id.to_string(),
-                levels.unwrap_or_else(|| "no answer".to_owned()),
+                levels.unwrap_or_else(|| "no response".to_owned()),
             ]
         });
         print_line(&format!(
@@ -207,7 +208,7 @@ mod tests {
         );
         let silent = status([knows(2, 1), None]);
         assert_eq!((silent.level, silent.highest), (Some(1), None));
-        let said = "the cluster is on feature level 1; no answer from broker 2";
+        let said = "the cluster is on feature level 1; no response from broker 2";
         assert_eq!(silent.sentence(), said);
     }
 }

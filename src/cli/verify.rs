@@ -252,7 +252,7 @@ impl Finding {
 
 fn describe(difference: &Difference) -> String {
     let what = match difference.kind {
-        Kind::Different => "has other records than the majority",
+        Kind::Different => "has records that differ from the majority",
         Kind::Missing => "lacks records that the majority has",
         Kind::Extra => "has records that the majority lacks",
         Kind::Unreadable => "can't serve records",

@@ -147,6 +147,6 @@ pub(super) async fn warn_if_outdated(cluster: &Cluster, controller_id: i32) {
     if controller_id < 0
         && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
     {
-        print_message("note", &format!("this was known before: {reason}"));
+        print_message("note", &format!("this information may be stale: {reason}"));
     }
 }

@@ -9,8 +9,9 @@ use super::RecordAt;
 use super::print::Escaping;
 
 /// Help text of the option.
-pub(super) const HELP: &str = "Print each record like this: %t topic, %p partition, %o offset, %T time in ms, %k key, \
-     %s value, %K and %S their lengths (-1: there is none), %h headers, %% a percent sign; \\n, \\t, \\r, \\0, \\\\";
+pub(super) const HELP: &str = "Output format of each record: %t topic, %p partition, %o offset, \
+     %T time in ms, %k key, %s value, %K and %S their lengths (-1 if null), %h headers, \
+     %% a percent sign; \\n, \\t, \\r, \\0, \\\\";
 
 /// A parsed format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +64,7 @@ impl FromStr for Format {
                         ('\\', Some('\\')) => '\\',
                         (_, next) => {
                             let next = next.map_or_else(String::new, String::from);
-                            return Err(format!("`{letter}{next}` means nothing"));
+                            return Err(format!("unknown format sequence `{letter}{next}`"));
                         }
                     });
                     continue;
@@ -148,7 +149,10 @@ mod tests {
             printed(r"%t/%p@%o %T %k=%s|%K %S|%h 100%%\n"),
             "orders/2@7 1000 k=|1 -1|a=1,b= 100%\n"
         );
-        assert_eq!("%x".parse::<Format>(), Err("`%x` means nothing".to_owned()));
+        assert_eq!(
+            "%x".parse::<Format>(),
+            Err("unknown format sequence `%x`".to_owned())
+        );
         assert!("100%".parse::<Format>().is_err());
     }
 }

@@ -136,7 +136,8 @@ impl TopicReader {
         let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
         let seconds = waited.as_secs_f64();
         bail!(
-            "nothing came for {seconds} s, and {topic}-{partition} is not read to its end{reason}"
+            "no records received for {seconds} s before reaching the end of \
+             {topic}-{partition}{reason}"
         )
     }
 
@@ -146,7 +147,7 @@ impl TopicReader {
             format!("{topic} {}", commas(&partitions))
         };
         if self.offsets.is_empty() {
-            "nothing, others have all partitions".to_owned()
+            "nothing, all partitions are assigned to other members".to_owned()
         } else {
             (self.offsets.iter().map(topic).collect::<Vec<_>>()).join("; ")
         }

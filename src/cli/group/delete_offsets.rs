@@ -18,7 +18,7 @@ const SUBSCRIBED: i16 = 86;
 /// Arguments of `drave group delete-offsets`.
 #[derive(Args)]
 pub(in crate::cli) struct DeleteOffsetsArgs {
-    /// The group, which no member may read the topics of
+    /// The group; none of its members may be subscribed to the topics
     name: String,
     /// Topic whose offsets are deleted; may be repeated
     #[arg(long, required = true, value_name = "NAME")]
@@ -71,8 +71,10 @@ async fn delete(
         .with_group_id(GroupId(str_bytes(name)))
         .with_topics(topics.collect());
     let about = || format!("offsets of group {name}");
-    let reason =
-        |code| (code == SUBSCRIBED).then_some("its members read the topic: stop them first");
+    let reason = |code| {
+        (code == SUBSCRIBED)
+            .then_some("the group is subscribed to the topic: stop its consumers first")
+    };
     let check = |answer: &OffsetDeleteResponse| {
         check(answer.error_code, about, None)?;
         let mut partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);

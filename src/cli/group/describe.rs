@@ -63,7 +63,7 @@ fn silence_of(line: &Line) -> Option<String> {
     let since = match line.fetched_seconds_ago {
         Some(ago) if ago < SILENCE.as_secs_f64() => return None,
         Some(ago) => format!("for {ago:.0} s"),
-        None => "since the partition has its leader".to_owned(),
+        None => "since the last leader election".to_owned(),
     };
     let (client, host) = (&owner.client_id, &owner.host);
     Some(format!(
@@ -106,7 +106,7 @@ mod tests {
         let never = silence(Some(&owner), None, true);
         assert_eq!(
             never,
-            Some(format!("{owns} since the partition has its leader"))
+            Some(format!("{owns} since the last leader election"))
         );
         assert_eq!(silence(Some(&owner), Some(0.4), true), None);
         assert_eq!(silence(Some(&owner), None, false), None, "not at drave");

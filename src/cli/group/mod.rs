@@ -17,7 +17,8 @@ use super::output::{OutputArgs, print_done, print_list};
 use crate::inspect::groups::{self, GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, streams};
 
 const NON_EMPTY_GROUP: i16 = 68;
-const NOT_EMPTY: &str = "it has members, an open transaction commits offsets of it, or records wait for its dead-letter queue";
+const NOT_EMPTY: &str = "the group has members, offsets in an open transaction, or records \
+                         pending for its dead-letter queue";
 
 /// Subcommands of `drave group`.
 #[derive(Subcommand)]
@@ -29,7 +30,7 @@ pub(super) enum GroupCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show a group's state and members, and how far it is behind
+    /// Show a group's state, members and consumer lag
     Describe {
         /// The group
         name: String,
@@ -116,7 +117,7 @@ async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Re
     ask(cluster, name, &request, check).await?;
     let mut sentence = format!("deleted group {name}");
     if !internal.is_empty() {
-        sentence += "; its internal topics are still there: ";
+        sentence += "; its internal topics were not deleted: ";
         sentence += &internal.join(", ");
     }
     let result = json!({ "group": name, "internal_topics": internal });

@@ -36,22 +36,23 @@ pub(in crate::cli) struct ResetArgs {
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 struct To {
-    /// Start with the first record
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// Start with new records
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// Start with the first record since this time, as 2026-12-17T18:00:00Z, or 15m for 15 minutes ago
+    /// Reset to the first record at or after this time, such as 2026-12-17T18:00:00Z, or 15m for 15
+    /// minutes ago
     #[arg(long, value_name = "TIME", value_parser = times::time)]
     to_datetime: Option<i64>,
-    /// Start with this offset
+    /// Reset to this offset
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..))]
     to_offset: Option<i64>,
     /// Move the committed offsets by N records, backwards if negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Start with the offsets in a file, which has lines TOPIC,PARTITION,OFFSET
+    /// Reset to the offsets in a CSV file with lines of TOPIC,PARTITION,OFFSET
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
@@ -67,7 +68,7 @@ pub(super) async fn run(cluster: &Cluster, args: ResetArgs) -> anyhow::Result<()
     };
     ensure!(
         !topics.is_empty(),
-        "there is no group {name}, or it has no offsets yet: name topics with --topic"
+        "group {name} does not exist or has no committed offsets: specify topics with --topic"
     );
     let mut after = Offsets::new();
     for topic in topics {

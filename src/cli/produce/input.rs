@@ -90,7 +90,11 @@ impl<'a> RecordReader<'a> {
                 let record = of_fields(fields).with_context(|| format!("line {line}"))?;
                 return Ok(Some(record));
             }
-            let text = self.input.fill_buf().await.context("input")?;
+            let text = self
+                .input
+                .fill_buf()
+                .await
+                .context("cannot read the input")?;
             if text.is_empty() {
                 self.json.finish()?;
                 return Ok(None);
@@ -105,7 +109,7 @@ impl<'a> RecordReader<'a> {
         self.text.clear();
         let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
         let read = limited.read_until(b'\n', &mut self.text).await;
-        if read.context("input")? == 0 {
+        if read.context("cannot read the input")? == 0 {
             return Ok(None);
         }
         self.line += 1;
@@ -119,7 +123,7 @@ impl<'a> RecordReader<'a> {
     async fn whole(&mut self) -> anyhow::Result<InputRecord> {
         let mut limited = (&mut self.input).take(RECORD_BYTES_MAX);
         let read = limited.read_to_end(&mut self.text).await;
-        read.context("input")?;
+        read.context("cannot read the input")?;
         self.line = 1;
         self.check_size()?;
         Ok(of_line(self.args, &self.text))
@@ -150,7 +154,7 @@ fn of_line(args: &ProduceArgs, line: &[u8]) -> InputRecord {
 fn of_fields(fields: JsonFields) -> anyhow::Result<InputRecord> {
     let partition = fields.partition.map(usize::try_from).transpose();
     Ok(InputRecord {
-        partition: partition.context("a negative partition")?,
+        partition: partition.context("the partition must not be negative")?,
         // -1 is the timestamp of records that were written without one.
         timestamp: fields.timestamp.filter(|time| *time != -1),
         key: fields.key.map(Bytes::from),
@@ -170,7 +174,7 @@ fn complete(args: &ProduceArgs, mut made: InputRecord) -> anyhow::Result<InputRe
     made.timestamp = args.timestamp.or(made.timestamp);
     ensure!(
         made.timestamp.is_none_or(|time| time >= 0),
-        "times before 1970 can't be written"
+        "the timestamp must not be before 1970"
     );
     made.partition = args.partition.or(made.partition);
     Ok(made)

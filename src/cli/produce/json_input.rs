@@ -31,7 +31,7 @@ struct Begun {
     escaped: bool,
 }
 
-/// Splits text that comes piece by piece into records.
+/// Incrementally splits JSON text into records.
 #[derive(Debug)]
 pub(super) struct JsonInput {
     text: Vec<u8>,

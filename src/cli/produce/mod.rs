@@ -52,8 +52,8 @@ pub(super) struct ProduceArgs {
     /// Add a header to every record; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = super::configs::key_value)]
     header: Vec<(String, String)>,
-    /// Timestamp of every record, as 2026-12-17T18:00:00Z, or 15m for 15 minutes ago [default:
-    /// now]
+    /// Timestamp of every record, such as 2026-12-17T18:00:00Z, or 15m for 15 minutes ago
+    /// [default: now]
     #[arg(long, value_name = "TIME", value_parser = times::time)]
     timestamp: Option<i64>,
     /// Maximum number of records per second
@@ -62,7 +62,7 @@ pub(super) struct ProduceArgs {
     /// When a record is considered written
     #[arg(long, value_enum, default_value_t = Acks::All, value_name = "WHEN")]
     acks: Acks,
-    /// How batches are compressed
+    /// Compression codec
     #[arg(long, value_enum, default_value_t = Compression::None, value_name = "KIND")]
     compression: Compression,
     /// Write to this partition only
@@ -82,7 +82,8 @@ pub(super) struct ProduceArgs {
 enum Input {
     /// Each line is the value of a record
     Lines,
-    /// Records as `drave consume --output json`, `kcat -J` and `rpk topic consume` print them, or a list of them
+    /// JSON records, or an array of them, in the format of `drave consume --output json`, `kcat -J`
+    /// or `rpk topic consume`
     Json,
 }
 
@@ -161,7 +162,7 @@ pub(super) async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     let failure = counters.failure.lock().take();
     if let Some(failure) = failure.or(outcome.err().map(|error| format!("{error:#}"))) {
         let written = count(records as usize, "record");
-        anyhow::bail!("{failure} ({written} written before)");
+        anyhow::bail!("{failure} ({written} written before the error)");
     }
     match args.output.output {
         Output::Json => print_json(&json!({ "topic": args.topic, "records": records })),
