@@ -1,4 +1,4 @@
-//! What to change, in a sentence.
+//! Turns a failed connection attempt into one sentence of advice.
 
 use drave_client::ClientError;
 
@@ -8,12 +8,12 @@ use super::port::Port;
 const AUTHENTICATION_FAILED: i16 = 58;
 const UNSUPPORTED_MECHANISM: i16 = 33;
 
-/// Where one connects to.
+/// The address under test, and its origin.
 #[derive(Clone, Copy)]
 pub(super) enum Place<'a> {
-    /// Where the command was told to begin.
+    /// A bootstrap address.
     Bootstrap(&'a str),
-    /// Where a broker has its clients connect.
+    /// The advertised address of a broker.
     Advertised(u32, &'a str),
 }
 
@@ -28,46 +28,49 @@ impl Place<'_> {
     fn replace(&self, wrong: &str) -> String {
         match self {
             Place::Bootstrap(address) => {
-                format!("{address} {wrong}: name another broker with --bootstrap")
+                format!("{address} {wrong}: specify another broker with --bootstrap")
             }
             Place::Advertised(id, address) => format!(
-                "broker {id} tells clients to use {address}, which {wrong}: set advertised.listeners (or advertise) of broker {id} to an address that its clients reach"
+                "broker {id} advertises {address}, which {wrong}: set advertised.listeners (or \
+                 advertise) of broker {id} to an address that clients can reach"
             ),
         }
     }
 }
 
-/// What keeps somebody from connecting; `None` if that is a broker as it is expected.
+/// Returns advice for a probed port, or `None` if it is a broker with the expected protocol.
 pub(super) fn on_port(place: Place<'_>, port: &Port, speaks_tls: bool) -> Option<String> {
     let address = place.address();
     Some(match port {
         Port::Kafka if speaks_tls => format!(
-            "the broker at {address} speaks no TLS: take security.protocol=PLAINTEXT, or SASL_PLAINTEXT with a user"
+            "the broker at {address} does not use TLS: set security.protocol=PLAINTEXT, or \
+             SASL_PLAINTEXT to authenticate"
         ),
         Port::Tls(_) if !speaks_tls => format!(
-            "the broker at {address} speaks TLS: use --profile, or --command-config with security.protocol=SASL_SSL (or SSL)"
+            "the broker at {address} requires TLS: use --profile, or --command-config with \
+             security.protocol=SASL_SSL (or SSL)"
         ),
         Port::Kafka | Port::Tls(_) => return None,
-        Port::NoName(why) => place.replace(&format!("is no address that is known here ({why})")),
+        Port::NoName(why) => {
+            place.replace(&format!("cannot be resolved from this machine ({why})"))
+        }
         Port::Refused => match place {
             Place::Bootstrap(_) => format!(
-                "nothing listens at {address}: start a broker there (`drave up`), or name another one with --bootstrap"
+                "nothing is listening at {address}: start a broker there (`drave up`), or specify \
+                 another broker with --bootstrap"
             ),
-            Place::Advertised(..) => {
-                place.replace("is a place where nothing listens, seen from here")
-            }
+            Place::Advertised(..) => place.replace("refuses connections from this machine"),
         },
         Port::Unreachable(why) => place.replace(&format!(
-            "can't be reached from here ({why}; perhaps a firewall)"
+            "is unreachable from this machine ({why}; check for a firewall)"
         )),
-        Port::Http => place.replace("is for browsers and metrics, not for clients"),
-        Port::Other => {
-            place.replace("is no port for clients, perhaps the one for other brokers (peer_listen)")
-        }
+        Port::Http => place.replace("is an HTTP listener, not a Kafka listener"),
+        Port::Other => place
+            .replace("is not a Kafka listener, and may be the inter-broker listener (peer_listen)"),
     })
 }
 
-/// Why there is no connection to a broker that is there. `names` are those in its certificate.
+/// Returns advice for a failed connection to a reachable broker, whose certificate has `names`.
 pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) -> String {
     let address = place.address();
     let text = error.to_string();
@@ -75,32 +78,37 @@ pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) 
     if text.contains("not valid for name") {
         let names = names.join(", ");
         return format!(
-            "the certificate at {address} is for {names}: connect by one of these names, or give the broker a certificate for {host}"
+            "the certificate at {address} is for {names}: connect with one of these names, or \
+             issue the broker a certificate for {host}"
         );
     }
     if text.contains("unknown issuer") {
         return format!(
-            "you don't trust who signed the certificate at {address}: name that authority's certificate in ssl.truststore.location (or ssl.ca.location)"
+            "the certificate at {address} is signed by an untrusted CA: set \
+             ssl.truststore.location (or ssl.ca.location) to the CA's certificate"
         );
     }
     if text.contains("Expired") || text.contains("expired") {
         return format!(
-            "the certificate at {address} has ended: give the broker another one (`drave cert broker`)"
+            "the certificate at {address} has expired: issue the broker a new certificate (`drave \
+             cert broker`)"
         );
     }
     if text.contains("CertificateRequired") || text.contains("certificate required") {
         return format!(
-            "the broker at {address} wants a certificate of yours: name it in ssl.keystore.location (`drave cert client` makes one)"
+            "the broker at {address} requires a client certificate: set ssl.keystore.location \
+             (`drave cert client` issues a certificate)"
         );
     }
     match error.code() {
         Some(AUTHENTICATION_FAILED) => format!(
-            "the broker at {address} does not take this user and password: correct them, or set the password anew with `drave user add`"
+            "authentication failed at {address}: check the username and password, or reset the \
+             password with `drave user add`"
         ),
         Some(UNSUPPORTED_MECHANISM) => {
-            format!("{text}: take one of these as sasl.mechanism")
+            format!("{text}: set sasl.mechanism to a mechanism that the broker supports")
         }
-        _ => format!("{text}: the broker's log says more"),
+        _ => format!("{text}: see the broker's log for details"),
     }
 }
 
@@ -115,12 +123,16 @@ mod tests {
         assert_eq!(said(Port::Kafka, false), "");
         assert_eq!(said(Port::Tls(vec![]), true), "");
         for (port, tls, word) in [
-            (Port::Kafka, true, "speaks no TLS"),
+            (Port::Kafka, true, "does not use TLS"),
             (Port::Tls(vec![]), false, "SASL_SSL"),
             (Port::Refused, false, "start a broker"),
-            (Port::Http, false, "browsers"),
+            (Port::Http, false, "HTTP listener"),
             (Port::Other, true, "peer_listen"),
-            (Port::NoName("x".into()), false, "known here (x)"),
+            (
+                Port::NoName("x".into()),
+                false,
+                "resolved from this machine (x)",
+            ),
             (Port::Unreachable("y".into()), false, "firewall"),
         ] {
             let said = said(port, tls);
@@ -133,8 +145,9 @@ mod tests {
         );
         assert_eq!(
             told.unwrap(),
-            "broker 2 tells clients to use localhost:9092, which is a place where nothing listens, seen from here: \
-             set advertised.listeners (or advertise) of broker 2 to an address that its clients reach"
+            "broker 2 advertises localhost:9092, which refuses connections from this machine: \
+             set advertised.listeners (or advertise) of broker 2 to an address that clients can \
+             reach"
         );
     }
 }

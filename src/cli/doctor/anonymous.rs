@@ -39,7 +39,7 @@ const PUBLIC: [&str; 4] = [".ms", ".bytes", ".enable", "protocol"];
 
 /// A text in quotes, which may have escaped ones in it.
 const QUOTED: &str = r#""((?:[^"\\\n]|\\.)+)""#;
-static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("a pattern of ours"));
+static TEXT: LazyLock<Regex> = LazyLock::new(|| Regex::new(QUOTED).expect("the pattern is valid"));
 /// `label="value"`, `"label": "value"`, `label={"one", "other"}` and `label=value`.
 static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let labels: Vec<&str> = NAMED.iter().map(|(label, _)| *label).collect();
@@ -48,23 +48,23 @@ static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = format!(
         r#"(?:\b|"|%)({labels})"?\s*[=:]\s*(?:(?<texts>{texts})|(?<word>[^\s",;{{}}\[\]]+))"#
     );
-    Regex::new(&pattern).expect("a pattern of ours")
+    Regex::new(&pattern).expect("the pattern is valid")
 });
-/// What the doctor says in words: the names in a certificate, and who it is.
+/// Finds certificate names and the user in the doctor's messages, and depends on their wording.
 static SAID: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"(?:behind TLS, for|is for) ([^\s",]+(?:, [^\s",]+)*?)(?:, logged in as ([^"]+))?(?:"|: connect)|logged in as ([^"]+)"#)
-        .expect("a pattern of ours")
+        .expect("the pattern is valid")
 });
 /// A path of two parts or more, which may name people and projects.
 static PATH: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("a pattern of ours")
+    Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("the pattern is valid")
 });
 /// What may be an address: [`IpAddr`] decides.
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("a pattern of ours")
+    Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
 });
 static IPV4: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}").expect("a pattern of ours"));
+    LazyLock::new(|| Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}").expect("the pattern is valid"));
 
 pub(super) fn anonymize(files: &mut Files) {
     for (name, text) in files.iter_mut() {

@@ -1,4 +1,5 @@
-//! `drave doctor --bundle`: one file that says how a cluster is, for somebody who can't look at it.
+//! `drave doctor --bundle`: writes a diagnostic bundle, for troubleshooting without access to the
+//! cluster.
 
 use std::fs::File;
 use std::io::Write;
@@ -23,22 +24,22 @@ use crate::utc;
 /// A broker watches itself for a second, and sends some megabytes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 const README: &str = "\
-What `drave doctor --bundle` has found.
+Diagnostic bundle, written by `drave doctor --bundle`.
 
-doctor.json          what was checked, and what looks wrong
+doctor.json          the checks, their results and the advice
 cluster.json         brokers, and partitions with a problem
 topics.json          all topics
 groups.json          all groups
 broker-ID/
-  settings.toml      those that are not at their defaults; no passwords and keys, only the names of their files
-  log.txt            the last lines of its log
-  metrics.txt        its metrics: requests, partitions, storage, Raft
-  raft.txt           its replicas: leaders, voters, how far each log is
-  threads.txt        the processor time of its threads
-  profile.txt        the functions that take it
+  settings.toml      non-default settings; paths of secret files, but no passwords or keys
+  log.txt            recent log lines
+  metrics.txt        metrics: requests, partitions, storage, Raft
+  raft.txt           replicas: leaders, voters, log positions
+  threads.txt        CPU time by thread
+  profile.txt        CPU time by function
 ";
 
-/// Writes the archive. Returns which brokers are missing in it, and why.
+/// Writes the archive. Returns the parts that could not be collected, with the reasons.
 pub(super) async fn write(
     cluster: &Cluster,
     path: &Path,
@@ -86,7 +87,7 @@ pub(super) async fn write(
         }
     }
     let down = brokers.iter().filter(|broker| broker.state != State::Up);
-    missing.extend(down.map(|broker| format!("broker {}: it does not answer", broker.id)));
+    missing.extend(down.map(|broker| format!("broker {}: no response", broker.id)));
     if is_anonymous {
         anonymize(&mut files);
     }
@@ -102,7 +103,10 @@ async fn ask(cluster: &Cluster, broker: &BrokerLine) -> anyhow::Result<Files> {
     let answer = connection.call(&request, REPORT_TIMEOUT).await?;
     let field = answer.unknown_tagged_fields.get(&report::TAG);
     let files = field.and_then(|field| report::decode(field));
-    files.context("no report: it takes the right to describe-configs on the cluster, and a broker of this release")
+    files.context(
+        "no report returned: a report requires the DescribeConfigs permission on the \
+         cluster and a broker of this release",
+    )
 }
 
 fn pack(path: &Path, files: &Files) -> std::io::Result<()> {

@@ -10,7 +10,7 @@ const OPEN_FILES_MIN: u64 = 4_096;
 /// What is checked, what was found, and what to change if it is wrong.
 type Checked = (String, String, Option<String>);
 
-/// Brokers that don't say anything of their machine are left out.
+/// Checks each broker that reports its clock and its file descriptor limit.
 pub(super) fn check(brokers: &[BrokerLine]) -> Vec<Checked> {
     let mut clocks: Vec<i64> = brokers.iter().filter_map(|it| it.clock_ahead_ms).collect();
     clocks.sort_unstable();
@@ -24,30 +24,32 @@ pub(super) fn check(brokers: &[BrokerLine]) -> Vec<Checked> {
             let off = ahead - usual;
             let advice = (off.abs() > CLOCK_OFF_MS).then(|| {
                 format!(
-                    "the clock of broker {id} is {} those of the others: have it set by NTP, since records are deleted by their time",
+                    "the clock of broker {id} is {} the other brokers: synchronize it with NTP, \
+                     because retention depends on timestamps",
                     difference(off)
                 )
             });
             let found = match &advice {
-                Some(_) => format!("{} the others", difference(off)),
-                None => "as those of the others".to_owned(),
+                Some(_) => format!("{} the other brokers", difference(off)),
+                None => "synchronized with the other brokers".to_owned(),
             };
             checked.push((format!("clock of broker {id}"), found, advice));
         }
         if let Some(files) = broker.open_files_max.filter(|it| *it < OPEN_FILES_MIN) {
             let advice = format!(
-                "broker {id} may have {files} files and connections open: raise the limit (LimitNOFILE= in systemd, ulimit -Hn in a shell)"
+                "broker {id} is limited to {files} file descriptors: raise the limit (LimitNOFILE= \
+                 in systemd, ulimit -Hn in a shell)"
             );
-            let check = format!("open files of broker {id}");
-            checked.push((check, format!("{files} at most"), Some(advice)));
+            let check = format!("file descriptors of broker {id}");
+            checked.push((check, format!("limited to {files}"), Some(advice)));
         }
     }
     if usual.abs() > CLOCK_OFF_MS {
         let advice = format!(
-            "the clock here is {} those of the brokers: have it set by NTP",
+            "the local clock is {} the brokers: synchronize it with NTP",
             difference(-usual)
         );
-        checked.push(("clock here".to_owned(), difference(-usual), Some(advice)));
+        checked.push(("local clock".to_owned(), difference(-usual), Some(advice)));
     }
     checked
 }
@@ -86,11 +88,11 @@ mod tests {
         assert_eq!(advice(&[0, 40, -300], 65_536), [""; 0]);
         let off = advice(&[10, 0, -259_200_000], 65_536);
         assert!(
-            off[0].contains("broker 3 is 3 days behind those"),
+            off[0].contains("broker 3 is 3 days behind the other"),
             "{off:?}"
         );
         let here = advice(&[600_000, 600_000, 600_000], 65_536);
-        assert!(here[0].contains("clock here is 10 min behind"), "{here:?}");
+        assert!(here[0].contains("local clock is 10 min behind"), "{here:?}");
         assert!(advice(&[0], 1_024)[0].contains("LimitNOFILE"));
         assert_eq!(check(&[BrokerLine::default()]), []);
     }

@@ -1,7 +1,8 @@
-//! `drave doctor`: finds out why somebody can't work with a cluster, and says what to change.
+//! `drave doctor`: diagnoses connection and health problems, and recommends a fix.
 //!
-//! It goes the way of a client, step by step: from the addresses that it is given to a login, to the cluster's metadata, and to
-//! every address that brokers have their clients use. The first thing that is wrong is what it ends with.
+//! The command follows the steps of a client: it connects to the bootstrap addresses,
+//! authenticates, fetches the metadata, and connects to every advertised address. The final advice
+//! addresses the first problem found.
 
 mod advice;
 mod anonymous;
@@ -42,11 +43,11 @@ const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
 /// Arguments of `drave doctor`.
 #[derive(Args)]
 pub(super) struct DoctorArgs {
-    /// Write everything that says how the cluster is into one archive, for somebody who is to help: settings without secrets,
-    /// metrics, logs, what all brokers know
+    /// Write a diagnostic bundle with the cluster's state and each broker's settings (without
+    /// secrets), metrics and recent log lines
     #[arg(long, value_name = "FILE.tar.gz")]
     bundle: Option<PathBuf>,
-    /// Put other names there in the place of those of topics, groups, users, clients and machines
+    /// Replace the names of topics, groups, users, clients and hosts in the bundle with pseudonyms
     #[arg(long, requires = "bundle")]
     anonymize: bool,
     #[command(flatten)]
@@ -82,7 +83,7 @@ impl Examination {
     }
 }
 
-/// Prints each step, and what to change. The exit code is 1 if anything is.
+/// Prints each check and the advice. The exit code is 1 if there is a problem to fix.
 pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let cluster = args.connect.cluster();
     let mut found = examine(&cluster).await;
@@ -93,7 +94,7 @@ pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let said = json!({ "checks": found.checks, "advice": found.advice });
     if let Some(path) = &args.bundle {
         for missing in bundle::write(&cluster, path, &said, args.anonymize).await? {
-            print_message("missing in it", &missing);
+            print_message("not in the bundle", &missing);
         }
         print_message("written", &path.display().to_string());
     }
@@ -102,13 +103,13 @@ pub(super) async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
         return Ok(code);
     }
     let rows = found.checks.iter().map(|it| {
-        let mark = if it.ok { "ok" } else { "WRONG" };
+        let mark = if it.ok { "ok" } else { "FAILED" };
         vec![it.check.clone(), mark.to_owned(), it.found.clone()]
     });
     print_line(&table(&["CHECK", "", "FOUND"], rows).trim_fmt())?;
     let advice = found.advice;
     print_line(&advice.map_or_else(
-        || "\nNothing is wrong.".to_owned(),
+        || "\nNo problems found.".to_owned(),
         |advice| format!("\n{}.", capitalized(&advice)),
     ))?;
     Ok(code)
@@ -120,7 +121,7 @@ fn capitalized(sentence: &str) -> String {
     first.chain(letters).collect()
 }
 
-/// What to change for a command that could not connect.
+/// Returns advice for a command that could not connect.
 pub(super) async fn hint(cluster: &Cluster) -> Option<String> {
     let cluster = cluster.with_own_connections();
     let examined = tokio::time::timeout(HINT_TIMEOUT, examine(&cluster)).await;
@@ -149,8 +150,9 @@ async fn examine(cluster: &Cluster) -> Examination {
         Ok(overview) => overview,
         Err(error) => {
             let why = causes(&error);
-            let advice =
-                format!("{why}: the brokers have only just started, or their logs say more");
+            let advice = format!(
+                "{why}: retry if the brokers have just started, otherwise check their logs"
+            );
             found.note("cluster", why, Some(advice));
             found.is_without_cluster = true;
             return found;
@@ -193,11 +195,12 @@ async fn examine_address(
         && let Some(mechanisms) = asks_for_login(&connection).await
     {
         let advice = format!(
-            "clients have to log in at {address}: use --profile, or --command-config with a user and sasl.mechanism={mechanisms}"
+            "the broker at {address} requires authentication: use --profile, or --command-config \
+             with credentials and sasl.mechanism={mechanisms}"
         );
         found.note(
             check,
-            format!("wants a login by {mechanisms}"),
+            format!("requires authentication with {mechanisms}"),
             Some(advice),
         );
         return None;
@@ -218,7 +221,7 @@ fn words(port: &Port) -> String {
         Port::Kafka => "a broker".to_owned(),
         Port::Tls(names) => format!("a broker behind TLS, for {}", names.join(", ")),
         Port::Http => "an HTTP server".to_owned(),
-        Port::Other => "no broker".to_owned(),
+        Port::Other => "not a Kafka listener".to_owned(),
     }
 }
 
@@ -267,7 +270,8 @@ async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut 
         };
         found.checks.truncate(before);
         let advice = format!(
-            "broker {id} tells clients to use {address}, which from here is {other}: set advertised.listeners (or advertise) of broker {id}"
+            "broker {id} advertises {address}, which from this machine leads to {other}: correct \
+             advertised.listeners (or advertise) of broker {id}"
         );
         found.note(format!("broker {id} at {address}"), other, Some(advice));
     }
@@ -311,7 +315,10 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) {
             continue;
         };
         let advice = (free < DISK_FREE_BYTES_MIN).then(|| {
-            format!("the disk of broker {} is nearly full: shorten the retention of topics, or give it a larger one", broker.id)
+            format!(
+                "the disk of broker {} is nearly full: reduce topic retention, or expand the disk",
+                broker.id
+            )
         });
         let free = format!("{:.1} GiB free", free as f64 / f64::from(1 << 30));
         found.note(format!("disk of broker {}", broker.id), free, advice);

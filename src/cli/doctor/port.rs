@@ -21,20 +21,20 @@ const HELLO: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff];
 /// Where its number is in the answer.
 const NUMBER: std::ops::Range<usize> = 4..8;
 
-/// What an address turns out to be.
+/// The result of probing an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Port {
-    /// The name means nothing here.
+    /// The host name cannot be resolved.
     NoName(String),
-    /// The machine says that nobody listens.
+    /// The connection was refused.
     Refused,
-    /// Nobody says anything.
+    /// The connection timed out or failed for another reason.
     Unreachable(String),
     Kafka,
-    /// For these names.
+    /// A TLS server whose certificate has these names.
     Tls(Vec<String>),
     Http,
-    /// Something that listens, and answers neither.
+    /// A service that responds to neither Kafka's protocol nor TLS.
     Other,
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn ask(address: &str) -> Port {
         Ok(Ok(socket)) => socket,
         Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return Port::Refused,
         Ok(Err(error)) => return Port::Unreachable(error.to_string()),
-        Err(_) => return Port::Unreachable("no answer in time".to_owned()),
+        Err(_) => return Port::Unreachable("connection timed out".to_owned()),
     };
     let mut answer = [0; NUMBER.end];
     let asked = async {
