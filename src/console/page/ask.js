@@ -1,5 +1,5 @@
 // @ts-check
-// Asks the broker, again and again while somebody looks.
+// Calls the broker's API, and polls it while the page is visible.
 
 import { useEffect, useRef, useState } from './vendor/preact.js';
 
@@ -36,7 +36,7 @@ async function answerOf(response) {
   } catch {
     answer = { error: text.trim() };
   }
-  if (!response.ok) throw new Error(answer.error || `the broker answers ${response.status}`);
+  if (!response.ok) throw new Error(answer.error || `the broker returned HTTP status ${response.status}`);
   return answer;
 }
 
@@ -63,7 +63,7 @@ export function useAnswer(path, parameters = {}, seconds = 5) {
           setKnown({ path, answer });
         } catch (error) {
           if (stop.signal.aborted) return;
-          const reason = error instanceof TypeError ? 'this broker does not answer' : error.message;
+          const reason = error instanceof TypeError ? 'this broker does not respond' : error.message;
           setKnown((before) => ({ ...(before.path === path ? before : { path }), error: reason }));
         }
       }

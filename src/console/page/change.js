@@ -1,5 +1,5 @@
 // @ts-check
-// Forms that change something. They are shown where the broker allows that.
+// Forms for the changes that `console.allow` enables.
 
 import { Problem } from './parts.js';
 import { html, useState } from './vendor/preact.js';
@@ -42,13 +42,13 @@ export function Change({ title, button, danger = false, send, children }) {
 
 /** Sets or resets one setting: `send` gets an object with it. */
 export const ChangeSetting = ({ send }) => html`<${Change}
-  title="Change a setting"
+  title="Alter a config"
   button="Set"
   send=${async ({ name, value }) => {
     await send({ [name.trim()]: value === '' ? null : value });
-    return value === '' ? `${name} is at its default.` : `${name} is ${value}.`;
+    return value === '' ? `Reset ${name} to its default.` : `Set ${name} to ${value}.`;
   }}
 >
-  <${Field} label="Setting" name="name" required placeholder="retention.ms" />
-  <${Field} label="Value, or nothing for the default" name="value" />
+  <${Field} label="Config" name="name" required placeholder="retention.ms" />
+  <${Field} label="Value (empty for the default)" name="value" />
 <//>`;

@@ -1,5 +1,5 @@
 // @ts-check
-// The overview, and a broker.
+// The overview and the broker view.
 
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
@@ -8,7 +8,7 @@ import { Plot, Problem, Sentence, Table, address, bytes, counted, number, rate }
 import { Settings } from './settings.js';
 import { html, useMemo } from './vendor/preact.js';
 
-const STATES = { up: 'up', down: 'down', no_answer: 'does not answer' };
+const STATES = { up: 'up', down: 'down', no_answer: 'no response' };
 
 export const HEALTH = { healthy: 'Healthy', degraded: 'Degraded', not_available: 'Not available' };
 
@@ -16,9 +16,9 @@ const broker = [
   { title: 'Broker', cell: (it) => html`<a href=${address(['brokers', String(it.id)])}>${it.id}</a>` },
   { title: 'Address', cell: (it) => it.address || '–' },
   { title: 'State', cell: (it) => html`<span class=${`state ${it.state}`}>${STATES[it.state] || it.state}</span>` },
-  { title: 'Leads', kind: 'number', cell: (it) => number(it.leads) },
+  { title: 'Leaders', kind: 'number', cell: (it) => number(it.leads) },
   { title: 'Replicas', kind: 'number', cell: (it) => number(it.replicas) },
-  { title: 'Behind', kind: 'number', cell: (it) => number(it.behind) },
+  { title: 'Out of sync', kind: 'number', cell: (it) => number(it.behind) },
   {
     title: 'Catching up',
     kind: 'number',
@@ -39,10 +39,10 @@ const broker = [
 ];
 
 const PLOTS = [
-  ['Written', 'received', rate],
-  ['Read', 'sent', rate],
-  ['99% of writes acknowledged within', 'produce_p99_ms', (value) => `${number(value)} ms`],
-  ['Processor cores', 'cores', (value) => value.toFixed(2)],
+  ['Bytes in', 'received', rate],
+  ['Bytes out', 'sent', rate],
+  ['Produce latency (p99)', 'produce_p99_ms', (value) => `${number(value)} ms`],
+  ['CPU (cores)', 'cores', (value) => value.toFixed(2)],
 ];
 
 /** Samples of all brokers at common times. */
@@ -68,7 +68,7 @@ function Plots({ only }) {
     return curves({ ...answer, brokers: Object.fromEntries(brokers) });
   }, [answer, only]);
   if (!drawn) return html`<${Problem} text=${error} />`;
-  if (drawn.times.length < 2) return html`<p class="quiet">Curves begin some seconds after a broker has started.</p>`;
+  if (drawn.times.length < 2) return html`<p class="quiet">Charts appear a few seconds after a broker starts.</p>`;
   return html`<div class="plots">
     ${PLOTS.map(
       ([title, field, show]) =>
@@ -88,7 +88,7 @@ const moving = [
     cell: (it) => html`<progress aria-label="Copied" max=${it.total_bytes || 1} value=${it.copied_bytes}></progress>
       ${bytes(it.copied_bytes)} of ${bytes(it.total_bytes)}`,
   },
-  { title: 'Waits for', cell: (it) => it.waits_for.join('; ') || '–' },
+  { title: 'Blocked by', cell: (it) => it.waits_for.join('; ') || '–' },
 ];
 
 function Moves({ known }) {
@@ -96,15 +96,15 @@ function Moves({ known }) {
   const cancel = async ({ topic }) => {
     const { partitions } = await change('DELETE', `topics/${encodeURIComponent(topic)}/moves`);
     again();
-    return `${counted(partitions, 'partition')} of ${topic}: back to where they were.`;
+    return `Cancelled the reassignment of ${counted(partitions, 'partition')} of ${topic}.`;
   };
   const partitions = Object.entries(answer?.moving ?? {}).flatMap(([topic, all]) => all.map((it) => ({ topic, ...it })));
   if (partitions.length === 0) return null;
-  return html`<h2>Moves</h2>
-    <${Table} label="Partitions that are being moved" columns=${moving} rows=${partitions.slice(0, 50)} />
-    ${answer.topics > 20 && html`<p class="quiet">and partitions of ${number(answer.topics - 20)} other topics.</p>`}
+  return html`<h2>Reassignments</h2>
+    <${Table} label="Reassignments in progress" columns=${moving} rows=${partitions.slice(0, 50)} />
+    ${answer.topics > 20 && html`<p class="quiet">Not shown: reassignments of ${counted(answer.topics - 20, 'more topic')}.</p>`}
     ${allows(known, 'moves') &&
-    html`<${Change} title="Cancel the moves of a topic" button="Cancel" send=${cancel}>
+    html`<${Change} title="Cancel a topic's reassignments" button="Cancel" send=${cancel}>
       <${Field} label="Topic" name="topic" required defaultValue=${partitions[0].topic} />
     <//>`}`;
 }
@@ -118,15 +118,15 @@ const Sentences = ({ title, all }) => html`<div>
 
 export function Overview({ known }) {
   const { answer } = known;
-  if (!answer) return html`<p class="quiet">Asking the brokers …</p>`;
+  if (!answer) return html`<p class="quiet">Loading…</p>`;
   const { cluster, reasons, next_steps: steps } = answer;
   const up = cluster.brokers.filter((it) => it.state === 'up').length;
   return html`
     <h1>Overview</h1>
     ${reasons.length + steps.length > 0 &&
-    html`<section class=${`reasons ${answer.health}`} aria-label="What is wrong, and what to do">
+    html`<section class=${`reasons ${answer.health}`} aria-label="Problems and next steps">
       ${reasons.length > 0 && html`<${Sentences} title=${HEALTH[answer.health]} all=${reasons} />`}
-      ${steps.length > 0 && html`<${Sentences} title="What to do" all=${steps} />`}
+      ${steps.length > 0 && html`<${Sentences} title="Next steps" all=${steps} />`}
     </section>`}
     <ul class="facts">
       <${Fact} value=${`${up} of ${cluster.brokers.length}`} of="brokers up" bad=${up < cluster.brokers.length} />
@@ -137,7 +137,7 @@ export function Overview({ known }) {
     </ul>
     ${cluster.topics === 0 &&
     html`<p>
-      There are no topics yet. Write a first record: <code>echo hello | drave produce orders</code>, or with any Kafka client at
+      There are no topics yet. Produce a record with <code>echo hello | drave produce orders</code>, or connect a Kafka client to
       <code> ${cluster.brokers.find((it) => it.address)?.address}</code>.
     </p>`}
     <${Plots} />
@@ -156,9 +156,9 @@ export function Broker({ route, known }) {
   return html`
     <h1>Broker ${id}</h1>
     ${line && html`<${Table} label="State" columns=${broker} rows=${[line]} />`}
-    ${line?.refuses_because.map((reason) => html`<${Problem} text=${`It refuses records: ${reason}`} />`)}
+    ${line?.refuses_because.map((reason) => html`<${Problem} text=${`This broker refuses records: ${reason}`} />`)}
     <${Plots} only=${id} />
     <${Settings} path=${path} alter=${alter} />
-    ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, with those that keep groups and metadata.</p>`}
+    ${line && html`<p class="quiet">${counted(line.groups ?? 0, 'replica')}, including those of the coordinator and metadata groups.</p>`}
   `;
 }

@@ -1,5 +1,5 @@
 // @ts-check
-// All groups, and how far one has read.
+// The group list, and one group's offsets and lag.
 
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows } from './change.js';
@@ -10,8 +10,8 @@ import { html } from './vendor/preact.js';
 const groups = [
   { title: 'Group', sort: 'group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
   { title: 'State', sort: 'state', cell: (it) => it.state },
-  { title: 'Records behind', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
-  { title: 'For', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
+  { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
+  { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
   { title: 'Protocol', sort: 'protocol', cell: (it) => it.protocol },
   { title: 'Coordinator', sort: 'coordinator', kind: 'number', cell: (it) => it.coordinator },
 ];
@@ -33,22 +33,22 @@ export function Groups({ route }) {
 const offsets = [
   { title: 'Topic', sort: 'topic', cell: (it) => html`<a href=${address(['topics', it.topic])}>${it.topic}</a>` },
   { title: 'Partition', sort: 'partition', kind: 'number', cell: (it) => it.partition },
-  { title: 'Committed', sort: 'committed', kind: 'number', cell: (it) => number(it.committed) },
-  { title: 'End', sort: 'end', kind: 'number', cell: (it) => number(it.end) },
-  { title: 'Behind', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
-  { title: 'For', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
-  { title: 'Read by', cell: (it) => (it.owner ? `${it.owner.client_id} at ${it.owner.host}` : 'nobody') },
-  { title: 'Asked', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
+  { title: 'Committed offset', sort: 'committed', kind: 'number', cell: (it) => number(it.committed) },
+  { title: 'End offset', sort: 'end', kind: 'number', cell: (it) => number(it.end) },
+  { title: 'Lag (records)', sort: 'lag', kind: 'number', cell: (it) => number(it.lag) },
+  { title: 'Lag (time)', sort: 'lag_seconds', kind: 'number', cell: (it) => seconds(it.lag_seconds) },
+  { title: 'Consumer', cell: (it) => (it.owner ? `${it.owner.client_id} at ${it.owner.host}` : 'none') },
+  { title: 'Last fetch', sort: 'fetched_seconds_ago', kind: 'number', cell: (it) => (it.fetched_seconds_ago === null ? '–' : `${seconds(it.fetched_seconds_ago)} ago`) },
 ];
 
 function Reset({ name, again }) {
   const reset = async ({ to, topic }) => {
     const { offsets } = await change('POST', `groups/${encodeURIComponent(name)}/offsets`, { to, topic: topic || undefined });
     again();
-    return `It goes on there in ${counted(offsets.length, 'partition')}.`;
+    return `Reset the offsets of ${counted(offsets.length, 'partition')}.`;
   };
-  return html`<${Change} title="Have it go on elsewhere" button="Set" send=${reset}>
-    <${Field} label="beginning, end, offset or time" name="to" required placeholder="2026-12-17T18:00:00Z" />
+  return html`<${Change} title="Reset offsets" button="Reset" send=${reset}>
+    <${Field} label="To (beginning, end, offset or time)" name="to" required placeholder="2026-12-17T18:00:00Z" />
     <${Field} label="Topic" name="topic" placeholder="all" />
   <//>`;
 }
@@ -64,16 +64,16 @@ export function Group({ route, known }) {
       <ul class="facts">
         <li><b>${answer.state}</b> ${answer.protocol} group</li>
         <li><b>${number(answer.members)}</b> ${answer.members === 1 ? 'member' : 'members'}</li>
-        <li><b>${counted(answer.lag, 'record')}</b> behind</li>
-        <li><b>${seconds(answer.lag_seconds)}</b> behind</li>
+        <li><b>${counted(answer.lag, 'record')}</b> lag</li>
+        <li><b>${seconds(answer.lag_seconds)}</b> time lag</li>
       </ul>
       <${GroupLag} name=${name} />
       <div class="head">
         <h2>Partitions</h2>
         <${Finder} route=${route} label="Find a topic" />
       </div>
-      <${Table} label="Partitions that it reads" columns=${offsets} rows=${answer.offsets} route=${route}
-        empty=${answer.all ? 'None fits.' : 'It has committed no offsets.'} />
+      <${Table} label="Offsets by partition" columns=${offsets} rows=${answer.offsets} route=${route}
+        empty=${answer.all ? 'No matching topics.' : 'The group has no committed offsets.'} />
       <${Pages} route=${route} found=${answer.found} />
       ${allows(known, 'offsets') && html`<${Reset} name=${name} again=${again} />`}
     `}

@@ -1,5 +1,5 @@
 // @ts-check
-// How far groups were behind in the last quarter of an hour.
+// Consumer lag over the last 15 minutes.
 
 import { useAnswer } from './ask.js';
 import { Plot, Table, address, brief, number, seconds } from './parts.js';
@@ -11,8 +11,8 @@ function LagPlots({ groups }) {
   if (times.length < 2) return null;
   const of = (field) => lines.map(({ name, samples }) => ({ name, values: times.map((time) => samples.get(time)?.[field] ?? null) }));
   return html`<div class="plots">
-    <${Plot} title="Records not read" times=${times} lines=${of('lag')} show=${brief} />
-    <${Plot} title="Age of the oldest of them" times=${times} lines=${of('lag_seconds')} show=${seconds} />
+    <${Plot} title="Consumer lag (records)" times=${times} lines=${of('lag')} show=${brief} />
+    <${Plot} title="Consumer lag (time)" times=${times} lines=${of('lag_seconds')} show=${seconds} />
   </div>`;
 }
 
@@ -26,15 +26,15 @@ function trend({ samples }) {
   const last = samples.at(-1);
   const before = samples.find((it) => it.at_ms >= last.at_ms - 60_000);
   const grown = last.lag - before.lag;
-  if (grown === 0) return last.lag > 0 ? 'as far behind' : 'up to date';
+  if (grown === 0) return last.lag > 0 ? 'unchanged' : 'up to date';
   return grown > 0 ? html`<span class="degraded">${number(grown)} more</span>` : `${number(-grown)} fewer`;
 }
 
 const columns = [
   { title: 'Group', cell: (it) => html`<a href=${address(['groups', it.group])}>${it.group}</a>` },
-  { title: 'Records behind', kind: 'number', cell: (it) => number(it.samples.at(-1).lag) },
-  { title: 'For', kind: 'number', cell: (it) => seconds(it.samples.at(-1).lag_seconds) },
-  { title: 'In the last minute', cell: trend },
+  { title: 'Lag (records)', kind: 'number', cell: (it) => number(it.samples.at(-1).lag) },
+  { title: 'Lag (time)', kind: 'number', cell: (it) => seconds(it.samples.at(-1).lag_seconds) },
+  { title: 'Change (last minute)', cell: trend },
 ];
 
 export function FurthestBehind() {
@@ -43,7 +43,7 @@ export function FurthestBehind() {
   if (groups.length === 0) return null;
   // A group keeps its colour when another one overtakes it.
   const byName = [...groups].sort((a, b) => a.group.localeCompare(b.group));
-  return html`<h2>Groups that are furthest behind</h2>
+  return html`<h2>Groups with the most lag</h2>
     <${LagPlots} groups=${byName} />
-    <${Table} label="Groups that are furthest behind" columns=${columns} rows=${groups} />`;
+    <${Table} label="Groups with the most lag" columns=${columns} rows=${groups} />`;
 }

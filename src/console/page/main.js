@@ -1,5 +1,5 @@
 // @ts-check
-// The frame of the page, and which view an address names.
+// The page layout and the router.
 
 import { useAnswer } from './ask.js';
 import { Broker, HEALTH, Overview } from './cluster.js';
@@ -60,7 +60,7 @@ function Page() {
     <a class="skip" href="#content" onClick=${(event) => {
       event.preventDefault();
       document.getElementById('content').focus();
-    }}>To the content</a>
+    }}>Skip to content</a>
     <header>
       <a class="name" href="#/">drave</a>
       <nav aria-label="Views">

@@ -1,5 +1,5 @@
 // @ts-check
-// What all views are made of: numbers in words, links, tables, plots.
+// Shared components: number formats, links, tables and charts.
 
 import { html, useEffect, useRef, useState } from './vendor/preact.js';
 
@@ -69,7 +69,7 @@ export const Problem = ({ text }) => text && html`<p class="problem" role="alert
 /**
  * A table. A column has a `title`, the `cell` of a row, and perhaps the field by which the broker sorts.
  */
-export function Table({ label, columns, rows, route, empty = 'There are none.' }) {
+export function Table({ label, columns, rows, route, empty = 'None.' }) {
   const sorted = route?.query.sort;
   const descending = route?.query.descending === 'true';
   const sortBy = ({ sort }) => {
@@ -194,7 +194,7 @@ export function Plot({ title, times, lines, show }) {
           { ...axis, size: 24, space: 70, values: clock },
           { ...axis, size: 64, space: 32, values: (_, all) => all.map(show) },
         ],
-        series: [{ label: 'At', value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : 'present') }, ...series],
+        series: [{ label: 'Time', value: (_, at) => (at ? moment(at * 1000).slice(11, 19) : 'latest') }, ...series],
       },
       data,
       place.current,

@@ -1,5 +1,5 @@
 // @ts-check
-// Records of a topic: the newest, those from a place on, those with a text in them, and new ones as they come.
+// The records view: browses, searches and tails a topic.
 
 import { ask, change } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
@@ -116,19 +116,19 @@ async function save(topic, records) {
 }
 
 const PLACES = [
-  ['newest', 'the newest'],
-  ['beginning', 'the beginning'],
-  ['end', 'now on, live'],
+  ['newest', 'Newest'],
+  ['beginning', 'Beginning'],
+  ['end', 'End (live tail)'],
 ];
 
 function NewRecord({ topic }) {
   const write = async ({ partition, key, value }) => {
     const record = { partition: typed(partition), key: key === '' ? null : key, value };
     const written = await change('POST', `topics/${encodeURIComponent(topic)}/records`, record);
-    return `Written: partition ${written.partition}, offset ${number(written.offset)}.`;
+    return `Produced to partition ${written.partition}, offset ${number(written.offset)}.`;
   };
-  return html`<${Change} title="Write a record" button="Write" send=${write}>
-    <${Field} label="Key, or nothing" name="key" />
+  return html`<${Change} title="Produce a record" button="Produce" send=${write}>
+    <${Field} label="Key (optional)" name="key" />
     <label class="wide">Value<textarea name="value" rows="3"></textarea></label>
     <${Field} label="Partition" name="partition" type="number" min="0" placeholder="by key" />
   <//>`;
@@ -203,11 +203,11 @@ export function Records({ route, known }) {
           ${PLACES.map(([name, label]) => html`<option value=${name} selected=${name === from}>${label}</option>`)}
         </select>
       </label>
-      <label>or offset, time
+      <label>or offset or time
         <input name="place" defaultValue=${isNamed ? '' : from} placeholder="1200, 15m, 2026-12-17T18:00" autocomplete="off" />
       </label>
       <label>Partition<input name="partition" defaultValue=${partition} inputmode="numeric" pattern="[0-9]*" placeholder="all" /></label>
-      ${field('key', 'Key has', key)} ${field('value', 'Value has', value)} ${field('header', 'Header has', header)}
+      ${field('key', 'Key contains', key)} ${field('value', 'Value contains', value)} ${field('header', 'Header contains', header)}
       <label class="wide">Expression<input name="expression" defaultValue=${expression} placeholder='value.total > 100 && key.startsWith("eu-")' autocomplete="off" spellcheck="false" /></label>
       <button>Search</button>
     </form>
@@ -217,12 +217,12 @@ export function Records({ route, known }) {
       ${isRunning && html`<span class="busy"></span>`}
       Searched ${number(found.searched)} of ${number(all)}, ${number(found.records.length)} found.
       ${isRunning && html`<button class="plain" onClick=${stop}>Stop</button>`}
-      ${!isRunning && !found.done && html`<button class="plain" onClick=${() => run(found, 50)}>Go on</button>`}
+      ${!isRunning && !found.done && html`<button class="plain" onClick=${() => run(found, 50)}>Load more</button>`}
       ${found.records.length > 0 &&
       html`<button class="plain" onClick=${() => save(topic, found.records).catch((error) => setProblem(error.message))}>Save ${counted(found.records.length, 'record')}</button>`}
     </p>
-    <${Problem} text=${found.unavailable && `Not searched, for want of a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
-    ${found.unread && html`<p class="quiet">${counted(found.unread.count, 'record')} could not be asked: ${found.unread.because}</p>`}
+    <${Problem} text=${found.unavailable && `Skipped partitions without a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
+    ${found.unread && html`<p class="quiet">The expression could not be evaluated on ${counted(found.unread.count, 'record')}: ${found.unread.because}</p>`}
     <div class="scroll" tabindex="0" role="region" aria-label="Records">
       <table class="records">
         <thead>

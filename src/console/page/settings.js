@@ -1,5 +1,5 @@
 // @ts-check
-// The settings of a topic or a broker, and where each comes from.
+// The configs of a topic or a broker, with the source of each value.
 
 import { useAnswer } from './ask.js';
 import { ChangeSetting } from './change.js';
@@ -10,11 +10,11 @@ const SOURCES = {
   topic: 'set for the topic',
   broker: 'set for the broker',
   all_brokers: 'set for all brokers',
-  config_file: "from the broker's start",
+  config_file: 'static broker config',
 };
 
 const columns = [
-  { title: 'Setting', cell: (it) => it.name },
+  { title: 'Config', cell: (it) => it.name },
   { title: 'Value', cell: (it) => html`<code>${it.value}</code>` },
   { title: 'Source', cell: (it) => SOURCES[it.source] || it.source },
 ];
@@ -26,13 +26,13 @@ export function Settings({ path, alter }) {
     await alter(configs);
     again();
   };
-  return html`<h2>Settings</h2>
+  return html`<h2>Configs</h2>
     ${error && html`<p class="quiet">${error}</p>`}
     ${answer &&
-    html`<${Table} label="Settings" columns=${columns} rows=${answer.configs} empty="All are at their defaults." />
+    html`<${Table} label="Configs" columns=${columns} rows=${answer.configs} empty="All configs have their default values." />
       <details class="change">
-        <summary>${number(answer.defaults.length)} at their defaults</summary>
-        <${Table} label="Settings at their defaults" columns=${columns} rows=${answer.defaults} />
+        <summary>Default configs (${number(answer.defaults.length)})</summary>
+        <${Table} label="Default configs" columns=${columns} rows=${answer.defaults} />
       </details>`}
     ${alter && html`<${ChangeSetting} send=${send} />`}`;
 }

@@ -1,5 +1,5 @@
 // @ts-check
-// All topics, and one.
+// The topic list and the topic view.
 
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
@@ -12,13 +12,13 @@ const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` :
 const topics = [
   { title: 'Topic', sort: 'name', cell: (it) => html`<a href=${address(['topics', it.name])}>${it.name}</a>` },
   { title: 'Partitions', sort: 'partitions', kind: 'number', cell: (it) => number(it.partitions) },
-  { title: 'Replicas', sort: 'replication_factor', kind: 'number', cell: (it) => it.replication_factor },
+  { title: 'Replication factor', sort: 'replication_factor', kind: 'number', cell: (it) => it.replication_factor },
   { title: 'Size', sort: 'bytes', kind: 'number', cell: (it) => bytes(it.bytes) },
   { title: 'Without leader', sort: 'without_leader', kind: 'number', cell: (it) => flag(it.without_leader) },
   { title: 'Under-replicated', sort: 'under_replicated', kind: 'number', cell: (it) => flag(it.under_replicated) },
   {
     title: 'Records',
-    cell: (it) => !it.internal && html`<a href=${address(['topics', it.name, 'records'])}>Look</a>`,
+    cell: (it) => !it.internal && html`<a href=${address(['topics', it.name, 'records'])}>Browse</a>`,
   },
 ];
 
@@ -31,7 +31,7 @@ function NewTopic({ again }) {
   return html`<${Change} title="New topic" button="Create" send=${create}>
     <${Field} label="Name" name="name" required />
     <${Field} label="Partitions" name="partitions" type="number" min="1" placeholder="default" />
-    <${Field} label="Replicas" name="replicas" type="number" min="1" placeholder="default" />
+    <${Field} label="Replication factor" name="replicas" type="number" min="1" placeholder="default" />
   <//>`;
 }
 
@@ -55,12 +55,12 @@ function TopicChanges({ name, known, again }) {
   const enlarge = async ({ partitions }) => {
     await change('PATCH', path, { partitions: typed(partitions) });
     again();
-    return `There are ${counted(typed(partitions), 'partition')}.`;
+    return `The topic now has ${counted(typed(partitions), 'partition')}.`;
   };
   const move = async ({ partition, brokers }) => {
     await change('POST', `${path}/moves`, { partitions: { [partition]: brokers.match(/\d+/g).map(Number) } });
     again();
-    return html`Partition ${partition} is on its way: <a href="#/">the overview</a> shows how far.`;
+    return html`Started reassigning partition ${partition}. See <a href="#/">the overview</a> for progress.`;
   };
   const remove = async () => {
     await change('DELETE', path);
@@ -69,16 +69,16 @@ function TopicChanges({ name, known, again }) {
   };
   return html`
     ${allows(known, 'moves') &&
-    html`<${Change} title="Move a partition" button="Move" send=${move}>
+    html`<${Change} title="Reassign a partition" button="Reassign" send=${move}>
       <${Field} label="Partition" name="partition" type="number" min="0" required />
-      <${Field} label="Brokers, the leader first" name="brokers" required pattern="[0-9]+([, ]+[0-9]+)*" placeholder="4, 2, 3" />
+      <${Field} label="Brokers (preferred leader first)" name="brokers" required pattern="[0-9]+([, ]+[0-9]+)*" placeholder="4, 2, 3" />
     <//>`}
     ${allows(known, 'topics') &&
     html`<${Change} title="Add partitions" button="Add" send=${enlarge}>
-        <${Field} label="Partitions that there are to be" name="partitions" type="number" min="2" required />
+        <${Field} label="New partition count" name="partitions" type="number" min="2" required />
       <//>
-      <${Change} title="Delete the topic" button="Delete it and its records" danger send=${remove}>
-        <${Field} label=${`Type ${name}`} name="name" required pattern=${name.replace(/[.]/g, '[.]')} />
+      <${Change} title="Delete the topic" button="Delete topic and records" danger send=${remove}>
+        <${Field} label=${`Type ${name} to confirm`} name="name" required pattern=${name.replace(/[.]/g, '[.]')} />
       <//>`}
   `;
 }
