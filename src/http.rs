@@ -69,7 +69,7 @@ pub(crate) struct Health {
     pub reasons: Vec<String>,
 }
 
-/// What a broker has to do to be ready.
+/// The readiness condition that `/health` checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Serves,
@@ -143,7 +143,7 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
         async move {
             let allowed = access.check(&headers, client).await;
             allowed.map_err(IntoResponse::into_response)?;
-            let known = "by=partition, by=topic or by=broker is expected\n";
+            let known = "invalid query: expected by=partition, by=topic or by=broker\n";
             let detail = detail.ok_or_else(|| (StatusCode::BAD_REQUEST, known).into_response())?;
             let turn = writing.acquire_owned().await;
             let writing = tokio::spawn(async move {
@@ -237,7 +237,7 @@ async fn accept(
                         http.serve_connection(TokioIo::new(stream), service).await
                     }
                     Err(error) => {
-                        debug!(%error, "TLS with an http client fails");
+                        debug!(%error, "tls handshake with an http client failed");
                         return;
                     }
                 },

@@ -23,7 +23,7 @@ use crate::version;
 /// For how long threads are watched.
 const WATCHED: Duration = Duration::from_secs(1);
 
-/// Takes a second.
+/// Collects the files. Takes about 1 s, during which the threads are sampled.
 pub(crate) async fn of(broker: &Arc<Broker>) -> Files {
     // The profile may end at once, where the kernel allows none, or wait for another one.
     let busy = async {
@@ -68,7 +68,7 @@ fn settings(broker: &Broker) -> String {
     for setting in SETTINGS {
         let value = setting.value(&config);
         if value != setting.value(&defaults) {
-            writeln!(text, "{} = {value:?}", setting.key).expect("text takes every write");
+            writeln!(text, "{} = {value:?}", setting.key).expect("writing to a String cannot fail");
         }
     }
     text
@@ -81,7 +81,7 @@ fn raft(broker: &Broker) -> String {
     let open =
         groups(&image).filter_map(|(id, name)| Some((name, broker.raft.group(id)?.status())));
     for (name, status) in open.take(REPORT_GROUPS_MAX) {
-        writeln!(text, "{name}: {status:?}").expect("text takes every write");
+        writeln!(text, "{name}: {status:?}").expect("writing to a String cannot fail");
     }
     text
 }
@@ -113,10 +113,11 @@ fn busy_threads(before: &[(String, String, u64)], after: &[(String, String, u64)
         })
         .collect();
     busy.sort_by_key(|(now, _, ever)| std::cmp::Reverse((*now, *ever)));
-    let mut text = "processor time within a second, and since the start\n".to_owned();
+    let mut text = "CPU usage over 1 s, and CPU time since startup\n".to_owned();
     for (now, name, ever) in busy {
         let ever = ever as f64 / 100.0;
-        writeln!(text, "{now:>4} %  {ever:>10.2} s  {name}").expect("text takes every write");
+        writeln!(text, "{now:>4} %  {ever:>10.2} s  {name}")
+            .expect("writing to a String cannot fail");
     }
     text
 }

@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// For the whole of an answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// An address, with how one connects there.
+/// A URL with its connection settings.
 pub(crate) struct Site {
     uri: Uri,
     /// `None` without TLS.
@@ -43,7 +43,7 @@ impl Site {
         let tls = match uri.scheme_str() {
             Some("http") => None,
             Some("https") => Some(Connector::trusting(trust)),
-            _ => bail!("http://HOST or https://HOST is expected, not {uri}"),
+            _ => bail!("invalid URL {uri}: expected http://HOST or https://HOST"),
         };
         Ok(Site {
             uri,
@@ -53,12 +53,12 @@ impl Site {
         })
     }
 
-    /// What is at the address itself.
+    /// Fetches the URL.
     pub(crate) async fn read(&self) -> anyhow::Result<Vec<u8>> {
         self.get("").await
     }
 
-    /// What is at a path below the address.
+    /// Fetches a path relative to the URL.
     pub(crate) async fn get(&self, below: &str) -> anyhow::Result<Vec<u8>> {
         let answer = tokio::time::timeout(ANSWER_MAX, self.ask(below)).await;
         answer.context("the request timed out")?

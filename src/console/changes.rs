@@ -71,7 +71,7 @@ impl Console {
         Err(Failure {
             status: StatusCode::FORBIDDEN,
             reason: format!(
-                "the console of this broker does not change that: console.allow lacks {name}"
+                "this change is disabled in this broker's console: add {name} to console.allow"
             ),
         })
     }
@@ -214,7 +214,8 @@ async fn write_record(
     if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
         return Err(Failure {
             status: StatusCode::PAYLOAD_TOO_LARGE,
-            reason: "the console writes records of up to 896 KiB".to_owned(),
+            reason: "the record is too large: the console produces records of up to 896 KiB"
+                .to_owned(),
         });
     }
     let written = records::write(&console.cluster(&visitor), &topic, record).await?;
@@ -254,7 +255,9 @@ async fn reset_offsets(
     if topics.is_empty() {
         return Err(Failure {
             status: StatusCode::NOT_FOUND,
-            reason: format!("there is no group {name}, or it has no offsets yet: name a topic"),
+            reason: format!(
+                "group {name} does not exist or has no committed offsets: specify a topic"
+            ),
         });
     }
     let mut after = Offsets::new();

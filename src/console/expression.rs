@@ -59,11 +59,11 @@ impl VariableResolver for Variables {
 }
 
 impl Expression {
-    /// The error is a sentence for who has written it.
+    /// Compiles and checks an expression. The error is a message for the user.
     pub(super) fn parse(text: &str) -> Result<Expression, String> {
         if text.len() > CONSOLE_EXPRESSION_BYTES_MAX {
             return Err(format!(
-                "an expression has {CONSOLE_EXPRESSION_BYTES_MAX} bytes at most"
+                "the length exceeds the limit of {CONSOLE_EXPRESSION_BYTES_MAX} bytes"
             ));
         }
         let env = Arc::new(Env::stdlib());
@@ -78,7 +78,9 @@ impl Expression {
         };
         if let Some(unknown) = named.iter().find(|name| !is_known(name)) {
             let known = NAMES.join(", ");
-            return Err(format!("{unknown} is not known; there are {known}"));
+            return Err(format!(
+                "unknown variable {unknown}; the variables are {known}"
+            ));
         }
         let names = NAMES.into_iter().filter(|name| named.contains(name));
         Ok(Expression {
@@ -88,13 +90,13 @@ impl Expression {
         })
     }
 
-    /// Whether it asks about this variable.
+    /// Whether the expression refers to this variable.
     pub(super) fn names(&self, variable: &str) -> bool {
         self.names.contains(&variable)
     }
 
-    /// Whether a record fits. One that lacks a field, or has another type there, does not. `key` and `value` are what it is shown
-    /// as. The error says why it can't be told.
+    /// Whether a record matches. A missing field or a field of another type does not match. `key`
+    /// and `value` are the decoded contents. Fails if the expression cannot be evaluated.
     pub(super) fn passes(
         &self,
         record: &Record,
@@ -106,7 +108,7 @@ impl Expression {
         let named = named.filter(|(name, _)| self.names(name)).map(|(_, it)| it);
         let mut contents = named.chain(headers.map(|(_, it)| it.as_ref())).flatten();
         if contents.any(|it| it.len() > CONSOLE_EXPRESSION_VALUE_BYTES_MAX) {
-            return Err("too large for an expression".to_owned());
+            return Err("the record is too large for an expression".to_owned());
         }
         let variable = |name: &&'static str| {
             let value = match *name {
@@ -135,13 +137,11 @@ impl Expression {
         context.set_variable_resolver(&variables);
         let outcome = self.program.execute(&context);
         if variables.is_late.load(Ordering::Relaxed) {
-            return Err("the expression takes too long for it".to_owned());
+            return Err("the expression took too long on this record".to_owned());
         }
         match outcome {
             Ok(Value::Bool(fits)) => Ok(fits),
-            Ok(_) => Err(
-                "the expression is neither true nor false: compare it with something".to_owned(),
-            ),
+            Ok(_) => Err("the expression does not return a boolean: add a comparison".to_owned()),
             // Without a word, a mistyped function or pattern would look like a search that has found nothing.
             Err(
                 error @ (ExecutionError::UndeclaredReference(_)
@@ -225,7 +225,7 @@ fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
     match &expression.expr {
         Expr::Comprehension(it) => {
             if item.is_some() {
-                return Err("a loop can't be inside of another one".to_owned());
+                return Err("loops cannot be nested".to_owned());
             }
             for each in [&it.loop_cond, &it.loop_step, &it.result] {
                 check(each, Some(&it.iter_var))?;
@@ -241,10 +241,10 @@ fn check(expression: &IdedExpr, item: Option<&str>) -> Result<(), String> {
                 _ => false,
             };
             if item.is_some() && !list.elements.iter().all(is_small) {
-                return Err("a loop makes no lists: use exists, all or filter".to_owned());
+                return Err("loops cannot build lists: use exists, all or filter".to_owned());
             }
         }
-        Expr::Struct(_) => return Err("there are no types of your own".to_owned()),
+        Expr::Struct(_) => return Err("struct literals are not supported".to_owned()),
         _ => {}
     }
     parts(expression)
@@ -327,7 +327,7 @@ mod tests {
         for (mistake, said) in [
             ("key.startswith('1')", "startswith"),
             ("key.matches('(')", "regex"),
-            ("value.total", "neither true nor false"),
+            ("value.total", "does not return a boolean"),
         ] {
             let asked = ask(mistake);
             assert!(
@@ -342,13 +342,13 @@ mod tests {
         for (expression, reason) in [
             (
                 "valeu.total > 1",
-                "valeu is not known; there are key, value",
+                "unknown variable valeu; the variables are key, value",
             ),
             ("value.total >", "Syntax error"),
-            ("value.all(a, value.all(b, a == b))", "inside of another"),
+            ("value.all(a, value.all(b, a == b))", "cannot be nested"),
             ("value.exists(a, a.matches(\"x\"))", "matches can't be used"),
-            ("value.map(a, value).size() > 0", "makes no lists"),
-            (&"1 + ".repeat(1_000), "bytes at most"),
+            ("value.map(a, value).size() > 0", "cannot build lists"),
+            (&"1 + ".repeat(1_000), "exceeds the limit"),
         ] {
             let refused = Expression::parse(expression).err();
             let refused = refused.unwrap_or_else(|| panic!("{expression} is taken"));

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::operate::records::NoPartition;
 
-/// Why there is no answer.
+/// An error response.
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
     pub(super) status: StatusCode,
@@ -20,7 +20,7 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// Unless a broker says so, something else has to happen first.
+    /// Maps an error to 409 Conflict, unless it is a client error with a status of its own.
     pub(super) fn conflict(error: anyhow::Error) -> Failure {
         if error.downcast_ref::<ClientError>().is_some() {
             return error.into();
@@ -34,7 +34,7 @@ impl Failure {
     pub(super) fn lacks_acl(acl: &str) -> Failure {
         Failure {
             status: StatusCode::FORBIDDEN,
-            reason: format!("the user needs an ACL: {acl}"),
+            reason: format!("not authorized: the user needs an ACL that allows {acl}"),
         }
     }
 
@@ -96,7 +96,7 @@ impl IntoResponse for Failure {
     }
 }
 
-/// What a request asks for behind the `?`.
+/// Extracts the query parameters.
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
@@ -108,7 +108,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
     }
 }
 
-/// What a request names in its path.
+/// Extracts the path parameters.
 pub(super) struct Named<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Named<T> {

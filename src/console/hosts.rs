@@ -25,7 +25,7 @@ use crate::http::Visitor;
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// Counts what is refused.
+/// Counts refused requests.
 #[derive(Default)]
 pub(crate) struct Forged {
     origin: AtomicU64,
@@ -33,7 +33,8 @@ pub(crate) struct Forged {
 }
 
 impl Forged {
-    /// For their Origin, and for their Host.
+    /// Returns the number of requests refused for their `Origin` header and for their `Host`
+    /// header.
     pub(crate) fn counts(&self) -> (u64, u64) {
         let count = |of: &AtomicU64| of.load(Ordering::Relaxed);
         (count(&self.origin), count(&self.host))
@@ -71,10 +72,10 @@ fn refusal(console: &Console, visitor: &Visitor, headers: &HeaderMap) -> Option<
     };
     if !header(ORIGIN).is_none_or(is_own) {
         forged.origin.fetch_add(1, Ordering::Relaxed);
-        Some("another page asks for this\n")
+        Some("cross-origin requests are not allowed\n")
     } else if !visitor.is_known && !is_name_of(broker, name_in(host)) {
         forged.host.fetch_add(1, Ordering::Relaxed);
-        Some("this broker is not known by that name: add it to console.hosts\n")
+        Some("the Host header does not name this broker: add the name to console.hosts\n")
     } else {
         None
     }

@@ -67,15 +67,16 @@ fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'stat
     match config.console_enable {
         Some(false) => Some("console.enable is false"),
         wanted if !has_login && listeners.iter().any(Listener::knows_clients) => {
-            let why = "clients log in here, and browsers don't: http.security.protocol";
+            let why = "Kafka clients must authenticate but HTTP clients need not: change \
+                       http.security.protocol";
             if wanted.is_some() {
-                warn!("no console: {why}");
+                warn!(reason = why, "the console is disabled");
             }
             Some(why)
         }
         None if !has_login && !is_loopback => Some(
-            "whoever reaches this port would see all records, without a login; if that is meant, set console.enable = true \
-             (DRAVE_CONSOLE_ENABLE=true)",
+            "anyone who can reach this port could read all records without authentication; to \
+             allow that, set console.enable = true (DRAVE_CONSOLE_ENABLE=true)",
         ),
         _ => None,
     }
@@ -83,14 +84,14 @@ fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'stat
 
 /// The console of a broker.
 pub(crate) struct Started {
-    /// Says only why, if browsers see nothing here.
+    /// If the console is disabled, serves only the reason.
     pub router: Router,
-    /// They remember what the broker does, also for the consoles of others.
+    /// The tasks that sample metrics and lag, which other brokers' consoles use too.
     pub tasks: [JoinHandle<()>; 2],
     pub forged: Arc<Forged>,
 }
 
-/// Registers what other brokers ask for their consoles, and starts this broker's.
+/// Starts this broker's console, and registers the peer services that other consoles query.
 pub(crate) fn start(
     broker: &Arc<Broker>,
     access: &Access,
@@ -102,7 +103,7 @@ pub(crate) fn start(
         Some(why) => {
             let said = (
                 StatusCode::NOT_FOUND,
-                format!("This broker has no console: {why}\n"),
+                format!("The console is disabled on this broker: {why}\n"),
             );
             Router::new().route("/", get(|| async { said }))
         }

@@ -91,7 +91,7 @@ fn send(file: &'static File, headers: &HeaderMap) -> Response {
 fn pack(bytes: &[u8]) -> Bytes {
     let mut packed = GzEncoder::new(Vec::new(), Compression::best());
     let written = packed.write_all(bytes).and_then(|()| packed.finish());
-    written.expect("memory takes every write").into()
+    written.expect("writing to a Vec cannot fail").into()
 }
 
 #[cfg(test)]

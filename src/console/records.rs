@@ -32,14 +32,15 @@ const COUNT: usize = 50;
 /// The newest records, newest first. Other places are those of `drave consume --from`.
 const NEWEST: &str = "newest";
 
-/// What is looked for. A mistyped field is refused: without its filter all records would seem to fit.
+/// The parameters of a search. Unknown fields are rejected, because a misspelled filter would
+/// otherwise match every record.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Wanted {
     /// Only of this one.
     partition: Option<i32>,
     from: Option<String>,
-    /// Where the request before has ended.
+    /// The cursor from the previous response.
     pub(super) next: Option<String>,
     count: Option<usize>,
     /// Texts that a record has in its key, its value, and the name or value of a header.
@@ -50,7 +51,7 @@ pub(super) struct Wanted {
     expression: String,
 }
 
-/// Records, and how to go on.
+/// The matching records, and the cursor for the next request.
 #[derive(Debug, Serialize)]
 pub(super) struct Found {
     records: Vec<Shown>,
@@ -84,13 +85,15 @@ pub(super) async fn find(
         None => begin(cluster, topic, wanted).await?,
         Some(text) => {
             let cursor = Cursor::parse(text);
-            let cursor = cursor.ok_or_else(|| Failure::bad("next: not what was answered"))?;
+            let cursor = cursor.ok_or_else(|| {
+                Failure::bad("next: invalid cursor: pass the value from the previous response")
+            })?;
             follow(cluster, topic, cursor, wanted).await?
         }
     };
     if cursor.ranges.len() > CONSOLE_PARTITIONS_MAX {
         return Err(Failure::bad(
-            "too many partitions to search them all: choose one",
+            "the topic has too many partitions to search at once: specify a partition",
         ));
     }
     let before = cursor.left();
@@ -118,7 +121,7 @@ pub(super) async fn find(
     })
 }
 
-/// Reads one record as a whole, or as much of it as is sent.
+/// Reads one record, truncated to the response limit.
 pub(super) async fn one(
     cluster: &Cluster,
     schemas: &Schemas,
@@ -185,10 +188,7 @@ async fn check_available(
     }
     let count = cluster.leaders(topic, false).await?.len();
     let (status, why) = if usize::try_from(partition).is_ok_and(|it| it < count) {
-        (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "has no leader that answers",
-        )
+        (StatusCode::SERVICE_UNAVAILABLE, "has no reachable leader")
     } else {
         (StatusCode::NOT_FOUND, "does not exist")
     };

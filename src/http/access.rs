@@ -24,7 +24,7 @@ use crate::metadata::state::acls::Operation;
 use crate::security::authorizer::{Resource, Rights};
 use crate::security::tls::Tls;
 
-/// Why somebody gets no answer.
+/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refused {
     /// No user, or the wrong password.
@@ -33,7 +33,7 @@ pub(super) enum Refused {
     Uncertified,
     /// ACLs don't allow it.
     Denied,
-    /// The password could be read on the way.
+    /// The password was sent over the network without TLS.
     Readable,
 }
 
@@ -45,33 +45,35 @@ impl IntoResponse for Refused {
                 (
                     StatusCode::UNAUTHORIZED,
                     ask,
-                    "a user and a password are needed\n",
+                    "authentication required: provide a valid username and password\n",
                 )
                     .into_response()
             }
             Refused::Uncertified => {
-                let why = "a certificate is needed, as for the listener of clients\n";
+                let why = "a client certificate is required, as on the Kafka listener\n";
                 (StatusCode::UNAUTHORIZED, why).into_response()
             }
             Refused::Denied => {
-                let why = "the user needs an ACL: describe on the cluster\n";
+                let why =
+                    "not authorized: the user needs an ACL that allows describe on the cluster\n";
                 (StatusCode::FORBIDDEN, why).into_response()
             }
             Refused::Readable => {
-                let why = "passwords are only taken over TLS, or on this machine: http.security.protocol\n";
+                let why = "passwords are accepted only over TLS or from loopback: enable TLS with \
+                           http.security.protocol\n";
                 (StatusCode::FORBIDDEN, why).into_response()
             }
         }
     }
 }
 
-/// Somebody who may ask.
+/// The principal of an HTTP request, and its permissions.
 #[derive(Clone, Debug)]
 pub(crate) struct Visitor {
-    /// With Kafka's type, as ACLs name it.
+    /// Includes the principal type, as in ACLs: `User:alice`.
     pub principal: Arc<str>,
     pub address: IpAddr,
-    /// Whether they have proven it.
+    /// Whether the principal has authenticated.
     pub is_known: bool,
     pub rights: Rights,
 }
@@ -87,7 +89,7 @@ enum Proof {
     Certificate(Arc<str>),
 }
 
-/// How one connects to the HTTP listener, and who may.
+/// The TLS and authentication settings of the HTTP listener.
 #[derive(Clone, Default)]
 pub(crate) struct Access {
     pub(super) tls: Option<Arc<Tls>>,
@@ -97,7 +99,7 @@ pub(crate) struct Access {
 }
 
 impl Access {
-    /// With a `broker`, its users have to say who they are as its clients do, and need the right to describe the cluster.
+    /// With a `broker`, HTTP clients authenticate as its users, and its ACLs apply.
     pub(crate) fn new(
         tls: Option<Arc<Tls>>,
         broker: Option<Arc<Broker>>,
@@ -117,19 +119,19 @@ impl Access {
         }
     }
 
-    /// Whether people have to say who they are.
+    /// Whether authentication is required.
     pub(crate) fn knows_visitors(&self) -> bool {
         self.judge.is_some()
     }
 
-    /// Refuses those who may not describe the cluster.
+    /// Requires the Describe permission on the cluster.
     pub(super) async fn check(&self, headers: &HeaderMap, client: Client) -> Result<(), Refused> {
         let visitor = self.visitor(headers, client).await?;
         let may = (visitor.rights).may(Operation::Describe, Resource::Cluster);
         may.then_some(()).ok_or(Refused::Denied)
     }
 
-    /// Who asks. Where nobody has to say so, it is nobody.
+    /// Authenticates a request. If authentication is off, the principal has all permissions.
     pub(super) async fn visitor(
         &self,
         headers: &HeaderMap,

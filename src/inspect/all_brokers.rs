@@ -8,7 +8,7 @@ use kafka_protocol::protocol::Request;
 
 use super::controller::{ASK_TIMEOUT, outage};
 
-/// The joined lists of all brokers that have answered.
+/// The merged lists of all brokers that responded.
 pub(crate) struct Listed<T> {
     pub(crate) lines: Vec<T>,
     /// What the list lacks, and why.
@@ -16,18 +16,21 @@ pub(crate) struct Listed<T> {
 }
 
 impl<T> Listed<T> {
-    /// An error if a broker did not answer. Called after the list is printed.
+    /// Fails if a broker did not respond. Called after the list is printed.
     pub(crate) fn check_complete(&self) -> anyhow::Result<()> {
         if self.missing.is_empty() {
             Ok(())
         } else {
-            bail!("the list lacks {}", self.missing.join("; "))
+            bail!(
+                "the list is incomplete: it omits {}",
+                self.missing.join("; ")
+            )
         }
     }
 }
 
-/// Sends the request to all brokers. `what` names the lines, such as `groups`; `read` turns the answer of the broker
-/// with this id into lines.
+/// Sends the request to all brokers. `what` names the items, such as `groups`. `read` converts a
+/// broker's id and response to items.
 pub(crate) async fn list<R: Request, T>(
     cluster: &Cluster,
     what: &str,

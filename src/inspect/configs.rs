@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::controller::ASK_TIMEOUT;
 use crate::handlers::role_configs::ROLE;
 
-/// Whose configs they are.
+/// The resource that configs belong to.
 #[derive(Clone, Copy)]
 pub(crate) enum Owner<'a> {
     Topic(&'a str),
@@ -73,13 +73,13 @@ impl fmt::Display for Source {
             Source::Topic => "set for the topic",
             Source::Broker => "set for the broker",
             Source::AllBrokers => "set for all brokers",
-            Source::ConfigFile => "from the broker's start",
+            Source::ConfigFile => "static broker config",
             Source::Default => "default",
         })
     }
 }
 
-/// A config, with the value that holds.
+/// A config with its effective value.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct InForce {
     pub(crate) name: String,
@@ -94,7 +94,7 @@ pub(crate) async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Resu
     Ok(configs)
 }
 
-/// The same with those that are.
+/// All configs of `owner`, including defaults, by name.
 pub(crate) async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
     let (kind, name) = owner.resource();
     let resource = DescribeConfigsResource::default()

@@ -40,7 +40,7 @@ pub(crate) fn health_of(overview: &Overview) -> (Health, Vec<String>) {
     let groups = format!("{} coordinator groups", overview.coordinator_groups);
     if overview.coordinators_without_leader > 0 {
         let reason = format!(
-            "{} of {groups} without leader: their consumer groups and transactions stand still",
+            "{} of {groups} without leader: their consumer groups and transactions are unavailable",
             overview.coordinators_without_leader
         );
         found.push((Health::NotAvailable, reason));
@@ -50,7 +50,8 @@ pub(crate) fn health_of(overview: &Overview) -> (Health, Vec<String>) {
         found.extend(weak_points.map(|reason| (Health::Degraded, reason)));
     } else if let ([voter], [_, _, ..]) = (&overview.voters[..], &overview.brokers[..]) {
         let reason = format!(
-            "only broker {voter} votes: without it there is no controller (see `drave cluster add-voter`)"
+            "broker {voter} is the only voter: if it fails, the cluster has no controller (see \
+             `drave cluster add-voter`)"
         );
         found.push((Health::Degraded, reason));
     }
@@ -62,7 +63,7 @@ pub(crate) fn health_of(overview: &Overview) -> (Health, Vec<String>) {
             State::NoAnswer => {
                 let because = broker.no_answer_because.as_ref();
                 let because = because.map_or_else(String::new, |reason| format!(": {reason}"));
-                let reason = format!("broker {id} does not answer here{because}");
+                let reason = format!("broker {id} is unreachable from this machine{because}");
                 // Partitions led by this broker are unavailable to clients on this host.
                 match leads {
                     0 => (Health::Degraded, reason),
@@ -144,7 +145,7 @@ mod tests {
             (health, &reasons[0][..]),
             (
                 Health::NotAvailable,
-                "broker 2 does not answer here; it leads 3 partitions"
+                "broker 2 is unreachable from this machine; it leads 3 partitions"
             )
         );
         let (health, reasons) = judged(None, 2, State::Down);

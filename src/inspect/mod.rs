@@ -1,4 +1,4 @@
-//! What people want to know of a cluster, asked by Kafka's protocol: commands print it, the console shows it.
+//! Read-only cluster queries over the Kafka protocol, shared by the CLI and the console.
 
 pub(crate) mod all_brokers;
 mod cleaning;

@@ -1,4 +1,4 @@
-//! Partitions that are being moved, how far they are, and what they wait for.
+//! Queries the reassignments in progress: the bytes copied so far, and what blocks them.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +14,21 @@ use serde::Serialize;
 use super::controller::ASK_TIMEOUT;
 use super::overview::{BrokerLine, Overview, State, visible_overview};
 
-/// A partition that is being moved.
+/// The reassignment of one partition.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Moving {
     pub(crate) partition: i32,
-    /// Brokers that will have it.
+    /// The target replicas.
     pub(crate) replicas: Vec<i32>,
-    /// Those of them that are new.
+    /// The replicas being added.
     pub(crate) adding: Vec<i32>,
-    /// Brokers that will no longer have it.
+    /// The replicas being removed.
     pub(crate) removing: Vec<i32>,
-    /// Bytes that the new ones have, all together.
+    /// Total bytes that the new replicas have copied.
     pub(crate) copied_bytes: u64,
-    /// Bytes that they will have.
+    /// Total bytes that the new replicas need.
     pub(crate) total_bytes: u64,
-    /// What keeps the new ones from catching up, one sentence each.
+    /// Reasons why the new replicas cannot catch up, one sentence each.
     pub(crate) waits_for: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ async fn list(cluster: &Cluster) -> anyhow::Result<Vec<OngoingTopicReassignment>
     let list = || async {
         let answer = cluster.call(&request).await?;
         let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check(answer.error_code, || "moves".to_owned(), message)?;
+        check(answer.error_code, || "reassignments".to_owned(), message)?;
         Ok(answer)
     };
     let answer = cluster.retry(cluster.retry_timeout(), list).await?;
@@ -83,7 +83,7 @@ pub(crate) async fn of_topic(cluster: &Cluster, topic: &str) -> anyhow::Result<V
     Ok(topics.iter().flat_map(of).collect())
 }
 
-/// Lists what is being moved in the first topics where anything is, by topic, and how many there are.
+/// Returns the number of topics with reassignments, and the progress of the first `topics_max`.
 pub(crate) async fn of_first(
     cluster: &Cluster,
     topics_max: usize,
@@ -120,7 +120,7 @@ fn of(topic: &OngoingTopicReassignment) -> Vec<Moving> {
     partitions.collect()
 }
 
-/// Asks the brokers how much each has, and whether one is down or full.
+/// Adds the bytes copied so far, and notes target brokers that are down or full.
 pub(crate) async fn add_progress(
     cluster: &Cluster,
     topic: &str,
@@ -151,7 +151,7 @@ async fn add_sizes(cluster: &Cluster, overview: &Overview, topic: &str, moving: 
             match broker.state {
                 State::Up => {}
                 State::Down => it.waits_for.push(format!("broker {id} is down")),
-                State::NoAnswer => it.waits_for.push(format!("broker {id} does not answer")),
+                State::NoAnswer => it.waits_for.push(format!("broker {id} does not respond")),
             }
             let reasons = broker.refuses_because.iter();
             it.waits_for

@@ -8,7 +8,7 @@ use crate::metadata::name_brokers;
 /// A disk of which less than this part is free is worth a word.
 const DISK_FREE_MIN: f64 = 0.15;
 
-/// One or two sentences for each thing; none if nothing is to be done.
+/// Returns the recommended actions, if any.
 pub(crate) fn of(overview: &Overview) -> Vec<String> {
     let brokers = |is_meant: &dyn Fn(&BrokerLine) -> bool| {
         let meant = overview.brokers.iter().filter(|it| is_meant(it));
@@ -24,33 +24,38 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
     let mut steps = Vec::new();
     match &down {
         Some(down) if lacks_majority => steps.push(format!(
-            "Start {down} again, with the data. Only if the disks are lost for good, `drave recover` goes on with what is left."
+            "Restart {down} with the existing data. Use `drave recover` to continue from the \
+             surviving replicas only if the disks are permanently lost."
         )),
         Some(down) => steps.push(format!(
-            "Start {down} again; the end of the log there says what happened. A lost machine is replaced by one with the same \
-             `node_id` and an empty disk. Stop no other broker meanwhile."
+            "Restart {down}, and check the broker log for the cause. To replace a lost machine, \
+             start a broker with the same `node_id` and an empty disk. Do not stop another broker \
+             in the meantime."
         )),
         None if lacks_majority => steps.push(
-            "Leaders are being elected. If that takes more than some seconds, `drave doctor` says who can't be reached.".to_owned(),
+            "Leaders are being elected. If this takes more than a few seconds, run `drave doctor` \
+             to find unreachable brokers.".to_owned(),
         ),
         None if !overview.stalled_replicas.is_empty() => steps.push(
-            "Replicas are stalled. Check the disk, the network and the log of their broker, and \
-             stop no other broker meanwhile."
+            "Replicas are stalled. Check the disk, the network and the log of their broker. Do not \
+             stop another broker in the meantime."
                 .to_owned(),
         ),
         None if is_behind => steps.push(
-            "Replicas catch up by themselves. Stop no broker until they have.".to_owned(),
+            "Replicas are catching up automatically. Do not stop a broker until they are in \
+             sync.".to_owned(),
         ),
         None => {}
     }
     if let Some(silent) = brokers(&|it| it.state == State::NoAnswer) {
         steps.push(format!(
-            "Run `drave doctor`: it says why there is no answer from {silent}."
+            "Run `drave doctor` to find out why there is no response from {silent}."
         ));
     }
     if let Some(full) = brokers(&is_nearly_full) {
         steps.push(format!(
-            "Make room on {full}: lower `retention.ms` or `retention.bytes` of the largest topics, enlarge the disk, or add a broker."
+            "Free disk space on {full}: lower `retention.ms` or `retention.bytes` of the largest \
+             topics, expand the disk, or add a broker."
         ));
     }
     // The rest can wait, and would move replicas.
@@ -60,7 +65,8 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
     if let (Some(replicas), [_, ..]) = (overview.default_replicas, &overview.fewer_replicas[..]) {
         let topics = named(&overview.fewer_replicas, overview.fewer_replicas.len());
         steps.push(format!(
-            "These have fewer than {replicas} replicas: {topics}. Unless that is meant, see `drave topic reassign --help`."
+            "These topics have fewer than {replicas} replicas: {topics}. If this is unintended, \
+             see `drave topic reassign --help`."
         ));
     }
     let is_open = |it: &BrokerLine| {
@@ -74,7 +80,7 @@ pub(crate) fn of(overview: &Overview) -> Vec<String> {
         brokers(&|it| it.state == State::Up && it.replicas == 0 && is_open(it) && !it.emptied);
     if let Some(empty) = empty.filter(|_| could_share) {
         steps.push(format!(
-            "There are no partitions on {empty} yet: `drave cluster balance` moves some there now."
+            "There are no partitions on {empty} yet: run `drave cluster balance` to rebalance now."
         ));
     }
     steps
@@ -114,16 +120,19 @@ mod tests {
         };
         assert_eq!(step(|_| {}), "");
         let cases: [(Change, &str); 7] = [
-            (|it| it.brokers[2].state = State::Down, "Stop no other"),
+            (
+                |it| it.brokers[2].state = State::Down,
+                "Do not stop another",
+            ),
             (
                 |it| (it.brokers[2].state, it.without_leader) = (State::Down, 1),
-                "Start broker 3 again, with the data",
+                "Restart broker 3 with the existing data",
             ),
-            (|it| it.under_replicated = 1, "catch up by themselves"),
+            (|it| it.under_replicated = 1, "catching up automatically"),
             (|it| it.brokers[1].state = State::NoAnswer, "from broker 2"),
             (
                 |it| it.brokers[0].disk_free_bytes = Some(9),
-                "room on broker 1",
+                "disk space on broker 1",
             ),
             (|it| it.fewer_replicas = vec!["a".into()], "3 replicas: a."),
             (|it| it.brokers[2].replicas = 0, "drave cluster balance"),

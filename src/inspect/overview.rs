@@ -65,7 +65,7 @@ pub(crate) struct Overview {
     pub(crate) coordinators_without_leader: u32,
     /// Number of coordinator groups with replicas that are not in sync.
     pub(crate) coordinators_under_replicated: u32,
-    /// What the loss of one broker would stop, and what mends that; `None` if unknown.
+    /// Single points of failure, each with its remedy; `None` if unknown.
     pub(crate) weak_points: Option<Vec<String>>,
     /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
     /// leader and follower brokers.
@@ -129,9 +129,9 @@ pub(crate) struct BrokerLine {
     pub(crate) disk_max_load: Option<f64>,
     /// Whether an operator has reassigned all its partitions, so that the balancer leaves it empty.
     pub(crate) emptied: bool,
-    /// How far its clock is ahead of the one here; `None` if unknown.
+    /// How far its clock is ahead of the local clock; `None` if unknown.
     pub(crate) clock_ahead_ms: Option<i64>,
-    /// Files and connections that it may have open; `None` if unknown.
+    /// Its file descriptor limit; `None` if unknown.
     pub(crate) open_files_max: Option<u64>,
 }
 
@@ -455,7 +455,7 @@ pub(crate) async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [Broke
     .await;
 }
 
-/// The first of these names, and whether there are more.
+/// Joins the first [`NAMES_MAX`] names, and appends an ellipsis if there are more.
 pub(crate) fn named(names: &[String], total: usize) -> String {
     let shown = &names[..names.len().min(NAMES_MAX)];
     let more = if total > shown.len() { ", …" } else { "" };
@@ -478,18 +478,18 @@ async fn preferred(
     match (preferred, failure) {
         (Some(answer), _) => Ok(answer),
         (None, Some(error)) => Err(error.into()),
-        (None, None) => Err(anyhow::anyhow!("no address is given")).context("--bootstrap"),
+        (None, None) => Err(anyhow::anyhow!("no address was specified")).context("--bootstrap"),
     }
 }
 
-/// Whether the partitions of a topic are the coordinators of groups, which are told by themselves.
+/// Whether the topic represents the coordinator groups, which are reported separately.
 pub(crate) fn is_coordinators(topic: &MetadataResponseTopic) -> bool {
     let name = topic.name.as_ref().map_or("", |name| name.as_str());
     topic.is_internal && name == OFFSETS_TOPIC
 }
 
 /// Of a broker that is in sync, and whose address clients are not told.
-const NO_LISTENER: &str = "it has no listener such as the one that was asked";
+const NO_LISTENER: &str = "it has no listener with the same name as the bootstrap listener";
 
 /// Most topics or partitions that are listed by name.
 pub(crate) const NAMES_MAX: usize = 5;

@@ -32,7 +32,7 @@ impl FromStr for StartPosition {
             (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
             _ => times::time(text).map(StartPosition::Time).map_err(|_| {
                 let time = times::EXPECTED;
-                format!("beginning, end, an offset, -N for the last N, or {time} is expected")
+                format!("expected beginning, end, an offset, -N for the last N records, or {time}")
             }),
         }
     }
@@ -49,7 +49,7 @@ impl StartPosition {
             .await
     }
 
-    /// The same without the partitions whose leaders don't answer.
+    /// Like [`Self::offsets`], but omits partitions whose leaders do not respond.
     pub(crate) async fn available_offsets(
         self,
         cluster: &Cluster,

@@ -36,10 +36,10 @@ pub(crate) fn time(text: &str) -> Result<i64, String> {
     {
         return Ok(time.and_utc().timestamp_millis());
     }
-    let ago = ago(text).ok_or_else(|| format!("{EXPECTED} is expected"))?;
+    let ago = ago(text).ok_or_else(|| format!("expected {EXPECTED}"))?;
     #[expect(
         clippy::disallowed_methods,
-        reason = "a user means the clock of this machine"
+        reason = "relative times refer to the local clock"
     )]
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let then = now.unwrap_or_default().saturating_sub(ago);

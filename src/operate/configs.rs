@@ -18,7 +18,7 @@ pub(crate) async fn alter(
     ask(cluster, owner, (set, delete), false).await
 }
 
-/// Whether that can be done. The error says why not.
+/// Validates an [`alter`] without applying it.
 pub(crate) async fn check_alter(
     cluster: &Cluster,
     owner: Owner<'_>,

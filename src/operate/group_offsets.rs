@@ -26,14 +26,14 @@ pub(crate) struct ResetLine {
 pub(crate) struct IdleGroup {
     name: String,
     is_share: bool,
-    /// What it has committed.
+    /// The committed offsets.
     pub(crate) before: Offsets,
 }
 
-/// Where a group goes on.
+/// The target of an offset reset.
 pub(crate) enum To {
     Start(StartPosition),
-    /// By so many records from where it is, backwards if negative.
+    /// Relative to the committed offset; backwards if negative.
     Shifted(i64),
 }
 
@@ -47,7 +47,7 @@ impl IdleGroup {
                 let members = group.members.len();
                 ensure!(
                     members == 0,
-                    "group {name} has {}: stop them first",
+                    "group {name} has {}: stop its consumers first",
                     count(members, "member")
                 );
                 group.protocol == share::PROTOCOL
@@ -60,7 +60,7 @@ impl IdleGroup {
         })
     }
 
-    /// Where the group would go on in a topic.
+    /// Computes the new offsets for a topic.
     pub(crate) async fn offsets(
         &self,
         cluster: &Cluster,
@@ -74,7 +74,7 @@ impl IdleGroup {
         let before = self.before.get(topic);
         ensure!(
             before.is_some_and(|offsets| !offsets.is_empty()),
-            "the group has no offsets of {topic} that could be shifted"
+            "cannot shift offsets: the group has no committed offsets for topic {topic}"
         );
         let first = StartPosition::Beginning.offsets(cluster, topic).await?;
         let end = StartPosition::End.offsets(cluster, topic).await?;
@@ -86,7 +86,7 @@ impl IdleGroup {
         Ok(before.into_iter().flatten().filter_map(shift).collect())
     }
 
-    /// What would change.
+    /// Lists the old and new offset of each partition.
     pub(crate) fn lines(&self, after: &Offsets) -> Vec<ResetLine> {
         let partitions = after.iter().flat_map(|(topic, offsets)| {
             let before = self.before.get(topic);
@@ -100,7 +100,7 @@ impl IdleGroup {
         partitions.collect()
     }
 
-    /// Has the group go on there.
+    /// Stores the new offsets.
     pub(crate) async fn set(&self, cluster: &Cluster, after: &Offsets) -> Result<(), ClientError> {
         if self.is_share {
             share::set_offsets(cluster, &self.name, after).await

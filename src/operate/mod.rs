@@ -9,7 +9,8 @@ pub(crate) mod topics;
 
 use drave_client::Cluster;
 
-/// Time limit for brokers, in milliseconds. Shorter than that of who asks, so that their error message arrives.
+/// The broker-side timeout of a request. It is shorter than the client's timeout, so that the
+/// broker's error message arrives in time.
 pub(crate) fn timeout_ms(cluster: &Cluster) -> i32 {
     let timeout = cluster.retry_timeout().mul_f64(0.7).as_millis();
     i32::try_from(timeout).unwrap_or(i32::MAX)

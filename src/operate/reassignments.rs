@@ -17,10 +17,11 @@ use super::timeout_ms;
 const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
 const ELECTION_NOT_NEEDED: i16 = 84;
 
-/// Brokers that are to have a partition, the preferred leader first; `None` puts it back to where it was before a move.
+/// The target replicas of each partition, with the preferred leader first. `None` cancels the
+/// partition's reassignment.
 pub(crate) type Placements = BTreeMap<i32, Option<Vec<i32>>>;
 
-/// Begins moves, or cancels them.
+/// Starts or cancels reassignments.
 pub(crate) async fn begin(
     cluster: &Cluster,
     wanted: &BTreeMap<&str, Placements>,
@@ -45,7 +46,7 @@ pub(crate) async fn begin(
     let message = answer.error_message.as_ref().map(|text| text.as_str());
     let about = || match wanted.keys().next() {
         Some(topic) if wanted.len() == 1 => format!("topic {topic}"),
-        _ => "moves".to_owned(),
+        _ => "reassignments".to_owned(),
     };
     check(answer.error_code, about, message)?;
     for topic in &answer.responses {
@@ -58,7 +59,7 @@ pub(crate) async fn begin(
     Ok(())
 }
 
-/// The brokers of each partition, by the answer about one topic.
+/// Reads the replicas of each partition from the metadata of one topic.
 pub(crate) fn replicas(
     metadata: &MetadataResponse,
     name: &str,
@@ -79,7 +80,7 @@ pub(crate) fn has(assigned: &BTreeMap<i32, Vec<i32>>, partition: i32, target: &[
     replicas.is_some_and(|replicas| target.iter().all(|id| replicas.contains(id)))
 }
 
-/// Has each partition of a topic led by its preferred leader. Returns how many there are.
+/// Elects the preferred leader of each partition of a topic. Returns the number of partitions.
 pub(crate) async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
     let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
     let partitions: Vec<i32> = replicas(&metadata, topic)?.into_keys().collect();
@@ -118,7 +119,7 @@ async fn elect(
     let failed: Vec<String> = failed
         .map(|it| {
             let reason = it.error_message.as_ref().map(|text| text.as_str());
-            let reason = reason.unwrap_or("no reason");
+            let reason = reason.unwrap_or("the election failed");
             format!("{topic}-{}: {reason}", it.partition_id)
         })
         .collect();

@@ -18,7 +18,8 @@ pub(crate) struct NoPartition {
     partition: usize,
 }
 
-/// Writes one record to a topic that is there, and waits until a majority has it on disk. Returns its partition and offset.
+/// Produces one record to an existing topic, and waits until a majority has it on disk. Returns its
+/// partition and offset.
 pub(crate) async fn write(
     cluster: &Cluster,
     topic: &str,
@@ -69,7 +70,9 @@ pub(crate) async fn write(
         Some(outcome) => Ok(outcome?),
         None => {
             flushed?;
-            None.context("nobody says whether the record is written")
+            None.context(
+                "no acknowledgement was received: the record may or may not have been written",
+            )
         }
     }
 }

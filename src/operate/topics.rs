@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::timeout_ms;
 
-/// What is wanted of a topic; the brokers' settings say what is left out.
+/// The settings of a new topic. Omitted values default to the broker's settings.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Wanted {
@@ -21,7 +21,7 @@ pub(crate) struct Wanted {
     pub(crate) configs: BTreeMap<String, String>,
 }
 
-/// Creates a topic, whose leaders may still have to be found.
+/// Creates a topic, without waiting for leader elections.
 pub(crate) async fn create(
     cluster: &Cluster,
     name: &str,
@@ -50,11 +50,11 @@ pub(crate) async fn create(
 /// Waits until all partitions of a new topic have leaders. Returns their number.
 pub(crate) async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
     let all = cluster.all_leaders(topic, false).await;
-    let leaders = all.with_context(|| format!("topic {topic} is there, but can't be used yet"))?;
+    let leaders = all.with_context(|| format!("topic {topic} exists, but is not available yet"))?;
     Ok(leaders.len())
 }
 
-/// Adds partitions until there are so many, and waits for their leaders.
+/// Increases the partition count to `partitions`, and waits for the new leaders.
 pub(crate) async fn enlarge(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(name))

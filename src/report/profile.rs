@@ -24,7 +24,7 @@ const FREQUENCY: u64 = 499;
 /// For the samples of one thread.
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// Watches all threads for a while, and waits meanwhile. Where the kernel allows nobody to watch, the text says so.
+/// Profiles all threads, and blocks for `time`. If profiling fails, the text gives the reason.
 pub(super) fn of(time: Duration) -> String {
     /// The names of all functions are read for it.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -47,7 +47,7 @@ fn watch(time: Duration) -> anyhow::Result<BTreeMap<u64, usize>> {
             Err(_) if !samplers.is_empty() => {}
             Err(error) => {
                 return Err(error)
-                    .context("the kernel lets nobody watch (kernel.perf_event_paranoid)");
+                    .context("cannot open a perf event: check kernel.perf_event_paranoid");
             }
         }
     }
@@ -119,7 +119,7 @@ fn describe(places: &BTreeMap<u64, usize>) -> anyhow::Result<String> {
                 name.map_or("", |name| name.to_str().unwrap_or_default())
                     .to_owned()
             }
-            None => "elsewhere".to_owned(),
+            None => "unknown".to_owned(),
         };
         *functions.entry(name).or_default() += count;
     }
@@ -129,9 +129,8 @@ fn describe(places: &BTreeMap<u64, usize>) -> anyhow::Result<String> {
         .map(|(name, count)| (count, name))
         .collect();
     functions.sort_by(|one, other| other.cmp(one));
-    let mut text = format!(
-        "{all} samples, {FREQUENCY} for a second of processor time; without the kernel's own\n"
-    );
+    let mut text =
+        format!("{all} samples, {FREQUENCY} per second of CPU time; kernel time is excluded\n");
     for (count, name) in functions.iter().take(PROFILE_LINES_MAX) {
         let share = 100.0 * *count as f64 / all as f64;
         writeln!(text, "{share:>5.1} %  {name}")?;

@@ -1,4 +1,4 @@
-//! The cluster as a whole, and its brokers.
+//! API endpoints for the cluster, its brokers and reassignments.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failur
             broker.state = BrokerState::Up;
             broker.no_answer_because = None;
             notes.push(format!(
-                "broker {} runs an older program, which can't be asked here",
+                "broker {} runs an older version, which this console cannot inspect",
                 broker.id
             ));
         }
@@ -89,7 +89,7 @@ pub(super) async fn history(
     shared.await.map(Fresh)
 }
 
-/// Partitions that are on their way to other brokers.
+/// Lists the reassignments in progress.
 pub(super) async fn moves(
     State(console): State<Console>,
     Extension(visitor): Extension<Visitor>,

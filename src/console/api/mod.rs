@@ -38,10 +38,10 @@ pub(super) fn routes() -> Router<Console> {
 }
 
 async fn nothing() -> Failure {
-    Failure::not_found("there is no such path")
+    Failure::not_found("unknown API path")
 }
 
-/// What is true now, and may not be later.
+/// A JSON response that must not be cached.
 pub(super) struct Fresh<T>(pub(super) T);
 
 impl<T: Serialize> IntoResponse for Fresh<T> {
@@ -58,7 +58,9 @@ impl Console {
     pub(super) fn check_broker(&self, broker: u32) -> Result<(), Failure> {
         let metadata = &self.broker.metadata;
         if metadata.is_current() && !metadata.image().brokers.contains_key(&broker) {
-            return Err(Failure::not_found(format!("there is no broker {broker}")));
+            return Err(Failure::not_found(format!(
+                "broker {broker} does not exist"
+            )));
         }
         Ok(())
     }

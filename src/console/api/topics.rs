@@ -102,6 +102,10 @@ pub(super) async fn one_record(
     let _permit = console.searches.acquire().await;
     let cluster = console.cluster(&visitor);
     let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;
-    let none = || Failure::not_found(format!("{topic}-{partition} has no record {offset}"));
+    let none = || {
+        Failure::not_found(format!(
+            "{topic}-{partition} has no record at offset {offset}"
+        ))
+    };
     found.map(Fresh).ok_or_else(none)
 }

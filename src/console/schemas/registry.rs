@@ -114,7 +114,7 @@ impl Registry {
             crate::security::files::check_private(path)?;
             let user = text::read_file(path).with_context(|| file.to_owned())?;
             let user = user.trim_end_matches(['\r', '\n']);
-            ensure!(user.contains(':'), "{file}: NAME:PASSWORD is expected");
+            ensure!(user.contains(':'), "{file} must contain NAME:PASSWORD");
             let basic = format!("Basic {}", BASE64_STANDARD.encode(user));
             let mut basic = HeaderValue::from_str(&basic)?;
             basic.set_sensitive(true);
