@@ -81,7 +81,8 @@ pub const SERIES: &[Series] = &[
         name: "request_errors",
         kind: MetricType::Counter,
         labels: &["api", "code"],
-        help: "Errors in replies to clients: one for each topic, partition or group that had one.",
+        help: "Errors in responses to clients, counted once for each affected topic, partition or \
+               group.",
         samples: |now| {
             let sample = |((api, code), count): (&(i16, i16), &u64)| Sample {
                 labels: vec![api_name(*api), error_counts::name(*code)],
@@ -94,35 +95,37 @@ pub const SERIES: &[Series] = &[
         name: "throttled_requests",
         kind: MetricType::Counter,
         labels: &["quota", "user"],
-        help: "Requests after which a quota had the clients of a user wait; without a user: connections that were refused.",
+        help: "Requests that a quota throttled, by user. Series without a user count refused \
+               connections.",
         samples: |now| per_throttled(now, |user| Value::Counter(user.times)),
     },
     Series {
         name: "throttled_seconds",
         kind: MetricType::Counter,
         labels: &["quota", "user"],
-        help: "How long they were told to wait.",
+        help: "Total throttle time that quotas imposed on clients.",
         samples: |now| per_throttled(now, |user| Value::Seconds(user.time.as_secs_f64())),
     },
     Series {
         name: "connections",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Clients that are connected.",
+        help: "Open client connections.",
         samples: |now| one(Value::Gauge(now.connections as i64)),
     },
     Series {
         name: "denials",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Times that ACLs denied a client something that it asked for, or would have: authorizer.",
+        help: "Operations that ACLs denied, or would have denied with authorizer=audit.",
         samples: |now| one(Value::Counter(now.denials)),
     },
     Series {
         name: "console_refusals",
         kind: MetricType::Counter,
         labels: &["header"],
-        help: "Requests to the console that another page had a browser send (origin), or that name another machine (host): console.hosts.",
+        help: "Console requests that were refused as cross-site (origin), or for a host name that \
+               is not allowed (host; see console.hosts).",
         samples: |now| {
             let sample = |(header, count)| Sample {
                 labels: vec![Cow::Borrowed(header)],
@@ -136,7 +139,8 @@ pub const SERIES: &[Series] = &[
         name: "audit_records",
         kind: MetricType::Counter,
         labels: &["outcome"],
-        help: "Records for the topic __audit, from the broker where it happened: written, or lost since they could not be.",
+        help: "Audit records that this broker generated for the topic __audit, by outcome: \
+               written or lost.",
         samples: |now| {
             let (written, lost) = now.audit;
             let outcomes = [("written", written), ("lost", lost)];
@@ -151,70 +155,76 @@ pub const SERIES: &[Series] = &[
         name: "open_listeners",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Listeners outside loopback on which clients don't log in: whoever reaches them may do everything.",
+        help: "Non-loopback listeners without authentication, on which every client has all \
+               permissions.",
         samples: |now| one(Value::Gauge(now.open_listeners as i64)),
     },
     Series {
         name: "request_bytes",
         kind: MetricType::Counter,
         labels: &["api"],
-        help: "Bytes of those requests, with length and header.",
+        help: "Bytes of completed client requests, including length prefix and header.",
         samples: |now| per_api(now, |api| Value::Counter(api.request_bytes)),
     },
     Series {
         name: "response_bytes",
         kind: MetricType::Counter,
         labels: &["api"],
-        help: "Bytes of their replies, with length and header.",
+        help: "Bytes of responses to clients, including length prefix and header.",
         samples: |now| per_api(now, |api| Value::Counter(api.response_bytes)),
     },
     Series {
         name: "request_duration_seconds",
         kind: MetricType::Histogram,
         labels: &["api"],
-        help: "Time from a request read to its reply ready to be sent; waits of fetches and group members count.",
+        help: "Time from reading a request until its response is ready to send, including the \
+               wait time of fetches and group requests.",
         samples: |now| per_api(now, |api| Value::Histogram(&api.durations)),
     },
     Series {
         name: "request_bytes_in_use",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Bytes of requests being read or not yet answered; bounded by request_bytes_in_flight_max.",
+        help: "Bytes of requests that are being read or processed; limited by \
+               request_bytes_in_flight_max.",
         samples: |now| one(Value::Gauge(now.request_bytes_in_use as i64)),
     },
     Series {
         name: "request_bytes_max",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "That bound: beyond it sockets are not read, and clients wait.",
+        help: "Limit of drave_request_bytes_in_use, above which the broker stops reading from \
+               client sockets.",
         samples: |now| one(Value::Gauge(now.request_bytes_max as i64)),
     },
     Series {
         name: "partition_log_end_offset",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Offset after the last record that the replica here has applied; offsets are given when records are committed.",
+        help: "Offset after the last record that this replica has applied. Offsets are assigned \
+               at commit.",
         samples: |now| per_partition(now, |offsets| offsets.log_end),
     },
     Series {
         name: "partition_high_watermark",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Offset after the last record that the replica here knows to be committed and lets clients read.",
+        help: "High watermark of this replica: the offset after the last committed record that \
+               clients can read.",
         samples: |now| per_partition(now, |offsets| offsets.high_watermark),
     },
     Series {
         name: "partition_log_start_offset",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "First offset that can be read.",
+        help: "Log start offset: the first offset that can be read.",
         samples: |now| per_partition(now, |offsets| offsets.log_start),
     },
     Series {
         name: "partition_compacted_offset",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Offset up to which the log is compacted here; absent if it never was.",
+        help: "Offset up to which this replica is compacted; absent if it was never compacted.",
         samples: |now| {
             let compacted = now.partitions.iter().filter_map(|offsets| {
                 Some(Sample {
@@ -229,14 +239,16 @@ pub const SERIES: &[Series] = &[
         name: "partition_dirty_ratio",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Share of a compacted log that waits to be cleaned, as its leader last saw it.",
+        help: "Fraction of a compacted log that is not yet compacted, as last measured by its \
+               leader.",
         samples: |now| per_compacted(now, |status| Some(dirty_ratio(status))),
     },
     Series {
         name: "partition_cleaned_seconds",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Time since the last round that cleaned the log was ordered, from its leader; absent if there was none.",
+        help: "Time since the last compaction round was initiated, reported by the leader; absent \
+               before the first round.",
         samples: |now| {
             per_compacted(now, |status| {
                 let ms = u64::try_from(status.cleaned_ms_ago).ok()?;
@@ -248,7 +260,7 @@ pub const SERIES: &[Series] = &[
         name: "cleaner_dirty_ratio_max",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "drave_partition_dirty_ratio of the dirtiest partition that this broker leads.",
+        help: "Highest drave_partition_dirty_ratio among the partitions that this broker leads.",
         samples: |now| {
             let all = now.partitions.iter().filter_map(|it| it.cleaning.as_ref());
             one(Value::Real(all.map(dirty_ratio).fold(0.0, f64::max)))
@@ -258,21 +270,23 @@ pub const SERIES: &[Series] = &[
         name: "cleaner_rounds",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Rounds in which this broker has cleaned a compacted log.",
+        help: "Compaction rounds that this broker has completed.",
         samples: |now| one(Value::Counter(now.cleaned.rounds)),
     },
     Series {
         name: "cleaner_read_bytes",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Bytes of the batches that these rounds were given, cleaned before or not.",
+        help: "Bytes of record batches that compaction has read, including previously compacted \
+               batches.",
         samples: |now| one(Value::Counter(now.cleaned.read_bytes)),
     },
     Series {
         name: "cleaner_left_bytes",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Bytes of what they have left and written again; divided by drave_cleaner_read_bytes, how little they clean.",
+        help: "Bytes that compaction has retained and rewritten. Divide by \
+               drave_cleaner_read_bytes for the retained fraction.",
         samples: |now| one(Value::Counter(now.cleaned.left_bytes)),
     },
     Series {
@@ -286,7 +300,7 @@ pub const SERIES: &[Series] = &[
         name: "partition_pending_entries",
         kind: MetricType::Gauge,
         labels: &["topic", "partition"],
-        help: "Log entries stored here that are not yet committed and applied.",
+        help: "Log entries of this replica that are stored but not yet committed and applied.",
         samples: |now| per_partition(now, |offsets| offsets.pending_entries as i64),
     },
     Series {
@@ -300,7 +314,7 @@ pub const SERIES: &[Series] = &[
         name: "partition_received_records",
         kind: MetricType::Counter,
         labels: &["topic", "partition"],
-        help: "Records in those batches.",
+        help: "Records that producers sent for the partition to this broker.",
         samples: |now| per_partition_total(now, |offsets| offsets.received_records),
     },
     Series {
@@ -314,28 +328,32 @@ pub const SERIES: &[Series] = &[
         name: "partitions_without_leader",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Partitions with a replica here that nobody leads: they can't be written or read.",
+        help: "Partitions with a replica on this broker and no leader. They cannot be written or \
+               read.",
         samples: |now| one(Value::Gauge(now.unhealthy.without_leader as i64)),
     },
     Series {
         name: "partitions_offline",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Those of them of which no majority of the replicas is alive: only brokers that come back help.",
+        help: "Leaderless partitions with a replica on this broker and no live majority of \
+               replicas. They stay offline until brokers return.",
         samples: |now| one(Value::Gauge(now.unhealthy.offline as i64)),
     },
     Series {
         name: "partitions_under_replicated",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Partitions led here, or by nobody, with a replica that is dead or out of sync.",
+        help: "Partitions with a replica that is down or out of sync, among those that this \
+               broker leads or that have no leader.",
         samples: |now| one(Value::Gauge(now.unhealthy.under_replicated as i64)),
     },
     Series {
         name: "partitions_under_min_isr",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Partitions led here, or by nobody, with fewer replicas in sync than min.insync.replicas.",
+        help: "Partitions with fewer in-sync replicas than min.insync.replicas, among those that \
+               this broker leads or that have no leader.",
         samples: |now| one(Value::Gauge(now.unhealthy.under_min_isr as i64)),
     },
     Series {
@@ -349,35 +367,39 @@ pub const SERIES: &[Series] = &[
         name: "metadata_age_seconds",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "For how long this broker has known of no controller; 0 while there is one, absent before the first.",
+        help: "Time since this broker last knew a controller; 0 while it knows one, absent until \
+               the first is known.",
         samples: |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
     },
     Series {
         name: "group_committed_offset",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Offset that a consumer group reads next, from the broker that coordinates it; of a share group the first one that is not settled, from the partition's leader.",
+        help: "Committed offset of a consumer group, reported by its coordinator. For a share \
+               group, the start offset, reported by the partition leader.",
         samples: |now| per_lag(now, |lag| Some(Value::Gauge(lag.committed))),
     },
     Series {
         name: "group_lag_records",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Records that the group has not read; absent while no replica of the partition answers.",
+        help: "Consumer lag in records; absent while no replica of the partition responds.",
         samples: |now| per_lag(now, |lag| lag.records.map(Value::Gauge)),
     },
     Series {
         name: "group_lag_seconds",
         kind: MetricType::Gauge,
         labels: &["group", "topic", "partition"],
-        help: "Age of the oldest of them by its timestamp, 0 when all are read; absent until it is read from disk, where very many have to be.",
+        help: "Age of the group's oldest unread record by its timestamp; 0 without lag. Can be \
+               absent at first if many timestamps must be read from disk.",
         samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
     },
     Series {
         name: "dead_letters",
         kind: MetricType::Counter,
         labels: &["outcome"],
-        help: "Records that share groups could not process, from the partition's leader: written to their dead-letter queue, or dropped because it can't take them.",
+        help: "Records that share groups could not process, reported by the partition leader: \
+               written to the dead-letter queue, or dropped because the queue cannot accept them.",
         samples: |now| {
             let sample = |(outcome, count): &(&'static str, u64)| Sample {
                 labels: vec![Cow::Borrowed(*outcome)],
@@ -390,14 +412,16 @@ pub const SERIES: &[Series] = &[
         name: "replicas_behind",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Replicas, on any broker, that are dead or out of sync, of the partitions led here or by nobody.",
+        help: "Replicas on any broker that are down or out of sync, in partitions that this \
+               broker leads or that have no leader.",
         samples: |now| one(Value::Gauge(now.replicas_behind as i64)),
     },
     Series {
         name: "replicas_catching_up",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Replicas placed on this broker that are still being rebuilt, or know of no leader; internal groups count too.",
+        help: "Replicas assigned to this broker that are being rebuilt or know no leader, \
+               including those of internal Raft groups.",
         samples: |now| {
             let known = now.replicas_catching_up.into_iter();
             known
@@ -422,21 +446,21 @@ pub const SERIES: &[Series] = &[
         name: "storage_sync_duration_seconds",
         kind: MetricType::Histogram,
         labels: &[],
-        help: "Time that each fsync of the journal took.",
+        help: "Duration of each fsync of the journal.",
         samples: |now| one(Value::Histogram(&now.store.syncs)),
     },
     Series {
         name: "storage_queue_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Bytes that wait to be written to the store.",
+        help: "Bytes queued for writing to the store.",
         samples: |now| one(Value::Gauge(now.store.queued_bytes as i64)),
     },
     Series {
         name: "storage_unsynced_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Bytes written to the store that wait for an fsync.",
+        help: "Bytes written to the store but not yet fsynced.",
         samples: |now| one(Value::Gauge(now.store.unsynced_bytes as i64)),
     },
     Series {
@@ -492,49 +516,51 @@ pub const SERIES: &[Series] = &[
         name: "storage_journal_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Bytes of the journal's files.",
+        help: "Total size of the journal files.",
         samples: |now| one(Value::Gauge(now.store.journal_bytes as i64)),
     },
     Series {
         name: "storage_gathered_bytes",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Bytes that were written again so that files of the journal with little in them could be used for others.",
+        help: "Bytes that garbage collection has rewritten to reclaim sparsely used journal files.",
         samples: |now| one(Value::Counter(now.store.gathered_bytes)),
     },
     Series {
         name: "disk_free_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Room on the disk of the data directory, less what the store is going to write.",
+        help: "Free space on the disk of the data directory, minus the store's pending writes.",
         samples: |now| one(Value::Gauge(now.disk.free as i64)),
     },
     Series {
         name: "disk_reserve_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Room that is kept free: producers are refused while there is less.",
+        help: "Disk reserve: producers are refused while free space is below it.",
         samples: |now| one(Value::Gauge(now.disk_reserve as i64)),
     },
     Series {
         name: "disk_size_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Size of that disk.",
+        help: "Size of the disk of the data directory.",
         samples: |now| one(Value::Gauge(now.disk.total as i64)),
     },
     Series {
         name: "broker_up",
         kind: MetricType::Gauge,
         labels: &["broker"],
-        help: "Whether a broker of the cluster is up (1) or down (0), this one too, as the broker that is asked knows it from the controller.",
+        help: "Whether each broker, including this one, is up (1) or down (0), as this broker \
+               last learned from the controller.",
         samples: |now| per_peer(&now.brokers_up),
     },
     Series {
         name: "clock_ahead_seconds",
         kind: MetricType::Gauge,
         labels: &["broker"],
-        help: "How far the clock of a broker that is alive is ahead of what most say; below 0: behind.",
+        help: "Clock offset of each live broker from the majority of brokers; negative if the \
+               clock is behind.",
         samples: |now| {
             let sample = |(broker, ahead_ms): (&u32, &i64)| Sample {
                 labels: vec![Cow::Owned(broker.to_string())],
@@ -547,21 +573,22 @@ pub const SERIES: &[Series] = &[
         name: "peer_queue_bytes",
         kind: MetricType::Gauge,
         labels: &["broker"],
-        help: "Bytes that wait to be sent to another broker.",
+        help: "Bytes queued for sending to another broker.",
         samples: |now| per_peer(&now.peers),
     },
     Series {
         name: "peer_plaintext_connections",
         kind: MetricType::Gauge,
         labels: &["broker"],
-        help: "Connections with another broker that are not TLS; there are two with each.",
+        help: "Connections with another broker that do not use TLS. Each pair of brokers has two \
+               connections.",
         samples: |now| per_peer(&now.plaintext_peers),
     },
     Series {
         name: "certificate_days_left",
         kind: MetricType::Gauge,
         labels: &["file"],
-        help: "Days until the certificate ends that the broker has from a file.",
+        help: "Days until the certificate in the file expires.",
         samples: |now| {
             let each = now.certificates.iter();
             each.map(|(file, days)| Sample {
@@ -575,7 +602,8 @@ pub const SERIES: &[Series] = &[
         name: "build_info",
         kind: MetricType::Gauge,
         labels: &["version", "commit"],
-        help: "1, with the version that runs and the commit that it was built from.",
+        help: "Always 1. The labels give the running version and the commit that it was built \
+               from.",
         samples: |_| {
             let commit = version::commit().map_or("unknown", |commit| commit.hash);
             let version = env!("CARGO_PKG_VERSION");
@@ -588,7 +616,7 @@ pub const SERIES: &[Series] = &[
         name: "process_cpu_seconds",
         kind: MetricType::Counter,
         labels: &[],
-        help: "Processor time used, user and system.",
+        help: "Total user and system CPU time.",
         samples: |now| {
             now.process
                 .cpu_seconds
@@ -601,28 +629,28 @@ pub const SERIES: &[Series] = &[
         name: "process_resident_memory_bytes",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Memory that the process holds.",
+        help: "Resident memory of the process.",
         samples: |now| whole(now.process.resident_bytes),
     },
     Series {
         name: "process_start_time_seconds",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "When the process started, seconds since 1970.",
+        help: "Start time of the process, in seconds since the Unix epoch.",
         samples: |now| real(now.process.started_at),
     },
     Series {
         name: "process_open_fds",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Files and sockets that are open.",
+        help: "Open file descriptors.",
         samples: |now| whole(now.process.open_files),
     },
     Series {
         name: "process_max_fds",
         kind: MetricType::Gauge,
         labels: &[],
-        help: "Most files and sockets that may be open.",
+        help: "Maximum number of open file descriptors.",
         samples: |now| whole(now.process.open_files_max),
     },
 ];

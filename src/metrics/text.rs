@@ -15,7 +15,7 @@ impl Snapshot {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
         let mut written = String::new();
-        text::encode(&mut written, &registry).expect("a string takes everything");
+        text::encode(&mut written, &registry).expect("a String accepts every write");
         format.convert(written)
     }
 }
