@@ -83,7 +83,7 @@ fn by_class(entry: &Entry, found: Match) -> Meaning {
     }
     match found.class {
         _ if found.is_harmless(&entry.value) => Meaning::Irrelevant,
-        Class::Renamed(key) => Meaning::Setting(find(key).expect("a row of the settings")),
+        Class::Renamed(key) => Meaning::Setting(find(key).expect("the key is in SETTINGS")),
         Class::Checked(_) => Meaning::Checked(found.name),
         Class::Irrelevant(_) => Meaning::Irrelevant,
         Class::Ignored(reason) => ignored(reason),

@@ -83,7 +83,7 @@ impl Draft {
 
     /// Sets a setting of the table.
     pub(super) fn apply(&mut self, key: &'static str, entry: Entry) {
-        let setting = find(key).expect("a row of the settings");
+        let setting = find(key).expect("the key is in SETTINGS");
         if let Err(reason) = setting.set(&mut self.config, &entry.value) {
             self.report.errors.push(entry.invalid(key, &reason));
             self.invalid.insert(key);

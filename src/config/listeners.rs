@@ -1,4 +1,4 @@
-//! Listeners for clients: those of `listeners`, as Kafka has them, or the one of `listen`.
+//! Client listeners: either Kafka's `listeners`, or the single listener of `listen`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -107,8 +107,8 @@ pub(super) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listen
     let names: BTreeSet<_> = config.of_listeners.names().collect();
     for name in names.into_iter().filter(|name| !has(&listeners, name)) {
         problems.push(format!(
-            "listener.name.{name}: listeners has no {name} for clients. Remove its settings; \
-             peer.ssl.* secures the connections between brokers"
+            "listener.name.{name}: listeners has no client listener named {name}. Remove its \
+             settings; peer.ssl.* secures the connections between brokers"
         ));
     }
     listeners
@@ -182,12 +182,13 @@ fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
         let protocol = config.listener_security_protocol_map.of(&name)?;
         if advertised.is_none() && address.is_unspecified() {
             return Err(format!(
-                "advertised.listeners must have {name}, which listens on {address}: clients can't connect to that"
+                "advertised.listeners must have {name}, because clients cannot connect to its \
+                 bind address {address}"
             ));
         }
         if let Some((address, fault)) = advertised.as_ref().and_then(|it| Some((it, it.fault()?))) {
             return Err(format!(
-                "advertised.listeners can't have {name}://{address}: {fault}"
+                "advertised.listeners has the invalid address {name}://{address}: {fault}"
             ));
         }
         Ok(Listener {
@@ -201,10 +202,13 @@ fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
     };
     let outcomes: Vec<_> = own(&config.listeners).into_iter().map(listener).collect();
     if outcomes.is_empty() {
-        problems.push("listeners has none for clients".to_owned());
+        problems.push(
+            "listeners has no client listener: add one that is not in controller.listener.names"
+                .to_owned(),
+        );
     }
     problems.extend(outcomes.iter().filter_map(|it| it.clone().err()));
-    let unknown = |name| format!("advertised.listeners has {name}, which listeners has not");
+    let unknown = |name| format!("advertised.listeners has {name}, which is not in listeners");
     problems.extend(advertised.keys().map(unknown));
     let listeners: Result<_, String> = outcomes.into_iter().collect();
     listeners.unwrap_or_default()
@@ -226,7 +230,7 @@ fn check_use(
     let needing = listeners.iter().find(|it| needs(it.protocol));
     let (listener, verb, remedy) = match (needing, is_given) {
         (Some(listener), false) => (listener, "needs", ""),
-        (None, true) => (&listeners[0], "has no use for", ": remove the setting"),
+        (None, true) => (&listeners[0], "does not use", ": remove the setting"),
         _ => return Ok(()),
     };
     Err(format!(
@@ -257,7 +261,7 @@ pub(super) fn contradiction(is_given: impl Fn(&str) -> bool) -> Option<String> {
     ])?;
     match one {
         Some(one) => Some(format!(
-            "{one} is for a broker with one listener: leave it out, or {several}"
+            "{one} applies only to a broker with one listener: remove either it or {several}"
         )),
         None if !is_given("listeners") => Some(format!("{several} needs listeners")),
         None => None,
@@ -287,7 +291,9 @@ impl Value for Addresses {
             let address = match address.strip_prefix(':') {
                 Some(port) => HostPort {
                     host: String::new(),
-                    port: port.parse().map_err(|_| format!("`{port}` is no port"))?,
+                    port: port
+                        .parse()
+                        .map_err(|_| format!("`{port}` is not a valid port"))?,
                 },
                 None => address.parse()?,
             };
@@ -357,10 +363,10 @@ fn entries<T>(
     let entries = texts.map(|text| {
         let (name, value) = entry(text)?;
         if name.is_empty() {
-            return Err(format!("`{text}` has no name"));
+            return Err(format!("`{text}` has no listener name"));
         }
         if !names.insert(name.clone()) {
-            return Err(format!("{name} is there twice"));
+            return Err(format!("{name} is listed twice"));
         }
         Ok((name, value))
     });
@@ -385,7 +391,12 @@ impl OfListeners {
             let name = rest.strip_suffix(&canonical(key))?.strip_suffix('_')?;
             Some((name.to_owned(), *key))
         });
-        let unknown = || format!("a listener of its own can only have {}", keys.join(", "));
+        let unknown = || {
+            format!(
+                "only these settings can be set per listener: {}",
+                keys.join(", ")
+            )
+        };
         Some(found.ok_or_else(unknown).map(|at| {
             self.0.insert(at, Secret::new(text.trim()));
         }))
@@ -470,7 +481,10 @@ mod tests {
         let names: Vec<_> = found.iter().map(|it| it.name.as_str()).collect();
         assert_eq!(names, ["PLAINTEXT"]);
         let only = "listeners = \"CONTROLLER://:9093\"\ncontroller.listener.names = \"CONTROLLER\"";
-        assert!(refused(only).ends_with("listeners has none for clients"));
+        assert!(
+            refused(only)
+                .ends_with("no client listener: add one that is not in controller.listener.names")
+        );
     }
 
     #[test]
@@ -488,11 +502,11 @@ mod tests {
             ),
             (
                 with("listener.security.protocol.map = \"A:SSL,A:SSL\""),
-                "A is there twice",
+                "A is listed twice",
             ),
             (
                 with("listen = \"127.0.0.1:3\""),
-                "listen is for a broker with one listener",
+                "listen applies only to a broker with one listener",
             ),
             (
                 refused("advertised.listeners = \"A://b:1\""),
@@ -501,7 +515,7 @@ mod tests {
             (refused("listeners = \"127.0.0.1:3\""), "NAME://HOST:PORT"),
             (
                 refused("listeners = \"SSL://127.0.0.1:x\""),
-                "`x` is no port",
+                "`x` is not a valid port",
             ),
             (
                 refused("listeners = \"PLAINTEXT://0.0.0.0:1\""),
@@ -524,7 +538,7 @@ mod tests {
         for (error, cause) in [
             (
                 one("advertised.listeners = \"B://b:1\""),
-                "has B, which listeners has not",
+                "has B, which is not in listeners",
             ),
             (
                 one("advertised.listeners = \"PLAINTEXT://0.0.0.0:1\""),
@@ -532,11 +546,11 @@ mod tests {
             ),
             (
                 one("listener.name.b.ssl.keystore.location = \"x\""),
-                "listeners has no b",
+                "no client listener named b",
             ),
             (
                 one("listener.name.plaintext.ssl.keystore.location = \"x\""),
-                "has no use for",
+                "does not use",
             ),
             (
                 one("listener.name.plaintext.ssl.protokoll = \"x\""),
@@ -581,9 +595,12 @@ mod tests {
         for (file, cause) in [
             (
                 required.to_owned(),
-                "PLAINTEXT has no use for ssl.client.auth",
+                "PLAINTEXT does not use ssl.client.auth",
             ),
-            ([ssl, required].concat(), "it needs ssl.truststore.location"),
+            (
+                [ssl, required].concat(),
+                "client authentication needs ssl.truststore.location",
+            ),
             ([ssl, required, trusted, rules].concat(), "`RULE:a/b`"),
             (
                 [ssl, "ssl.client.auth = \"yes\""].concat(),

@@ -205,7 +205,7 @@ fn one_start_reports_all_problems() {
         "invalid value `many` for max.connections",
         "needs ssl.keystore.location",
         "needs sasl.admin.password.file",
-        "peers must name this broker",
+        "peers must include this broker",
         "invalid value `x` for log.retention.hours",
     ];
     assert_messages(&report.errors, &expected);

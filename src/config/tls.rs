@@ -90,7 +90,7 @@ impl ListenerSettings<'_> {
         let has_auth = self.get(CLIENT_AUTH, &ClientAuth::None)? != ClientAuth::None;
         let unused = keys.find(|key| self.own(key).is_some());
         match unused.or(has_auth.then_some(CLIENT_AUTH)) {
-            Some(key) => Err(format!("{} has no use for {key}", self.protocol.name())),
+            Some(key) => Err(format!("{} does not use {key}", self.protocol.name())),
             None => Ok(()),
         }
     }
@@ -177,7 +177,9 @@ impl ListenerSettings<'_> {
         Ok(Some(ClientCertificates {
             are_required: auth == ClientAuth::Required,
             truststore: Truststore {
-                source: source.ok_or_else(|| format!("{CLIENT_AUTH}: it needs {TRUSTSTORE}"))?,
+                source: source.ok_or_else(|| {
+                    format!("{CLIENT_AUTH}: client authentication needs {TRUSTSTORE}")
+                })?,
                 password: self.get(TRUSTSTORE_PASSWORD, &config.ssl_truststore_password)?,
             },
             crls: self.get(CRLS, &config.ssl_crl_location)?.map(PathBuf::from),

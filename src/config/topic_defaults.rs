@@ -12,7 +12,7 @@ const COARSER: [(&str, &str, i64); 4] = [
     ("log.roll.jitter.hours", "log.roll.jitter.ms", 3_600_000),
 ];
 
-/// What a broker's configuration says of topics that don't say otherwise.
+/// The broker's defaults for configs that a topic does not override.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicDefaults {
     /// By the broker's name of the config, with the milliseconds of the unit in which it was given.
@@ -20,7 +20,7 @@ pub struct TopicDefaults {
 }
 
 impl TopicDefaults {
-    /// The value of a config, by its broker's name.
+    /// The value of a topic config, by the name of its broker setting.
     pub fn get(&self, broker_name: &str) -> Option<&str> {
         self.values.get(broker_name).map(|(_, value)| &**value)
     }
@@ -63,7 +63,7 @@ impl TopicDefaults {
             .to_string();
         }
         if row.kind == Kind::Replicas {
-            return Err("replicas are named by a topic".to_owned());
+            return Err("throttled replicas can only be set per topic".to_owned());
         }
         if let Some(fault) = row.kind.fault(&value) {
             return Err(fault);
@@ -71,7 +71,10 @@ impl TopicDefaults {
         if let Support::OnlyDefault(reason) = row.support
             && !value.eq_ignore_ascii_case(row.default)
         {
-            return Err(format!("it can only be {}: {reason}", row.default));
+            return Err(format!(
+                "the only supported value is {}: {reason}",
+                row.default
+            ));
         }
         let known = self.values.get(row.broker_name);
         if known.is_none_or(|(known_ms, _)| unit_ms <= *known_ms) {
@@ -117,10 +120,7 @@ mod tests {
             ("min.insync.replicas = 0", "at least 1"),
             ("log.retention.hours = \"x\"", "not an integer"),
             ("unclean.leader.election.enable = true", "acknowledged"),
-            (
-                "leader.replication.throttled.replicas = \"*\"",
-                "by a topic",
-            ),
+            ("leader.replication.throttled.replicas = \"*\"", "per topic"),
         ] {
             let error = load(Some(line), &[]).unwrap_err().to_string();
             assert!(error.contains(reason), "{error}");

@@ -71,25 +71,27 @@ impl Config {
         let mut addresses = BTreeSet::new();
         for (id, address) in &self.peers.0 {
             if !ids.insert(*id) {
-                problems.push(format!("peers names broker {id} twice"));
+                problems.push(format!("peers lists broker {id} twice"));
             }
             if !addresses.insert(address) {
-                problems.push(format!("peers names {address} twice"));
+                problems.push(format!("peers lists {address} twice"));
             }
             if let Some(fault) = address.fault() {
-                problems.push(format!("peers names {id}@{address}: {fault}"));
+                problems.push(format!(
+                    "peers has the invalid entry {id}@{address}: {fault}"
+                ));
             }
         }
         if !self.peers.0.is_empty() && !ids.contains(&self.node_id) {
             problems.push(format!(
-                "peers must name this broker, {}, too",
+                "peers must include this broker (node_id {})",
                 self.node_id
             ));
         }
         if let Some((advertised, listener)) = self.unreachable_peer_listener() {
             problems.push(format!(
-                "peer_listen is {listener}, which only this machine reaches, but the other brokers are told {advertised}: \
-                 set peer_listen to that, or to 0.0.0.0:{}",
+                "peer_listen is the loopback address {listener}, but other brokers connect to \
+                 {advertised}: set peer_listen to the advertised address, or to 0.0.0.0:{}",
                 listener.port
             ));
         }
@@ -98,8 +100,8 @@ impl Config {
             && ids.is_empty()
         {
             problems.push(format!(
-                "peer_advertise or peers must be set when peer_listen is {}: \
-                 other brokers can't connect to that",
+                "peer_advertise or peers must be set when peer_listen is {}: other brokers cannot \
+                 connect to a wildcard address",
                 self.peer_listen
             ));
         }
@@ -108,7 +110,8 @@ impl Config {
     fn check_listeners(&self, problems: &mut Vec<String>) {
         if self.listen.is_unspecified() && self.advertise.is_none() {
             problems.push(format!(
-                "advertise must be set when listen is {}: clients can't connect to that",
+                "advertise must be set when listen is {}: clients cannot connect to a wildcard \
+                 address",
                 self.listen
             ));
         }
@@ -123,7 +126,9 @@ impl Config {
                 .iter()
                 .any(|other| listeners::clash(other, address))
             {
-                problems.push(format!("{address} is given to two listeners"));
+                problems.push(format!(
+                    "{address} is used by two listeners: give each listener its own port"
+                ));
             }
         }
     }
@@ -134,7 +139,7 @@ impl Config {
             // Settings are shown to clients, and are in the doctor's bundle.
             if setting.key.ends_with(".url") && has_user(&text) {
                 problems.push(format!(
-                    "{} can't have a user or password in it: they belong into a file",
+                    "{} must not contain a user name or password: put credentials in a file",
                     setting.key
                 ));
             }
@@ -220,7 +225,7 @@ mod tests {
         assert!(refused("--balancer-disk-max-load", "80").contains("at most 1"));
         let said = refused("--console-schema-registry-url", "http://a:secret@registry");
         assert!(
-            said.contains("into a file") && !said.contains("secret"),
+            said.contains("in a file") && !said.contains("secret"),
             "{said}"
         );
         load(
@@ -233,7 +238,7 @@ mod tests {
     #[test]
     fn peers_must_name_this_broker_and_nobody_twice() {
         let refused = |peers: &str| load(None, &["--peers", peers]).unwrap_err().to_string();
-        assert!(refused("2@127.0.0.1:1,3@127.0.0.1:2").contains("must name this broker"));
+        assert!(refused("2@127.0.0.1:1,3@127.0.0.1:2").contains("must include this broker"));
         assert!(refused("1@127.0.0.1:1,1@127.0.0.1:2").contains("broker 1 twice"));
         assert!(refused("1@127.0.0.1:1,2@127.0.0.1:1").contains("127.0.0.1:1 twice"));
         assert!(refused("localhost:1").contains("ID@HOST:PORT"));
@@ -251,7 +256,7 @@ mod tests {
         assert!(refused(&secure).contains("SASL_SSL needs ssl.keystore.location"));
         let key = ["--ssl-keystore-location", "key.pem"];
         assert!(refused(&[secure, key].concat()).contains("needs sasl.admin.password.file"));
-        assert!(refused(&key).contains("PLAINTEXT has no use for ssl.keystore.location"));
+        assert!(refused(&key).contains("PLAINTEXT does not use ssl.keystore.location"));
         assert!(refused(&["--listener-security-protocol", "TLS"]).contains("SASL_SSL is expected"));
         let password = ["--sasl-admin-password-file", "password"];
         load(None, &[secure, key, password].concat()).unwrap();
@@ -317,8 +322,8 @@ mod tests {
         let error = load(None, &peers).unwrap_err().to_string();
         assert_eq!(
             error,
-            "configuration: peer_listen is 127.0.0.1:9093, which only this machine reaches, but the other \
-             brokers are told 10.0.0.1:9093: set peer_listen to that, or to 0.0.0.0:9093"
+            "configuration: peer_listen is the loopback address 127.0.0.1:9093, but other brokers \
+             connect to 10.0.0.1:9093: set peer_listen to the advertised address, or to 0.0.0.0:9093"
         );
         for listener in ["10.0.0.1:9093", "0.0.0.0:9093"] {
             load(None, &[&peers[..], &["--peer-listen", listener]].concat()).unwrap();

@@ -11,7 +11,7 @@ use crate::security::protocol::SecurityProtocol;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peers(pub Vec<(u32, HostPort)>);
 
-/// What a broker does when its data directory is damaged beyond repair, or outdated.
+/// Handling of a data directory that is outdated or corrupt beyond repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnDamage {
     /// Stops and leaves the directory as it is.
@@ -37,7 +37,7 @@ impl Value for OnDamage {
     }
 }
 
-/// Whether members with the consumer protocol and with the classic one can be in the same group.
+/// Whether a group can mix members of the consumer protocol and the classic protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
     /// The first member with the consumer protocol converts the group.
@@ -52,7 +52,8 @@ impl Value for MigrationPolicy {
             "upgrade" => Ok(MigrationPolicy::Upgrade),
             "disabled" => Ok(MigrationPolicy::Disabled),
             "downgrade" | "bidirectional" => Err(
-                "upgrade or disabled is expected: a group becomes classic again once it was empty"
+                "upgrade or disabled is expected: a group returns to the classic protocol only \
+                 after it was empty"
                     .to_owned(),
             ),
             _ => Err("upgrade or disabled is expected".to_owned()),
@@ -92,7 +93,7 @@ impl Value for Option<SecurityProtocol> {
     }
 }
 
-/// Whether ACLs count.
+/// Whether ACLs are enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuthorizerMode {
     /// Everybody may do everything.
@@ -111,7 +112,7 @@ impl AuthorizerMode {
     ];
 }
 
-/// Whether clients show certificates: Kafka's `ssl.client.auth`.
+/// Whether clients must present certificates: Kafka's `ssl.client.auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     /// They are not asked for one.
@@ -141,7 +142,7 @@ impl Value for ClientAuth {
     }
 }
 
-/// What becomes of changes that can't be recorded.
+/// Handling of a change that cannot be recorded in the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditFailurePolicy {
     /// They are made.
@@ -186,7 +187,7 @@ impl Value for Option<AuthorizerMode> {
     }
 }
 
-/// Something that people can change from the console.
+/// A kind of change that users can make in the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConsoleChange {
     /// They write records.
@@ -210,7 +211,7 @@ impl ConsoleChange {
         ConsoleChange::Moves,
     ];
 
-    /// As in the setting.
+    /// The name in `console.allow`.
     pub fn name(self) -> &'static str {
         match self {
             ConsoleChange::Produce => "produce",
@@ -227,7 +228,7 @@ impl ConsoleChange {
 pub struct ConsoleChanges(pub BTreeSet<ConsoleChange>);
 
 impl ConsoleChanges {
-    /// In the order of the documents.
+    /// The names of the allowed changes, in the documented order.
     pub fn names(&self) -> Vec<&'static str> {
         self.0.iter().map(|change| change.name()).collect()
     }
@@ -243,7 +244,8 @@ impl Value for ConsoleChanges {
             let mut all = ConsoleChange::ALL.into_iter();
             let found = all.find(|change| change.name().eq_ignore_ascii_case(word));
             found.ok_or_else(|| {
-                "some of produce, topics, configs, offsets and moves are expected".to_owned()
+                "a comma-separated list of produce, topics, configs, offsets or moves is expected"
+                    .to_owned()
             })
         });
         changes.collect::<Result<_, _>>().map(ConsoleChanges)
