@@ -54,7 +54,10 @@ pub(crate) enum Repeated {
 }
 
 /// For serde.
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants it")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
 fn is_false(value: &bool) -> bool {
     !value
 }
@@ -137,7 +140,7 @@ impl Event {
             broker,
             event: self,
         };
-        serde_json::to_vec(&record).expect("text and numbers can be written as JSON")
+        serde_json::to_vec(&record).expect("an audit event is serializable as JSON")
     }
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn is_protected(config: &Config, topic: &str) -> bool {
 /// Refuses to let a client have a topic with this name, or one that is the same to Kafka's metrics.
 pub(crate) fn check_creation(config: &Config, topic: &str) -> Result<(), Refusal> {
     if collision_key(topic) == AUDIT_TOPIC && is_on(config) {
-        return Err(refusal("they make it themselves"));
+        return Err(refusal("clients cannot create it"));
     }
     Ok(())
 }
@@ -70,9 +70,7 @@ pub(crate) fn check_configs<'a>(
         value.is_some_and(|value| (0..least).contains(&value))
     };
     if altered.any(is_short) {
-        return Err(refusal(
-            "it keeps its records for a day, and 64 MiB, at least",
-        ));
+        return Err(refusal("its retention must be at least 1 day and 64 MiB"));
     }
     Ok(())
 }
@@ -80,14 +78,14 @@ pub(crate) fn check_configs<'a>(
 /// Refuses to delete or enlarge the topic.
 pub(crate) fn check_change(config: &Config, topic: &str) -> Result<(), Refusal> {
     if is_protected(config, topic) {
-        return Err(refusal("it can't be deleted, and gets no other partitions"));
+        return Err(refusal("clients cannot delete it or add partitions to it"));
     }
     Ok(())
 }
 
 /// With Kafka's error for its internal topics.
 fn refusal(what: &str) -> Refusal {
-    let message = format!("{AUDIT_TOPIC} is the brokers' record of what happens: {what}.");
+    let message = format!("{AUDIT_TOPIC} is the brokers' audit log: {what}.");
     Refusal::new(ResponseError::InvalidTopicException, message)
 }
 

@@ -56,7 +56,7 @@ pub(crate) async fn finish(broker: &Broker) {
     let last = [Event::Stop];
     let written = timeout(FINISH_MAX, broker.audit.write(&last)).await;
     if written != Ok(true) {
-        warn!("the last records of the audit can't be written");
+        warn!("cannot write the final audit records before shutdown");
     }
 }
 
@@ -90,7 +90,7 @@ async fn write(broker: &Arc<Broker>, records: Vec<Queued>) {
         let is_news = !is_passing || pause >= RETRY_MAX;
         if let Some(withheld) = is_news.then(|| log_message_rate::pass("audit")).flatten() {
             let records = records.len();
-            warn!(error = %refused, records, is_passing, withheld, "the audit can't be written");
+            warn!(error = %refused, records, is_passing, withheld, "cannot write to the audit topic");
         }
         if !is_passing {
             return broker.audit.lose(records.len());
@@ -115,7 +115,10 @@ async fn append(broker: &Arc<Broker>, records: &[Queued]) -> Result<(), Response
             value: Some(&record.value),
             headers: &[],
         };
-        assert!(batch.push(&record, usize::MAX), "there is always room");
+        assert!(
+            batch.push(&record, usize::MAX),
+            "a batch without a size limit accepts every record"
+        );
     }
     let batch = batch.finish(broker.partitions.now_ms());
     broker.append_records(to, batch).await
@@ -159,7 +162,7 @@ async fn create(broker: &Broker) {
         debug!(
             topic = AUDIT_TOPIC,
             reason = refusal.message,
-            "the topic can't be created yet"
+            "cannot create the audit topic yet"
         );
     }
 }

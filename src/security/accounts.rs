@@ -55,9 +55,9 @@ impl Accounts {
         let password = password.trim_end_matches(['\r', '\n']).as_bytes();
         ensure!(
             password.len() >= PASSWORD_LENGTH_MIN,
-            "{file}: a password has at least {PASSWORD_LENGTH_MIN} bytes"
+            "{file}: the password must have at least {PASSWORD_LENGTH_MIN} bytes"
         );
-        let salt = salt(&random().context("no random bytes")?);
+        let salt = salt(&random().context("cannot generate random bytes")?);
         let admin = Mechanism::ALL.map(|mechanism| {
             let credential = Credential::of_password(mechanism, ITERATIONS, &salt, password);
             (mechanism, credential)

@@ -38,10 +38,10 @@ impl Authority {
 
     /// One that was made before, in PEM.
     pub(crate) fn read(certificate: String, key: &str) -> anyhow::Result<Authority> {
-        let key = KeyPair::from_pem(key).context("no private key in PEM without a password")?;
+        let key = KeyPair::from_pem(key).context("no unencrypted PEM private key found")?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key);
         Ok(Authority {
-            issuer: issuer.context("no certificate in PEM")?,
+            issuer: issuer.context("no PEM certificate found")?,
             certificate,
         })
     }
@@ -67,7 +67,10 @@ impl Authority {
         let uris = uri.iter().map(|uri| uri.as_str().try_into());
         let uris = uris.collect::<Result<Vec<_>, _>>()?;
         let first = hosts.first().or(uri.as_ref());
-        let mut params = params(first.context("a certificate for nobody")?, days)?;
+        let mut params = params(
+            first.context("a certificate needs a host name or a URI")?,
+            days,
+        )?;
         params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
         params
             .subject_alt_names
@@ -96,19 +99,27 @@ impl Authority {
     ) -> anyhow::Result<String> {
         let earlier = CertificateDer::from_pem_slice(earlier.as_bytes())?;
         let (_, earlier) = parse_x509_certificate(&earlier)?;
-        ensure!(!earlier.is_ca(), "it is an authority, which clients know");
+        ensure!(
+            !earlier.is_ca(),
+            "a CA certificate cannot be renewed, because clients have it in their truststores"
+        );
         self.check_own(&earlier)?;
         let revoked = serials_in(revoked)?;
-        ensure!(!revoked.contains(earlier.raw_serial()), "it is revoked");
+        ensure!(
+            !revoked.contains(earlier.raw_serial()),
+            "the certificate is revoked"
+        );
         let mut names = earlier.subject().iter_common_name();
-        let name = names.next().context("a certificate without a name")?;
+        let name = names.next().context("the certificate has no common name")?;
         let mut params = params(name.as_str()?, days)?;
         if let Some(others) = earlier.subject_alternative_name()? {
             let others = others.value.general_names.iter().map(|name| match name {
                 GeneralName::DNSName(host) => Ok(SanType::DnsName((*host).try_into()?)),
                 GeneralName::URI(uri) => Ok(SanType::URI((*uri).try_into()?)),
                 GeneralName::IPAddress(bytes) => Ok(SanType::IpAddress(address(bytes)?)),
-                other => bail!("{other} is in no certificate of this authority"),
+                other => {
+                    bail!("this CA does not issue certificates with the alternative name {other}")
+                }
             });
             params.subject_alt_names = others.collect::<anyhow::Result<_>>()?;
         }
@@ -160,7 +171,7 @@ impl Authority {
         let (_, own) = parse_x509_certificate(&own)?;
         ensure!(
             certificate.issuer().as_raw() == own.subject().as_raw(),
-            "{} is of another authority: {}",
+            "{} was issued by a different CA: {}",
             certificate.subject(),
             certificate.issuer()
         );
@@ -191,7 +202,9 @@ fn address(bytes: &[u8]) -> anyhow::Result<IpAddr> {
         return Ok(v4.into());
     }
     let v6 = <[u8; 16]>::try_from(bytes);
-    Ok(v6.context("an address has 4 or 16 bytes")?.into())
+    Ok(v6
+        .context("an IP address in the certificate is neither 4 nor 16 bytes long")?
+        .into())
 }
 
 /// Small, fast, and known to every client.
@@ -214,6 +227,6 @@ fn params(name: &str, days: u32) -> anyhow::Result<CertificateParams> {
 fn date(days: i64) -> anyhow::Result<(i32, u8, u8)> {
     let now = DateTime::from_timestamp(UnixTime::now().as_secs() as i64, 0);
     let end = now.and_then(|now| now.checked_add_signed(TimeDelta::try_days(days)?));
-    let end = end.context("too many days")?;
+    let end = end.context("the validity period is too long")?;
     Ok((end.year(), end.month() as u8, end.day() as u8))
 }

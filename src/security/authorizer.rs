@@ -362,16 +362,16 @@ impl Denials {
         if withheld > 0 {
             warn!(
                 withheld,
-                "the log lacks denials: there were too many different ones"
+                "suppressed log lines for too many distinct authorization denials"
             );
         }
         if !is_new {
             return;
         }
         if mode == AuthorizerMode::Audit {
-            info!(principal, %host, what, because, "ACLs would deny this: authorizer=audit");
+            info!(principal, %host, what, because, "ACLs would deny this operation: authorizer=audit");
         } else {
-            info!(principal, %host, what, because, "denied to a client");
+            info!(principal, %host, what, because, "authorization denied");
         }
     }
 }

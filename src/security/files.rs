@@ -1,4 +1,5 @@
-//! Files with secrets: who may read them, and reloading them when they change.
+//! Files that contain secrets: checks their permissions, and detects changes so that they are
+//! reloaded.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -24,7 +25,7 @@ pub(crate) fn check_private(path: &Path) -> anyhow::Result<()> {
         .mode();
     ensure!(
         mode & 0o004 == 0,
-        "{shown} can be read by everybody on this machine: chmod 600 {shown}"
+        "{shown} is world-readable: run chmod 600 {shown}"
     );
     Ok(())
 }
@@ -35,7 +36,7 @@ pub(super) fn identity(keystore: &Keystore) -> anyhow::Result<Identity> {
     let identity = keystore.load()?;
     if let Some(Err(error)) = keystore.source.path().map(check_private) {
         ensure!(identity.is_encrypted(), error);
-        warn!(%error, "only its password protects the keystore");
+        warn!(%error, "the keystore is protected only by its password");
     }
     Ok(identity)
 }

@@ -1,4 +1,4 @@
-//! What a connection has proven so far.
+//! The authentication state of a client connection.
 
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
@@ -222,12 +222,14 @@ impl Login {
             return None;
         }
         if !is_before_login(api_key) {
-            return Some("it has to log in first: this port needs SASL");
+            return Some(
+                "the client sent a request before authenticating: this listener requires SASL",
+            );
         }
         let progress = self.progress.lock().unpoisoned();
         let is_under_way = matches!(progress.step, Step::Chosen(_) | Step::Named(_));
         (is_under_way && api_key == ApiKey::ApiVersions as i16)
-            .then_some("it asks for something else in the middle of its login")
+            .then_some("the client sent an unexpected request during SASL authentication")
     }
 
     /// The user who has logged in.

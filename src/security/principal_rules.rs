@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 /// One rule and what separates it from the next.
-#[expect(clippy::unwrap_used, reason = "a constant")]
+#[expect(clippy::unwrap_used, reason = "the pattern is a valid constant")]
 static RULE: LazyLock<Regex> = LazyLock::new(|| {
     let rule = r"\A\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))?\s*(?:,|\z)";
     Regex::new(rule).unwrap()
@@ -84,7 +84,7 @@ impl PrincipalRules {
             rest = &rest[found[0].len()..];
         }
         if rules.is_empty() {
-            return Err("there is no rule: nobody could connect".to_owned());
+            return Err("at least one rule is required, or no client could connect".to_owned());
         }
         Ok(PrincipalRules {
             text: text.to_owned(),
@@ -171,7 +171,11 @@ fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
         let digit = |rest: &str| rest.chars().next().and_then(|next| next.to_digit(10));
         let piece = match (character, digit(rest.as_str())) {
             ('\\', _) => Piece::Character(rest.next().unwrap_or(character)),
-            ('$', None) => return Err("$ needs the number of a group, or \\ before it".to_owned()),
+            ('$', None) => {
+                return Err(
+                    "$ must be followed by a group number, or be escaped with \\".to_owned(),
+                );
+            }
             ('$', Some(first)) if first as usize <= groups => {
                 let mut number = first as usize;
                 rest.next();
@@ -185,7 +189,7 @@ fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
                 Piece::Group(number)
             }
             ('$', Some(first)) if groups == 0 => {
-                return Err(format!("there is no group {first}"));
+                return Err(format!("the pattern has no group {first}"));
             }
             _ => Piece::Character(character),
         };
@@ -248,7 +252,7 @@ mod tests {
     #[test]
     fn a_bad_rule_is_named() {
         for (rules, cause) in [
-            ("", "no rule"),
+            ("", "at least one rule"),
             ("default", "`default`"),
             ("DEFAULTS", "`DEFAULTS`"),
             ("DEFAULT,RULE:a/b", "`RULE:a/b`"),
@@ -258,7 +262,7 @@ mod tests {
             ("RULE:(/x/,DEFAULT", "`RULE:(/x/`: error: unclosed group"),
             ("RULE:(?=a)/x/", "look-around"),
             ("RULE:^CN=.*$/$1/", "no group 1"),
-            ("RULE:^CN=(.*)$/$x/", "number of a group"),
+            ("RULE:^CN=(.*)$/$x/", "followed by a group number"),
         ] {
             let error = PrincipalRules::parse(rules).unwrap_err();
             assert!(error.contains(cause), "{error}");

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What clients have to speak. Persisted by its position, which is Kafka's number: never reorder.
+/// Kafka's security protocol of a listener. Persisted by its position, which is Kafka's id: never
+/// reorder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecurityProtocol {
     /// Anybody may connect, and read along.

@@ -140,7 +140,7 @@ impl Tls {
         if !unsupported.is_empty() {
             warn!(
                 unsupported,
-                "some of ssl.enabled.protocols and ssl.cipher.suites are not offered"
+                "ignoring unsupported entries of ssl.enabled.protocols and ssl.cipher.suites"
             );
         }
         let expiry = Expiry::of(keystore, identity.certificate());
@@ -284,7 +284,7 @@ fn defects(certificate: &Certificate, advertised: &str) -> [Option<Refusal>; 3] 
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("no rule of ssl.principal.mapping.rules is for {subject}")]
+#[error("no rule of ssl.principal.mapping.rules matches {subject}")]
 struct NoRule {
     subject: String,
 }
