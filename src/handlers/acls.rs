@@ -48,7 +48,8 @@ async fn check_authorizer(broker: &Broker) -> Result<(), Refusal> {
     }
     broker.metadata.wait_for_feature(ACLS).await;
     if broker.metadata.image().feature_level < ACLS {
-        let message = "ACLs need feature level 7 of the cluster: `drave cluster upgrade finalize`.";
+        let message =
+            "ACLs need feature level 7 of the cluster: run `drave cluster upgrade finalize`.";
         return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
     }
     Ok(())
@@ -138,7 +139,7 @@ async fn create(broker: &Broker, add: Vec<Acl>) -> Result<(), Refusal> {
         return Ok(());
     }
     if broker.metadata.image().acls.len() + add.len() > ACLS_MAX {
-        let message = format!("A cluster has at most {ACLS_MAX} ACLs.");
+        let message = format!("A cluster can have at most {ACLS_MAX} ACLs.");
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
     let remove = Vec::new();
@@ -221,14 +222,22 @@ pub(super) fn read_acl(creation: &AclCreation) -> Result<Acl, Refusal> {
         return Err(invalid_request(message));
     }
     if !creation.principal.contains(':') {
-        let message = format!("`{}` has no type, as User:NAME has.", creation.principal);
+        let message = format!(
+            "Principal `{}` must have the form TYPE:NAME, such as User:alice.",
+            creation.principal
+        );
         return Err(invalid_request(message));
     }
     if creation.host.is_empty() {
-        return Err(invalid_request("The host should not be empty; * is any."));
+        return Err(invalid_request(
+            "The host should not be empty; use * for any host.",
+        ));
     }
     if creation.host.contains('/') && AddressRange::parse(&creation.host).is_none() {
-        let message = format!("`{}` is no range as 10.0.0.0/8.", creation.host);
+        let message = format!(
+            "Host `{}` is not a valid CIDR range, such as 10.0.0.0/8.",
+            creation.host
+        );
         return Err(invalid_request(message));
     }
     Ok(Acl {

@@ -52,7 +52,7 @@ pub(super) fn invalid_request(message: impl Into<String>) -> Refusal {
 /// The refusal for a type of resources that has no configs.
 pub(super) fn without_configs(kind: i8) -> Refusal {
     invalid_request(match kind {
-        CLIENT_METRICS => "Metrics of clients are not collected here.".to_owned(),
+        CLIENT_METRICS => "Client metrics are not supported.".to_owned(),
         other => format!("Resources of type {other} have no configs."),
     })
 }
@@ -206,7 +206,7 @@ async fn alter(
         BROKER => match name.parse::<u32>() {
             Ok(id) if image.brokers.contains_key(&id) => ConfigResource::Broker(id.to_string()),
             _ if name.is_empty() => ConfigResource::Broker(String::new()),
-            _ => return Err(invalid_request(format!("there is no broker '{name}'"))),
+            _ => return Err(invalid_request(format!("broker '{name}' does not exist"))),
         },
         GROUP => ConfigResource::Group(check_group(&image, name)?),
         ROLE => ConfigResource::Role(name.to_owned()),
@@ -225,7 +225,7 @@ async fn alter(
     for operation in &asked.operations {
         if !names.insert(operation.name) {
             return Err(invalid_request(format!(
-                "{} is altered twice",
+                "Duplicate config key {}",
                 operation.name
             )));
         }
@@ -309,7 +309,11 @@ fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(),
                     ))
                 })?)
             }
-            _ => return Err(invalid_request(format!("{name} is no list"))),
+            _ => {
+                return Err(invalid_request(format!(
+                    "Cannot append to or subtract from {name}, because it is not a list"
+                )));
+            }
         };
         if known.contains_key(name) {
             Ok((name.to_owned(), level))
@@ -330,9 +334,10 @@ fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
     if name.is_empty() {
         Err(invalid_request("Group name must not be empty"))
     } else if image.feature_level < CONSUMER_PROTOCOL {
-        Err(invalid_config("Configs of groups need feature level 4."))
+        Err(invalid_config("Group configs need feature level 4."))
     } else if !has_room && !image.group_configs.contains_key(name) {
-        let message = format!("{CONFIGURED_GROUPS_MAX} groups have configs of their own.");
+        let message =
+            format!("The limit of {CONFIGURED_GROUPS_MAX} groups with configs is reached.");
         Err(Refusal::new(ResponseError::PolicyViolation, message))
     } else {
         Ok(name.to_owned())
@@ -358,7 +363,9 @@ fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
         (SET, None) => Err(invalid_config(format!(
             "Null value not supported for {name}"
         ))),
-        _ => Err(invalid_config(format!("{name} is no list"))),
+        _ => Err(invalid_config(format!(
+            "Cannot append to or subtract from {name}, because it is not a list"
+        ))),
     }
 }
 

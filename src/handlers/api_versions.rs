@@ -121,8 +121,8 @@ fn is_meant(body: &ApiVersionsRequest, client: SocketAddr, broker: u32, image: &
         warn!(
             %client,
             withheld,
-            "the client meant broker {node_id} of cluster {}, and reached broker {broker} of cluster {here}: \
-             check the advertised addresses",
+            "client expected broker {node_id} of cluster {}, but reached broker {broker} of \
+             cluster {here}: check the advertised addresses",
             cluster_id.as_str()
         );
     }

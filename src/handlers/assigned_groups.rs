@@ -18,7 +18,8 @@ pub(super) fn check_level(groups: &Groups, of: GroupType, joins: bool) -> Result
         Some(false) => {
             let (name, level) = (of.name(), of.feature_level().0);
             let message = format!(
-                "Groups of type {name} need feature level {level} of the cluster: `drave cluster upgrade finalize`."
+                "Groups of type {name} need feature level {level} of the cluster: run `drave \
+                 cluster upgrade finalize`."
             );
             Err(Refused::new(ResponseError::UnsupportedVersion, message))
         }

@@ -62,7 +62,8 @@ pub(crate) async fn sasl_handshake(
                 && let Some(withheld) = log_message_rate::pass("client wants to authenticate")
             {
                 let client = context.client;
-                warn!(%client, withheld, "the client wants to authenticate: it need not, or has already");
+                warn!(%client, withheld, "unexpected SASL handshake: the listener does not use \
+                     SASL, or the client has already authenticated");
             }
             ResponseError::IllegalSaslState
         }
@@ -87,7 +88,7 @@ pub(crate) async fn bare_message(
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
     let answer = sasl_authenticate(visitor, context, request).await?;
     if answer.error_code != 0 {
-        return Err(CloseConnection::because("its login is refused"));
+        return Err(CloseConnection::because("authentication failed"));
     }
     Ok(Some(Response {
         chunks: vec![answer.auth_bytes],
@@ -107,7 +108,7 @@ pub(crate) async fn sasl_authenticate(
     if !login.is_missing() {
         return refusal(
             ResponseError::IllegalSaslState,
-            "There is nothing to prove.".to_owned(),
+            "The connection is already authenticated or does not use SASL.".to_owned(),
         );
     }
     let mut lifetime = match visitor.broker.config.connections_max_reauth_ms {
@@ -149,7 +150,7 @@ pub(crate) async fn sasl_authenticate(
         Step::Chosen(Mechanism::OAuthBearer) => {
             let name = Mechanism::OAuthBearer.name();
             let provider = visitor.broker.token_provider.as_ref();
-            let provider = provider.expect("it is offered only with a provider");
+            let provider = provider.expect("OAUTHBEARER is offered only with a token provider");
             match provider.check(&request.auth_bytes).await {
                 Ok((proof, left)) => {
                     lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
@@ -168,7 +169,7 @@ pub(crate) async fn sasl_authenticate(
             return refusal(ResponseError::SaslAuthenticationFailed, message);
         }
         Step::Silent | Step::Proven(_) | Step::Failed => {
-            let message = "SaslHandshake comes first.".to_owned();
+            let message = "SaslHandshake must precede SaslAuthenticate.".to_owned();
             return refusal(ResponseError::IllegalSaslState, message);
         }
     };
@@ -184,7 +185,7 @@ pub(crate) async fn sasl_authenticate(
             let mut response = SaslAuthenticateResponse::default().with_error_message(None);
             if is_proven {
                 let user = login.user().unwrap_or_default();
-                debug!(client = %context.client, %user, "a client has logged in");
+                debug!(client = %context.client, %user, "client authenticated");
                 let (audit, client) = (&visitor.broker.audit, context.client.ip());
                 audit.login(Some(&login.principal()), client, mechanism, None);
                 response.session_lifetime_ms = lifetime.map_or(0, |it| it.as_millis() as i64);
@@ -205,7 +206,7 @@ async fn delay_refusal(visitor: &Visitor, context: &Context, mechanism: &str, re
     (broker.audit).login(claimed, context.client.ip(), mechanism, Some(&reason));
     if let Some(withheld) = log_message_rate::pass("login refused") {
         let client = context.client;
-        warn!(%client, mechanism, reason, withheld, "a login is refused");
+        warn!(%client, mechanism, reason, withheld, "authentication failed");
     }
     let pause = (broker.accounts.failures).pause(context.client.ip(), Instant::now());
     tokio::time::sleep(pause).await;
@@ -237,7 +238,9 @@ async fn name(
     let credential = if first.by_token {
         let id = first.user.clone();
         let made = compute(broker, move || accounts::of_token(&image, &id, mechanism)).await;
-        made.ok_or_else(|| CloseConnection::because("tokens can't be checked now"))?
+        made.ok_or_else(|| {
+            CloseConnection::because("delegation token verification is temporarily unavailable")
+        })?
     } else {
         // Made up in any case: the time is not to tell who exists.
         let made_up = Accounts::made_up(&image, &first.user, mechanism);
@@ -285,7 +288,9 @@ async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnecti
     match is_password(broker, user, password.to_vec()).await {
         Some(true) => Ok(Ok((Step::Proven(Proof::of(user)), String::new()))),
         Some(false) => Ok(Err(Refused::Wrong)),
-        None => Err(CloseConnection::because("passwords can't be checked now")),
+        None => Err(CloseConnection::because(
+            "password verification is temporarily unavailable",
+        )),
     }
 }
 

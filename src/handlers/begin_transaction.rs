@@ -144,8 +144,8 @@ fn fault_of(error: ResponseError, produce_version: i16) -> Fault {
         | NotCoordinator
         | RequestTimedOut => (
             NotEnoughReplicas,
-            "the transaction's coordinator can't confirm it now",
+            "the transaction coordinator is temporarily unable to verify the transaction",
         ),
-        _ => (error, "the transaction's coordinator refused it"),
+        _ => (error, "the transaction coordinator rejected the batch"),
     }
 }

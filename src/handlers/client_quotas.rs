@@ -35,9 +35,9 @@ pub(crate) async fn alter_client_quotas(
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
         let outcome = match read_entity(&entry.entity) {
-            Ok(entity) if !seen.insert(entity.clone()) => Err(invalid_request(
-                "An entity can be altered once in a request.",
-            )),
+            Ok(entity) if !seen.insert(entity.clone()) => {
+                Err(invalid_request("Duplicate entity in the request."))
+            }
             Ok(entity) => alter(&broker, entity, &entry, request.validate_only).await,
             Err(refusal) => Err(refusal),
         };
@@ -67,7 +67,7 @@ pub(super) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
             name = name.map(|name| clients::address(&name).unwrap_or(name));
         }
         if entity.insert(part.entity_type.to_string(), name).is_some() {
-            return Err(invalid_request("An entity type can be given once."));
+            return Err(invalid_request("Duplicate entity type."));
         }
     }
     clients::check_entity(&entity).map_err(invalid_request)?;
@@ -79,7 +79,10 @@ pub(super) fn resource(image: &Image, entity: &Entity) -> Result<ConfigResource,
     if image.clients.has_room_for(entity) {
         return Ok(ConfigResource::Broker(clients::key(entity)));
     }
-    let message = format!("{CLIENT_ENTITIES_MAX} users, clients and addresses have configs.");
+    let message = format!(
+        "The limit of {CLIENT_ENTITIES_MAX} users, clients and IP addresses with quotas or \
+         credentials is reached."
+    );
     Err(Refusal::new(ResponseError::PolicyViolation, message))
 }
 
@@ -99,12 +102,12 @@ async fn alter(
             Some(change.value.to_string())
         };
         if changes.insert(name.to_owned(), value).is_some() {
-            return Err(invalid_request(format!("{name} is altered twice.")));
+            return Err(invalid_request(format!("Duplicate quota key {name}.")));
         }
     }
     let image = broker.metadata.image();
     if entity.contains_key(ROLE) && image.feature_level < ROLES {
-        let message = "Quotas of roles need feature level 7 of the cluster.";
+        let message = "Role quotas need feature level 7 of the cluster.";
         return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
     }
     let resource = resource(&image, &entity)?;
@@ -177,7 +180,7 @@ impl Filter {
         for component in &request.components {
             let (kind, wanted) = read_component(component)?;
             if by_type.insert(kind, wanted).is_some() {
-                return Err(invalid_request("An entity type can be given once."));
+                return Err(invalid_request("Duplicate entity type."));
             }
         }
         if by_type.contains_key(IP) && by_type.len() > 1 {
@@ -204,10 +207,10 @@ impl Filter {
 fn read_component(component: &ComponentData) -> Result<(String, Match), Refusal> {
     let kind = component.entity_type.as_str();
     if kind.is_empty() {
-        return Err(invalid_request("An entity type is empty."));
+        return Err(invalid_request("The entity type must not be empty."));
     }
     if !clients::TYPES.contains(&kind) {
-        let message = format!("There is no entity type {kind}.");
+        let message = format!("Unsupported entity type {kind}.");
         return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
     }
     let name = component._match.as_ref().map(|name| name.to_string());
@@ -216,7 +219,8 @@ fn read_component(component: &ComponentData) -> Result<(String, Match), Refusal>
         (1, None) => Match::Exactly(None),
         (2, None) => Match::Anything,
         (other, _) => {
-            let message = format!("Match type {other} does not go with this name.");
+            let message =
+                format!("Match type {other} is unknown or invalid for the given entity name.");
             return Err(invalid_request(message));
         }
     };

@@ -84,18 +84,18 @@ fn check(
     } else if is_given_blank(&request.rack_id) {
         "RackId is empty."
     } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
-        "A member that joins has to send RebalanceTimeoutMs."
+        "RebalanceTimeoutMs must be provided in the first request."
     } else if epoch == 0 && owned.is_none_or(|owned| !owned.is_empty()) {
-        "A member that joins has to send empty TopicPartitions."
+        "TopicPartitions must be empty when joining."
     } else if epoch == 0
         && request.subscribed_topic_names.is_none()
         && request.subscribed_topic_regex.is_none()
     {
-        "A member that joins has to send SubscribedTopicNames or SubscribedTopicRegex."
+        "SubscribedTopicNames or SubscribedTopicRegex must be provided in the first request."
     } else if epoch == AWAY && request.instance_id.is_none() {
-        "Only a member with an InstanceId can leave for a while."
+        "Only a static member (with an InstanceId) can leave temporarily."
     } else if epoch < AWAY {
-        "There is no such MemberEpoch."
+        "MemberEpoch is invalid."
     } else {
         return check_assignor(request.server_assignor.as_ref());
     };
@@ -109,7 +109,10 @@ fn check_assignor(asked: Option<&StrBytes>) -> Result<(), Refused> {
         return Ok(());
     }
     let known = names.by_ref().collect::<Vec<_>>().join(", ");
-    let message = format!("There is no assignor `{}`, but {known}.", asked.as_str());
+    let message = format!(
+        "Assignor `{}` is not supported. Supported assignors: {known}.",
+        asked.as_str()
+    );
     Err(Refused::new(ResponseError::UnsupportedAssignor, message))
 }
 

@@ -160,7 +160,7 @@ async fn create(
     };
     submit(broker, Command::CreateToken(token.clone())).await?;
     let Token { id, owner, .. } = &token;
-    info!(client = %context.client, %requester, owner, id, "made a delegation token");
+    info!(client = %context.client, %requester, owner, id, "created a delegation token");
     Ok(token)
 }
 

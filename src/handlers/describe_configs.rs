@@ -157,7 +157,8 @@ impl Describer<'_> {
                 GroupDefault::Switch(is_on) => (is_on.to_string(), true, ValueType::Boolean),
                 GroupDefault::Setting(key) => {
                     let setting = SETTINGS.iter().find(|setting| setting.key == key);
-                    let setting = setting.expect("a config of groups has a setting of the broker");
+                    let setting =
+                        setting.expect("the default of a group config is a broker setting");
                     let default = setting.value(&self.broker.config);
                     let is_default = default == setting.value(&crate::config::Config::default());
                     (default, is_default, ValueType::Int)
@@ -257,7 +258,7 @@ impl Describer<'_> {
                 List,
                 list(advertised.collect()),
                 false,
-                "Where clients are told to connect.",
+                "Addresses that are advertised to clients.",
             ),
             of("broker.id", Int, id(), false, "Id of this broker."),
             StaticConfig {
@@ -273,7 +274,7 @@ impl Describer<'_> {
                 Int,
                 FETCH_BYTES_MAX.to_string(),
                 true,
-                "Record bytes of one Fetch response.",
+                "Maximum size of the records in one Fetch response.",
             ),
             of(
                 "group.consumer.assignors",
@@ -287,14 +288,14 @@ impl Describer<'_> {
                 Int,
                 groups.members_max.to_string(),
                 true,
-                "Members of a consumer group.",
+                "Maximum number of members of a consumer group.",
             ),
             of(
                 "listeners",
                 List,
                 list(listeners.collect()),
                 false,
-                "Where clients connect.",
+                "Addresses on which the broker listens for clients.",
             ),
             of("log.dirs", List, directory, false, "The data directory."),
             of("node.id", Int, id(), false, "Id of this broker."),
@@ -303,7 +304,7 @@ impl Describer<'_> {
                 Int,
                 groups.offset_metadata_length_max.to_string(),
                 true,
-                "Length of the text that a consumer commits with an offset.",
+                "Maximum length of the metadata of a committed offset.",
             ),
             of(
                 "process.roles",
@@ -390,7 +391,7 @@ fn synonym(name: &'static str, value: String, source: Source) -> DescribeConfigs
 fn doc(row: &TopicConfig) -> String {
     match row.support {
         Support::Acts => row.doc.to_owned(),
-        Support::NoMeaning(reason) => format!("{} Changes nothing in drave: {reason}.", row.doc),
+        Support::NoMeaning(reason) => format!("{} Has no effect in drave: {reason}.", row.doc),
         Support::OnlyDefault(reason) => {
             format!("{} Always '{}' in drave: {reason}.", row.doc, row.default)
         }

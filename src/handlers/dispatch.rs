@@ -43,7 +43,7 @@ impl Dispatch for Handlers {
         let close = if refused.is_some() {
             refused
         } else if basis.is_some_and(|it| !broker.accounts.know(&broker.metadata.image(), &it)) {
-            Some("its user is deleted, or its token has ended")
+            Some("the client's user was deleted, or its delegation token has expired")
         } else {
             None
         };
@@ -109,7 +109,7 @@ impl Broker {
 /// Has a request of a client with limited rights wait for the ACLs of a broker that has just started.
 #[expect(
     clippy::async_yields_async,
-    reason = "the connection awaits both: other requests may begin in between"
+    reason = "the connection awaits both futures, and can start other requests in between"
 )]
 fn wait_for_metadata(
     broker: Arc<Broker>,

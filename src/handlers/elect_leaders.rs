@@ -96,11 +96,12 @@ async fn elect(
     if is_there {
         return Err(Refusal::new(
             ResponseError::ElectionNotNeeded,
-            "The partition has its leader.",
+            "Leader election is not needed for the partition.",
         ));
     }
     if is_unclean {
-        let message = "A majority of the replicas elects the leader, and is not there.";
+        let message =
+            "A leader cannot be elected, because a majority of the replicas is unavailable.";
         return Err(Refusal::new(
             ResponseError::EligibleLeadersNotAvailable,
             message,
@@ -114,7 +115,7 @@ async fn elect(
     let Some(preferred) = preferred.filter(|it| is_alive(*it)) else {
         return Err(Refusal::new(
             ResponseError::PreferredLeaderNotAvailable,
-            "The broker of the preferred leader is not alive.",
+            "The broker of the preferred leader is down.",
         ));
     };
     if broker.raft.avoids_leadership_on(group, preferred.broker) {
@@ -127,7 +128,8 @@ async fn elect(
     timeout_at(deadline, elected).await.map_err(|_| {
         Refusal::new(
             ResponseError::RequestTimedOut,
-            "The preferred leader takes over by itself once it has caught up.",
+            "The election timed out. The preferred leader takes over automatically once it has \
+             caught up.",
         )
     })
 }

@@ -37,10 +37,10 @@ pub(crate) async fn update_features(
     {
         Some(other) => {
             let why = if PROTOCOLS.contains(&other.feature.as_str()) {
-                "It follows drave.version."
+                "The level of this feature is determined by drave.version."
             } else {
-                "The controller does not support this feature, but drave.version: see \
-                     `drave cluster upgrade`."
+                "The controller does not support this feature. Only drave.version can be updated: \
+                 see `drave cluster upgrade`."
             };
             Err(invalid(other, why))
         }
@@ -75,7 +75,7 @@ async fn raise(
 ) -> Result<(), Refusal> {
     let level = u16::try_from(update.max_version_level).unwrap_or(0);
     if level == 0 {
-        return Err(invalid(update, "A level is 1 or more."));
+        return Err(invalid(update, "The feature level must be at least 1."));
     }
     let metadata = &broker.metadata;
     let raised = metadata.raise_feature_level(FeatureLevel(level), validate_only, timeout);

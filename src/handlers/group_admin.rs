@@ -38,7 +38,7 @@ const SHARE_KEYS: i16 = 6;
 /// error of FindCoordinator that is fatal for the transactional producers of both Java and librdkafka,
 /// which report it with its message. They retry after most other errors, for a minute.
 const NO_TRANSACTIONS: &str =
-    "transactions need feature level 3 of the cluster: `drave cluster upgrade finalize`";
+    "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
 /// First version of DeleteGroups that says why.
 const ERROR_MESSAGES: i16 = 3;
 pub(super) const NOT_EMPTY: &str = "The group has members, or offsets in an open transaction.";
@@ -61,7 +61,7 @@ pub(crate) async fn find_coordinator(
             if let Some(withheld) = log_message_rate::pass("transactional producer refused") {
                 warn!(
                     transactional_id = key,
-                    withheld, "{NO_TRANSACTIONS}: its producer is refused"
+                    withheld, "refusing a transactional producer: {NO_TRANSACTIONS}"
                 );
             }
             Err(ResponseError::ClusterAuthorizationFailed)

@@ -97,7 +97,7 @@ pub(super) fn check_listener(broker: &Broker, context: &Context) -> Result<(), C
         return Ok(());
     }
     Err(CloseConnection::because(format_args!(
-        "listener {} needs feature level {} of the cluster: drave cluster upgrade finalize",
+        "listener {} needs feature level {} of the cluster: run `drave cluster upgrade finalize`",
         context.listener.name, LISTENERS.0
     )))
 }

@@ -166,7 +166,7 @@ fn code_of(replica: &Partition, error: &ReadError) -> ResponseError {
         ReadError::Stopping => ResponseError::NotLeaderOrFollower,
         error => {
             let (topic, partition) = (&replica.topic, replica.index);
-            error!(topic, partition, %error, "an offset can't be looked up");
+            error!(topic, partition, %error, "cannot look up an offset");
             ResponseError::KafkaStorageError
         }
     }

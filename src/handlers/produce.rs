@@ -72,7 +72,7 @@ fn advance<T, U>(
 
 #[expect(
     clippy::async_yields_async,
-    reason = "the caller awaits both: other requests may begin in between"
+    reason = "the caller awaits both futures, and can start other requests in between"
 )]
 pub(crate) fn produce(
     partitions: &Arc<Partitions>,
@@ -93,7 +93,7 @@ pub(crate) fn produce(
     let fault = if known_acks.is_some() {
         fault
     } else {
-        let message = "acks is neither 0, 1 nor all";
+        let message = "acks must be 0, 1 or all";
         Some((ResponseError::InvalidRequiredAcks, message))
     };
     // With an invalid number, producers wait for the answer that says so.
@@ -171,12 +171,15 @@ fn producer_of(
         Ok(producer)
     } else {
         let error = ResponseError::TransactionalIdAuthorizationFailed;
-        Err((error, "the client may not use the transactional id"))
+        Err((
+            error,
+            "the client is not authorized to use the transactional id",
+        ))
     }
 }
 
 fn stopping() -> Producing {
-    let stops = CloseConnection::because("the broker stops");
+    let stops = CloseConnection::because("the broker is shutting down");
     Box::pin(ready(Err(stops)))
 }
 

@@ -64,7 +64,7 @@ async fn init_idempotent(
         Ok(id) => Ok(Producer { id, epoch: 0 }),
         // Retriable, whatever the reason is that the controller gave no id.
         Err(refusal) => {
-            debug!(%refusal, "no producer id from the controller");
+            debug!(%refusal, "cannot get a producer id from the controller");
             Err(ResponseError::CoordinatorLoadInProgress)
         }
     }

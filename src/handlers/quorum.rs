@@ -87,11 +87,12 @@ async fn change(
 ) -> Result<(), Refusal> {
     let here = kafka_uuid(broker.metadata.image().cluster_id);
     if cluster_id.is_some_and(|id| id.as_str() != here) {
-        let message = format!("this is cluster {here}");
+        let message =
+            format!("the cluster id in the request does not match this cluster's id {here}");
         return Err(Refusal::new(ResponseError::InconsistentClusterId, message));
     }
     let Some(change) = change else {
-        let message = "a broker id is 0 or more";
+        let message = "the broker id must not be negative";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     };
     match broker.metadata.change_members(change, timeout).await {

@@ -28,7 +28,7 @@ pub(crate) enum Appending {
 /// Starts a Produce request. `seen` is called with its response.
 #[expect(
     clippy::async_yields_async,
-    reason = "the connection awaits both: other requests may begin in between"
+    reason = "the connection awaits both futures, and can start other requests in between"
 )]
 pub(crate) fn produce(
     request: Request,

@@ -95,7 +95,7 @@ pub(super) fn code_of(replica: &Partition, error: ReadError) -> ResponseError {
         ReadError::Storage(StorageError::Corrupt { .. }) => ResponseError::KafkaStorageError,
         error => {
             let (topic, partition) = (&replica.topic, replica.index);
-            error!(topic, partition, %error, "records can't be read");
+            error!(topic, partition, %error, "cannot read records");
             ResponseError::KafkaStorageError
         }
     }

@@ -27,11 +27,11 @@ pub(super) type Change = (String, Option<String>);
 pub(super) fn check(image: &Image, role: &str, changes: &[Change]) -> Result<(), Refusal> {
     if image.feature_level < ROLES {
         let message =
-            "Roles need feature level 7 of the cluster: `drave cluster upgrade finalize`.";
+            "Roles need feature level 7 of the cluster: run `drave cluster upgrade finalize`.";
         return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
     }
     if role.is_empty() {
-        let message = "A role has a name.";
+        let message = "The role name must not be empty.";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
     for (name, value) in changes {
@@ -43,8 +43,10 @@ pub(super) fn check(image: &Image, role: &str, changes: &[Change]) -> Result<(),
     let known = image.roles.configs();
     let configs = known.get(role).map_or(0, BTreeMap::len);
     if known.len() >= ROLES_MAX && configs == 0 || configs + changes.len() > ROLE_CONFIGS_MAX {
-        let message =
-            format!("A cluster has {ROLES_MAX} roles, each with {ROLE_CONFIGS_MAX} members.");
+        let message = format!(
+            "A cluster can have at most {ROLES_MAX} roles, each with at most {ROLE_CONFIGS_MAX} \
+             members."
+        );
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
     Ok(())

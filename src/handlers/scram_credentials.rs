@@ -76,16 +76,16 @@ pub(crate) async fn alter_user_scram_credentials(
 }
 
 fn altered_twice() -> Refusal {
-    let message = "A user can be named once in a request.";
+    let message = "Duplicate user in the request.";
     Refusal::new(ResponseError::DuplicateResource, message)
 }
 
 fn mechanism(user: &str, number: i8) -> Result<Mechanism, Refusal> {
     if user.is_empty() {
-        let message = "The user has no name.";
+        let message = "The user name must not be empty.";
         return Err(Refusal::new(ResponseError::UnacceptableCredential, message));
     }
-    let message = "There is no such SCRAM mechanism.";
+    let message = "Unknown SCRAM mechanism.";
     let unknown = || Refusal::new(ResponseError::UnsupportedSaslMechanism, message);
     Mechanism::by_number(number).ok_or_else(unknown)
 }
@@ -106,7 +106,7 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
     let iterations = upsertion.iterations;
     if !ITERATIONS.contains(&iterations) {
         let (least, most) = (ITERATIONS.start(), ITERATIONS.end());
-        let message = format!("Between {least} and {most} iterations are allowed.");
+        let message = format!("The number of iterations must be between {least} and {most}.");
         return Err(Refusal::new(ResponseError::UnacceptableCredential, message));
     }
     let (salt, password) = (&upsertion.salt, &upsertion.salted_password);
@@ -116,8 +116,8 @@ fn upsert(upsertion: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
 
 async fn store(broker: &Broker, user: &str, change: Change) -> Result<(), Refusal> {
     if user == ADMIN && broker.config.sasl_admin_password_file.is_some() {
-        let message =
-            "The password of admin is in a file of each broker: sasl.admin.password.file.";
+        let message = "The password of admin cannot be altered by a request: change it in \
+             sasl.admin.password.file on each broker.";
         return Err(Refusal::new(ResponseError::UnacceptableCredential, message));
     }
     let resource = resource(&broker.metadata.image(), &clients::user(user))?;
@@ -125,7 +125,7 @@ async fn store(broker: &Broker, user: &str, change: Change) -> Result<(), Refusa
     if broker.config.sasl_admin_password_file.is_none() {
         warn!(
             user,
-            "the credentials are stored, but clients of this broker need not log in"
+            "storing SCRAM credentials, but this broker has no SASL listener"
         );
     }
     let command = Command::AlterConfigs {

@@ -67,9 +67,9 @@ fn check(groups: &Groups, request: &ShareGroupHeartbeatRequest) -> Result<(), Re
     } else if request.rack_id.as_ref().is_some_and(is_blank) {
         "RackId is empty."
     } else if epoch == 0 && topics.is_none_or(Vec::is_empty) {
-        "A member that joins has to send SubscribedTopicNames."
+        "SubscribedTopicNames must be provided in the first request."
     } else if epoch < LEAVE {
-        "There is no such MemberEpoch."
+        "MemberEpoch is invalid."
     } else {
         return Ok(());
     };

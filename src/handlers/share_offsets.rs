@@ -44,8 +44,9 @@ fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
 }
 
 /// Why offsets can't be altered or deleted where [`change`] leaves them.
-const DEAD_LETTERS_WAIT: &str = "Records wait for the group's dead-letter queue, which does not take them. They are dropped if \
-     errors.deadletterqueue.topic.name is deleted from the group's configs.";
+const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
+     not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
+     configs.";
 
 const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
 

@@ -105,7 +105,7 @@ fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     ];
     let mut subtopologies = topology.into_iter().flat_map(|it| &it.subtopologies);
     let fault = if subtopologies.any(|it| !it.source_topic_regex.is_empty()) {
-        "Patterns of source topics are not supported, as at Kafka."
+        "Regular expressions for source topics are not supported, as in Kafka."
     } else if is_blank(&request.member_id) {
         "MemberId is empty."
     } else if is_blank(&request.group_id) {
@@ -115,23 +115,23 @@ fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     } else if is_given_blank(&request.rack_id) {
         "RackId is empty."
     } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
-        "A member that joins has to send RebalanceTimeoutMs."
+        "RebalanceTimeoutMs must be provided in the first request."
     } else if epoch == 0
         && owned
             .iter()
             .any(|tasks| tasks.iter().flatten().next().is_some())
     {
-        "A member that joins has no tasks."
+        "ActiveTasks, StandbyTasks and WarmupTasks must be empty when joining."
     } else if epoch == 0 && topology.is_none() {
-        "A member that joins has to send its Topology."
+        "Topology must be provided when joining."
     } else if epoch == AWAY && request.instance_id.is_none() {
-        "Only a member with an InstanceId can leave for a while."
+        "Only a static member (with an InstanceId) can leave temporarily."
     } else if epoch < AWAY {
-        "There is no such MemberEpoch."
+        "MemberEpoch is invalid."
     } else if owned.iter().any(|it| it.is_none()) && owned.iter().any(|it| it.is_some()) {
-        "A member that tells some of its tasks has to tell all."
+        "If one task list is non-null, all must be non-null."
     } else if epoch != 0 && topology.is_some() {
-        "Only a member that joins may send a Topology."
+        "Topology can only be provided when joining."
     } else {
         return Ok(());
     };
@@ -220,7 +220,7 @@ async fn answer(
     let mut lacking = statuses.iter_mut();
     let lacking = lacking.find(|status| status.code == StatusCode::MissingInternalTopics);
     if let (Some(status), Some(why)) = (lacking, failed) {
-        status.detail = format!("{} They can't be created: {why}", status.detail);
+        status.detail = format!("{} The topics cannot be created: {why}", status.detail);
     }
     let assignment = accepted.assignment.as_ref();
     let tasks = |role| assignment.map(|tasks| task_ids(&told.topology, tasks, role));

@@ -53,7 +53,7 @@ pub(crate) struct Throttling<D> {
 impl<D: Dispatch> Dispatch for Throttling<D> {
     #[expect(
         clippy::async_yields_async,
-        reason = "the connection awaits both: other requests may begin in between"
+        reason = "the connection awaits both futures, and can start other requests in between"
     )]
     fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched {
         let Some(client) = self.client(connection, &request.header) else {

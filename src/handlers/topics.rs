@@ -103,7 +103,7 @@ pub(crate) async fn create_topics(
             None => outcomes.next().unwrap_or_else(|| {
                 Err(Refusal::new(
                     ResponseError::UnknownServerError,
-                    "no answer for this topic",
+                    "the controller returned no result for this topic",
                 ))
             }),
         };
@@ -205,7 +205,7 @@ fn wanted_partitions(broker: &Broker, topic: &CreatableTopic) -> Result<Assignme
 fn brokers(ids: impl Iterator<Item = i32>) -> Result<Vec<u32>, Refusal> {
     ids.map(|id| {
         u32::try_from(id).map_err(|_| {
-            let message = format!("there is no broker {id}");
+            let message = format!("broker {id} does not exist");
             Refusal::new(ResponseError::InvalidReplicaAssignment, message)
         })
     })
@@ -328,7 +328,7 @@ async fn delete_by_name_or_id(
             None => image.topic_by_id(&id),
         };
         if found.is_some_and(|topic| topic.is_internal()) {
-            return Err(not_writable("it can't be deleted"));
+            return Err(not_writable("it cannot be deleted"));
         }
         if let Some(topic) = found {
             audit::topic::check_change(&broker.config, &topic.name)?;

@@ -143,7 +143,7 @@ pub(super) async fn serve<R, W>(
         async move {
             tokio::select! {
                 end = read(frames, &connection, queue, options.idle) => log_read_end(&connection, &end),
-                () = login_overdue(&connection, visitor) => log_close(&connection, "login", &"it does not log in"),
+                () = login_overdue(&connection, visitor) => log_close(&connection, "login", &"the client did not authenticate in time"),
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         }
@@ -173,13 +173,13 @@ pub(super) async fn serve<R, W>(
             log_close(&connection, "refused", &close.reason);
         }
         Err(End::Write(error)) => {
-            debug!(peer = %connection.peer, %error, "a client's connection failed")
+            debug!(peer = %connection.peer, %error, "client connection failed")
         }
     }
     // TLS tells the client, who may read nothing any more.
     let closing = tokio::time::timeout(CLOSE_MAX, worker.writer.shutdown());
     if let Ok(Err(error)) = closing.await {
-        debug!(peer = %connection.peer, %error, "a client's connection was gone before it was closed");
+        debug!(peer = %connection.peer, %error, "cannot shut down a client connection cleanly");
     }
 }
 
@@ -436,7 +436,7 @@ async fn send<W: AsyncWrite + Unpin>(writer: &mut W, responses: &ResponseQueue) 
         let stalled = || {
             Err(io::Error::new(
                 io::ErrorKind::TimedOut,
-                "the client reads nothing",
+                "the client is not reading its responses",
             ))
         };
         let limit = Duration::from_millis(WRITE_STALLED_MS_MAX);
@@ -465,6 +465,6 @@ async fn write<W: AsyncWrite + Unpin>(
     }
     Err(io::Error::new(
         io::ErrorKind::TimedOut,
-        "the client reads nothing",
+        "the client is not reading its responses",
     ))
 }

@@ -42,9 +42,14 @@ pub(crate) struct Frame {
 /// Protocols of clients that use the wrong port or security settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OtherProtocol {
-    #[error("TLS, this port does not: it needs security.protocol=PLAINTEXT, or SASL_PLAINTEXT")]
+    #[error(
+        "TLS, but this listener is not encrypted: set security.protocol=PLAINTEXT or \
+         SASL_PLAINTEXT on the client"
+    )]
     Tls,
-    #[error("HTTP, this port speaks Kafka's protocol: /health and /metrics are at http_listen")]
+    #[error(
+        "HTTP, but this listener serves the Kafka protocol: /health and /metrics are at http_listen"
+    )]
     Http,
 }
 
@@ -70,14 +75,14 @@ pub(crate) enum FrameError {
     /// No frame began within the idle time.
     #[error("idle for too long")]
     Idle,
-    #[error("a request arrives too slowly")]
+    #[error("the client is sending a request too slowly")]
     Slow,
-    #[error("closed by the client within a request")]
+    #[error("closed by the client in the middle of a request")]
     Truncated,
     /// The length is negative or above `bytes_max`.
-    #[error("a request of {bytes} bytes, where at most {bytes_max} are accepted")]
+    #[error("invalid request size of {bytes} bytes: the limit is {bytes_max}")]
     Length { bytes: i32, bytes_max: usize },
-    #[error("the client speaks {0}")]
+    #[error("the client uses {0}")]
     OtherProtocol(OtherProtocol),
     #[error("{0}")]
     Io(#[from] io::Error),

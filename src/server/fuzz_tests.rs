@@ -52,9 +52,15 @@ fn the_input_that_is_edited_below_is_valid() {
 fn tls_and_http_clients_are_recognised() {
     let tls = [0x16, 3, 1, 0, 200, 1, 0, 0, 196, 3, 3];
     for (bytes, said) in [
-        (&tls[..], "the client speaks TLS, this port does not"),
-        (b"GET /metrics HTTP/1.1\r\n", "the client speaks HTTP"),
-        (b"SSH-2.0-OpenSSH_9.2\r\n", "a request of 1397966893 bytes"),
+        (
+            &tls[..],
+            "the client uses TLS, but this listener is not encrypted",
+        ),
+        (b"GET /metrics HTTP/1.1\r\n", "the client uses HTTP"),
+        (
+            b"SSH-2.0-OpenSSH_9.2\r\n",
+            "invalid request size of 1397966893 bytes",
+        ),
     ] {
         let (frames, end) = read_all(bytes, FRAME_BYTES_MAX);
         assert!(frames == 0 && end.to_string().starts_with(said), "{end}");

@@ -177,13 +177,13 @@ async fn accept(
         if connections.len() >= options.connections_max {
             if let Some(withheld) = log_message_rate::pass("max.connections") {
                 let connections = connections.len();
-                warn!(%peer, connections, withheld, "refusing a client: the broker has max.connections");
+                warn!(%peer, connections, withheld, "refusing a client: max.connections is reached");
             }
             continue;
         }
         let Some(permit) = quotas.try_acquire(peer.ip()) else {
             if let Some(withheld) = log_message_rate::pass("max.connections.per.ip") {
-                warn!(%peer, withheld, "refusing a client: its address has max.connections.per.ip");
+                warn!(%peer, withheld, "refusing a client: max.connections.per.ip is reached for its address");
             }
             continue;
         };
@@ -193,7 +193,7 @@ async fn accept(
         let visitor = is_visitor.then(|| visitors.try_acquire(peer.ip()));
         if visitor.as_ref().is_some_and(Option::is_none) {
             if let Some(withheld) = log_message_rate::pass("too many logins") {
-                warn!(%peer, withheld, "refusing a client: too many are connected and not logged in yet");
+                warn!(%peer, withheld, "refusing a client: too many unauthenticated connections");
             }
             continue;
         }
@@ -208,7 +208,7 @@ async fn accept(
                 return;
             }
             if let Err(error) = prepare(&stream) {
-                debug!(%peer, %error, "a client's connection failed");
+                debug!(%peer, %error, "client connection failed");
                 return;
             }
             let Some(tls) = tls else {
@@ -232,12 +232,13 @@ async fn accept(
                 Err(error) if is_about_certificate(&error) => {
                     dispatch.uncertified(peer.ip(), &error.to_string());
                     if let Some(withheld) = log_message_rate::pass("client's certificate") {
-                        warn!(%peer, %error, withheld, "refusing a client for its certificate");
+                        warn!(%peer, %error, withheld, "refusing a client: certificate authentication failed");
                     }
                 }
                 Err(error) => {
                     if let Some(withheld) = log_message_rate::pass("no TLS") {
-                        warn!(%peer, %error, withheld, "TLS with a client fails; one that speaks none needs security.protocol=SSL or SASL_SSL");
+                        warn!(%peer, %error, withheld, "TLS handshake failed; a plaintext client \
+                             must set security.protocol=SSL or SASL_SSL");
                     }
                 }
             }
@@ -255,7 +256,7 @@ async fn accept(
     {
         warn!(
             connections = connections.len(),
-            "cutting connections whose requests do not complete"
+            "aborting connections whose requests did not complete before shutdown"
         );
         connections.shutdown().await;
     }
@@ -292,6 +293,6 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 /// A panic in a handler ends that connection only.
 fn log_failure(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
-        error!(%error, "a connection's task failed");
+        error!(%error, "connection task failed");
     }
 }

@@ -66,7 +66,7 @@ impl Pool {
                 tokio::time::sleep(self.overdraft_after).await;
             }
             let overdraft = self.overdraft.clone().acquire_owned().await;
-            overdraft.expect("never closed")
+            overdraft.expect("the overdraft semaphore is never closed")
         };
         tokio::select! {
             biased;

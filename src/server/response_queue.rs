@@ -109,7 +109,7 @@ impl ResponseQueue {
             let front = self
                 .chunks
                 .front_mut()
-                .expect("no more is written than waits");
+                .expect("written bytes never exceed queued bytes");
             let taken = written.min(front.len());
             front.advance(taken);
             written -= taken;

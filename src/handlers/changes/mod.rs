@@ -87,7 +87,7 @@ impl Operator {
         let image = broker.metadata.image();
         if basis.is_some_and(|it| !broker.accounts.know(&image, &it)) {
             return Err(CloseConnection::because(
-                "its user is deleted, or its token has ended",
+                "the client's user was deleted, or its delegation token has expired",
             ));
         }
         Ok(None)
@@ -135,7 +135,8 @@ impl Operator {
         if audit.is_strict() {
             let requested = changes.iter().cloned().map(Event::ChangeRequested);
             if !audit.write(&requested.collect::<Vec<_>>()).await {
-                let message = "The change can't be recorded now: audit.failure.policy=reject.";
+                let message = "The change was rejected because the audit log is unavailable \
+                     (audit.failure.policy=reject).";
                 return Err(Refusal::new(ResponseError::PolicyViolation, message));
             }
         }

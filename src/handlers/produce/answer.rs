@@ -23,7 +23,7 @@ pub(super) fn check_unanswered(topics: &[TopicBatches<Queued>]) -> Produced {
             "a batch sent with acks=0 was refused with error {code}: {}",
             message
                 .as_deref()
-                .unwrap_or("the partition is not led here"),
+                .unwrap_or("this broker is not the leader of the partition"),
         ))),
         None => Ok(None),
     }

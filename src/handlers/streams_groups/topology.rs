@@ -21,7 +21,7 @@ pub(super) fn read(topology: SentTopology) -> Result<Topology, Refused> {
     let subtopologies = topology.subtopologies.into_iter().map(read_subtopology);
     let subtopologies: Option<Vec<Subtopology>> = subtopologies.collect();
     let subtopologies = subtopologies
-        .ok_or_else(|| invalid("A copartition group has a position that its list has not."))?;
+        .ok_or_else(|| invalid("A copartition group has a topic index that is out of range."))?;
     let ids: BTreeSet<&String> = subtopologies.iter().map(|it| &it.id).collect();
     if ids.len() < subtopologies.len() {
         return Err(invalid("Two subtopologies have the same id."));
