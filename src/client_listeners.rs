@@ -1,4 +1,5 @@
-//! Opens the listeners for clients: their ports, keys, and what clients are told of them.
+//! Opens the client listeners: binds their ports, loads their keys and determines their advertised
+//! addresses.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -43,7 +44,8 @@ impl ClientListeners {
                     listener = name,
                     protocol = protocol.name(),
                     address = %bound,
-                    "whoever reaches this address may do everything: clients don't have to prove who they are"
+                    "listener has no authentication: every client that reaches this address has \
+                     all permissions"
                 );
             }
             let through = ClientListener {
@@ -121,7 +123,7 @@ pub(crate) async fn bind(name: &str, address: &HostPort) -> anyhow::Result<TcpLi
         }
         outcome
     });
-    bound.with_context(|| format!("can't listen for {name} on {address}"))
+    bound.with_context(|| format!("cannot bind listener {name} to {address}"))
 }
 
 async fn addresses(address: &HostPort) -> io::Result<Vec<SocketAddr>> {

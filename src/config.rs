@@ -85,7 +85,7 @@ impl Setting {
         format!("DRAVE_{}", canonical(self.key).to_uppercase())
     }
 
-    /// Sets it in `config`. The error says what is expected.
+    /// Parses `text` into this setting of `config`. The error describes the expected value.
     pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
         (self.set)(config, text)
     }

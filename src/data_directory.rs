@@ -62,10 +62,11 @@ pub(crate) async fn open(
     match set_aside(config, &damage, security).await {
         Ok(aside) => warn!(
             aside = %aside.display(),
-            "the data directory is set aside, the other brokers fill a new one; remove it when nobody needs it"
+            "quarantined the data directory, replicating from the other brokers; delete the \
+             quarantined directory when it is no longer needed"
         ),
         Err(why) => bail!(
-            "{damage}; {} (the broker could not do so by itself: {why})",
+            "{damage}; {} (automatic replacement failed: {why})",
             StorageError::RECOVERY_ADVICE
         ),
     }
@@ -108,17 +109,17 @@ async fn set_aside(
     let mut others = config.brokers();
     others.retain(|(broker, _)| *broker != config.node_id);
     if others.is_empty() {
-        bail!("this broker is the only one");
+        bail!("the cluster has no other broker");
     }
     // Locks the directory, so that no other process opens it while the other brokers are asked.
     let held = UnusableDirectory::lock(&config.data, config.node_id)?;
     let (needed, free) = (held.bytes()?, DiskSpace::at(&config.data)?.free);
     if free < needed {
-        bail!("a new one may need {needed} bytes beside it, {free} are free");
+        bail!("a new data directory may need {needed} bytes, but only {free} are free");
     }
     warn!(
         damage,
-        "the data directory can't be used, asking whether the others have everything"
+        "the data directory is unusable, checking whether the other brokers have all of its data"
     );
     let guest = Guest {
         broker: config.node_id,
@@ -130,15 +131,15 @@ async fn set_aside(
         until = redundancy::request_discard(guest, &others) => until.map_err(|why| anyhow!(why))?,
         stopped = stop_signal() => {
             stopped?;
-            bail!("it was told to stop")
+            bail!("the broker received a stop signal")
         }
     };
     if until < Instant::now() {
-        bail!("this process stood still, and the others may have changed since they were asked");
+        bail!("the process stalled, and the confirmation from the other brokers has expired");
     }
     #[expect(
         clippy::disallowed_methods,
-        reason = "names a folder, before the broker has peers"
+        reason = "timestamps the quarantined directory, before the broker has peers"
     )]
     let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     Ok(held.set_aside(time)?)
@@ -163,7 +164,7 @@ pub(crate) fn restart_process(error: &StorageError) {
     if let Some(damage) = error.unrecoverable_damage() {
         error!(
             damage,
-            "the data directory can't be used any more, starting anew"
+            "the data directory has become unusable, restarting the broker"
         );
         let running = env::current_exe();
         // The path is invalid if the program's file was replaced, by an upgrade for example.
@@ -171,7 +172,7 @@ pub(crate) fn restart_process(error: &StorageError) {
             let mut command = Command::new(program);
             command.args(env::args_os().skip(1));
             let error = command.env(DAMAGE_FOUND, &damage).exec();
-            warn!(%error, "this program can't be started anew");
+            warn!(%error, "cannot re-execute the broker binary");
         }
     }
     (EngineOptions::default().on_damage)(error);

@@ -36,10 +36,10 @@ pub(crate) struct Shares {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DescriptorsError {
-    #[error("can't raise the limit of open files: {0}")]
+    #[error("cannot raise the limit of open files: {0}")]
     Limit(#[from] io::Error),
     #[error(
-        "{0} open files are too few for a broker, which needs {LIMIT_MIN}: raise the hard limit \
+        "the limit of open files is {0}, but a broker needs {LIMIT_MIN}: raise the hard limit \
          (LimitNOFILE= in systemd, ulimit -Hn in a shell)"
     )]
     TooFew(usize),
@@ -84,7 +84,7 @@ impl Shares {
         let store = (rest - clients).min(STORE_MAX);
         assert!(
             kept + clients + store <= limit,
-            "the shares are more than the limit"
+            "the file descriptor budget exceeds the limit"
         );
         Ok(Shares {
             limit,

@@ -57,7 +57,7 @@ impl Disk {
                 let measured = store.clone();
                 match tokio::task::spawn_blocking(move || measured.measure_space()).await {
                     Ok(Ok(())) => {}
-                    Ok(Err(error)) => warn!(%error, "can't tell how full the disk is"),
+                    Ok(Err(error)) => warn!(%error, "cannot measure free disk space"),
                     Err(_) => return,
                 }
                 was_refusing = disk.log_change(was_refusing);
@@ -79,12 +79,12 @@ impl Disk {
         if refusing && !was_refusing {
             warn!(
                 free,
-                reserve, "the disk is nearly full: producers are refused until there is room"
+                reserve, "the disk is nearly full: producers are refused until space is freed"
             );
         } else if was_refusing && !refusing {
             info!(
                 free,
-                reserve, "there is room on the disk again: producers are served"
+                reserve, "disk space has recovered: producers are accepted again"
             );
         }
         refusing
@@ -132,8 +132,9 @@ impl Disk {
         let (broker, free) = (self.broker, mib(self.room().free));
         let (reserve, served_from) = (mib(self.reserve()), mib(self.ledger.served_from()));
         format!(
-            "the disk of broker {broker} has {free} free, and its reserve of {reserve} was used: records are taken again \
-             from {served_from} on: delete topics or records, or give it more room"
+            "the disk of broker {broker} has {free} free, and its reserve of {reserve} was \
+             reached: writes resume when {served_from} is free; delete topics or records, or add \
+             disk space"
         )
     }
 }

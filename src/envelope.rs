@@ -177,7 +177,8 @@ async fn carry(
         let Ok(Some(answer)) = answered else {
             return;
         };
-        let length = u32::try_from(answer.len()).expect("a message between brokers is shorter");
+        let length =
+            u32::try_from(answer.len()).expect("an inter-broker message is smaller than 4 GiB");
         let written = async {
             stream.write_u32(length).await?;
             stream.write_all(&answer).await

@@ -1,6 +1,7 @@
-//! Levels of the log by module: at first those of the setting `log`. They can be altered while the broker runs, until it ends.
+//! Per-module log levels. They are initialized from the setting `log` and can be changed at
+//! runtime. Changes last until the broker exits.
 //!
-//! They belong to the process, as the log does.
+//! The levels are global to the process, like the logger.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -117,7 +118,7 @@ pub(crate) fn alter(changes: Vec<(String, Option<LevelFilter>)>) {
     }
     let filter = levels.filter();
     reload(without_false_errors(EnvFilter::new(&filter)));
-    info!(filter, "log levels altered");
+    info!(filter, "log levels changed");
 }
 
 #[cfg(test)]

@@ -92,18 +92,18 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
         End::Shutdown => Ok(()),
         End::Undecided(error) => Err(error.into()),
         End::Rejected(Rejected::OtherCluster, by) => bail!(
-            "data directory {data} belongs to another cluster than {}: \
-             start it with its own peers, or with an empty directory",
+            "data directory {data} belongs to another cluster, according to {}: set peers to the \
+             brokers of its own cluster, or start with an empty directory",
             name_brokers(&by)
         ),
         End::Rejected(Rejected::IdInUse, by) => bail!(
-            "another broker {id} is up, on another data directory than {data}, and known to {}: \
-             stop that one first, or give this one a node_id of its own",
+            "another broker {id} is already running with a data directory other than {data}, \
+             according to {}: stop that broker first, or give this broker a unique node_id",
             name_brokers(&by)
         ),
         End::Rejected(Rejected::OldProgram, by) => bail!(
-            "this program is too old for the cluster, says {}: \
-             start the broker with the program that the others run",
+            "this version of drave is too old for the cluster, according to {}: upgrade this \
+             broker to the version that the other brokers run",
             name_brokers(&by)
         ),
         End::Outdated(error) => {
@@ -133,7 +133,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let HostPort { host, port } = &config.peer_listen;
     let peers = PeerListener::bind((host.as_str(), *port)).await;
     let peers =
-        peers.with_context(|| format!("can't listen for peers on {}", config.peer_listen))?;
+        peers.with_context(|| format!("cannot listen for peers on {}", config.peer_listen))?;
     let http = bind("http", &config.http_listen).await?;
     let peer_tls = PeerTls::of(&config)?;
     let security = peer_tls.clone().map(|tls| tls as Arc<dyn Security>);
@@ -164,7 +164,8 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     if endpoints.iter().all(is_hidden) {
         warn!(
             advertised = %endpoints[0].address,
-            "clients on other machines can't connect: set listen, and advertise if it differs"
+            "clients on other machines cannot connect: set listen, and set advertise if clients \
+             use a different address"
         );
     }
     log_shares(&config, &files);
@@ -310,7 +311,7 @@ fn http_access(
         let name = protocol.name();
         ensure!(
             tls.is_some(),
-            "http.security.protocol = {name} needs a listener for clients with TLS"
+            "http.security.protocol = {name} needs a client listener with TLS"
         );
     }
     let by_certificate = !has_login && tls.as_ref().is_some_and(|tls| tls.needs_certificates());
@@ -326,10 +327,7 @@ fn log_shares(config: &Config, shares: &Shares) {
         peers,
         store,
     } = *shares;
-    info!(
-        limit,
-        clients, http, peers, store, "open files are shared out"
-    );
+    info!(limit, clients, http, peers, store, "file descriptor budget");
     let configured = config.max_connections as usize;
     if clients < configured {
         warn!(
@@ -436,7 +434,7 @@ pub(crate) fn health(broker: &Broker, readiness: Readiness) -> Health {
     if readiness == Readiness::InSync {
         let behind = broker.metadata.view().behind_here();
         reasons
-            .extend((behind > 0).then(|| format!("replicas that are not in sync here: {behind}")));
+            .extend((behind > 0).then(|| format!("out-of-sync replicas on this broker: {behind}")));
     }
     let (alive, dead): (Vec<_>, Vec<_>) =
         broker.raft.peers().into_iter().partition(|peer| peer.alive);

@@ -79,7 +79,7 @@ pub(crate) fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
                     (Some(owner), Ok(request)) => answer(owner, from, request).await,
                     (None, _) => R::refuse(None),
                     (Some(_), Err(error)) => {
-                        warn!(broker = %from, service = ?R::SERVICE, %error, "refusing a malformed request of another broker");
+                        warn!(broker = %from, service = ?R::SERVICE, %error, "refusing a malformed request from another broker");
                         R::refuse(Some(error))
                     }
                 };
@@ -98,7 +98,7 @@ pub(crate) async fn call<R: PeerRequest>(
 ) -> Result<R::Response, CallError> {
     let called = raft.call(broker, R::SERVICE as u8, request.encode(), timeout);
     R::decode_response(&called.await?).map_err(|error| {
-        warn!(broker, service = ?R::SERVICE, %error, "another broker's response can't be decoded");
+        warn!(broker, service = ?R::SERVICE, %error, "cannot decode a response from another broker");
         CallError::Lost(broker)
     })
 }

@@ -64,7 +64,7 @@ pub(crate) mod last_step {
 pub(crate) fn end_after(step: PlantedBug) {
     if step.is_planted() {
         let killed = kill_process(getpid(), Signal::KILL);
-        unreachable!("a process survives its SIGKILL: {killed:?}");
+        unreachable!("the process survived SIGKILL: {killed:?}");
     }
 }
 
@@ -97,8 +97,11 @@ pub(crate) fn check() -> anyhow::Result<()> {
     let all = [&bugs[..], &last_step::ALL].concat();
     let all: Vec<_> = all.into_iter().map(PlantedBug::name).collect();
     match chosen() {
-        Some(name) if all.contains(&name) => eprintln!("a bug on purpose is in effect: {name}"),
-        Some(name) => anyhow::bail!("DRAVE_PLANTED_BUG: `{name}` is none of {}", all.join(", ")),
+        Some(name) if all.contains(&name) => eprintln!("planted bug is active: {name}"),
+        Some(name) => anyhow::bail!(
+            "DRAVE_PLANTED_BUG: unknown bug `{name}`, expected one of {}",
+            all.join(", ")
+        ),
         None => {}
     }
     Ok(())

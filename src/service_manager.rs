@@ -34,6 +34,6 @@ pub(crate) fn stopping() {
 
 fn tell(state: NotifyState) {
     if let Err(error) = sd_notify::notify(&[state]) {
-        warn!(%error, "can't notify systemd");
+        warn!(%error, "cannot notify systemd");
     }
 }

@@ -25,7 +25,7 @@ use crate::partition::isolation::Isolation;
 use crate::partition::log::read::ReadRange;
 use crate::server::{Connection, Dispatch, Dispatched};
 
-/// What outlives the process of a broker.
+/// The state of a simulated broker that survives a restart.
 #[derive(Clone)]
 pub struct SimulatedDirectory {
     /// Id of the data directory.
@@ -89,13 +89,13 @@ impl SimulatedBroker {
             security: None,
         };
         let raft = RaftNode::start(node, store.clone()).await?;
-        let advertised = config.advertise.clone().context("no address for clients")?;
+        let advertised = config.advertise.clone().context("advertise is not set")?;
         let endpoints = vec![Endpoint::of(advertised)];
         let persist_cluster_id = Box::new(move |joined: uuid::Uuid| {
             let known = *cluster_id.get_or_init(|| joined.as_u128());
             anyhow::ensure!(
                 known == joined.as_u128(),
-                "the directory is of another cluster"
+                "the data directory belongs to a different cluster"
             );
             Ok(())
         });
@@ -111,8 +111,8 @@ impl SimulatedBroker {
         })
     }
 
-    /// Answers a client's request; neither has its length before it. `None` if the client wants no response; an error
-    /// closes the connection.
+    /// Handles a client request. Request and response have no length prefix. Returns `None` if the
+    /// client expects no response; an error closes the connection.
     pub async fn answer(
         &self,
         client: SocketAddr,
@@ -181,7 +181,7 @@ impl SimulatedBroker {
         health(&self.broker, Readiness::InSync).ready
     }
 
-    /// Stops the broker in good order.
+    /// Shuts the broker down gracefully.
     pub async fn stop(&self) {
         self.broker.raft.hand_over().await;
         self.broker.partitions.stop();

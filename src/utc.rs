@@ -7,7 +7,7 @@ use chrono::DateTime;
 /// What this machine's clock says, in milliseconds since 1970.
 #[expect(
     clippy::disallowed_methods,
-    reason = "whether it is right is what the doctor asks"
+    reason = "the doctor checks this machine's clock"
 )]
 pub(crate) fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
