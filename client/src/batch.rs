@@ -18,7 +18,7 @@ const ABORT: i16 = 0;
 /// Compression of a batch's records, numbered as in the batch's `attributes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Compression {
-    /// Records are stored as they are.
+    /// No compression.
     #[default]
     None = 0,
     /// gzip.
@@ -254,15 +254,22 @@ pub fn batches(mut bytes: Bytes) -> anyhow::Result<Vec<Batch>> {
         if bytes.len() < length {
             break;
         }
-        anyhow::ensure!(length >= HEADER_BYTES, "a batch of {length} bytes");
+        anyhow::ensure!(
+            length >= HEADER_BYTES,
+            "the record batch of {length} bytes is shorter than its header"
+        );
         let mut batch = bytes.split_to(length);
-        anyhow::ensure!(batch[16] == 2, "a batch of magic {}", batch[16]);
+        anyhow::ensure!(
+            batch[16] == 2,
+            "the record batch has unsupported magic {}",
+            batch[16]
+        );
         let checksum = crc32c::crc32c(&batch[CHECKED_FROM..]);
         let base_offset = batch.get_i64();
         batch.advance(9);
         anyhow::ensure!(
             batch.get_u32() == checksum,
-            "checksum of the batch at {base_offset}"
+            "the record batch at offset {base_offset} has a wrong CRC"
         );
         let attributes = batch.get_i16();
         let last_offset = base_offset + i64::from(batch.get_i32());
@@ -294,13 +301,13 @@ pub fn records(batch: &Batch) -> anyhow::Result<Vec<Record>> {
         2 => <codec::Snappy as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
         3 => <codec::Lz4 as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
         4 => <codec::Zstd as Decompressor<Bytes>>::decompress(&mut compressed, take_all)?,
-        kind => anyhow::bail!("unknown compression {kind}"),
+        kind => anyhow::bail!("unknown compression type {kind}"),
     };
     let mut records = Vec::new();
     for _ in 0..batch.record_count {
         let length = get_varint(&mut bytes)?;
         let mut record = take(&mut bytes, length)?;
-        anyhow::ensure!(!record.is_empty(), "an empty record");
+        anyhow::ensure!(!record.is_empty(), "a record has length 0");
         record.advance(1);
         let timestamp_delta = get_varint(&mut record)?;
         let offset_delta = get_varint(&mut record)?;
@@ -337,7 +344,10 @@ fn take_all(bytes: &mut Bytes) -> anyhow::Result<Bytes> {
 fn take(bytes: &mut Bytes, length: i64) -> anyhow::Result<Bytes> {
     match usize::try_from(length) {
         Ok(length) if length <= bytes.len() => Ok(bytes.split_to(length)),
-        _ => anyhow::bail!("a field of {length} bytes where {} are left", bytes.len()),
+        _ => anyhow::bail!(
+            "a record field has length {length}, but {} bytes remain",
+            bytes.len()
+        ),
     }
 }
 
@@ -351,14 +361,14 @@ fn get_bytes(bytes: &mut Bytes) -> anyhow::Result<Option<Bytes>> {
 fn get_varint(bytes: &mut Bytes) -> anyhow::Result<i64> {
     let mut value = 0u64;
     for shift in (0..64).step_by(7) {
-        anyhow::ensure!(bytes.has_remaining(), "a number is cut off");
+        anyhow::ensure!(bytes.has_remaining(), "a varint is truncated");
         let byte = bytes.get_u8();
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Ok((value >> 1) as i64 ^ -((value & 1) as i64));
         }
     }
-    anyhow::bail!("a number of more than ten bytes")
+    anyhow::bail!("a varint is longer than 10 bytes")
 }
 
 fn zigzag(value: i64) -> u64 {

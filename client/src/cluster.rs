@@ -31,7 +31,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// that has just started. Other brokers skip it.
 const KNOWS_STARTING_BROKERS: i32 = 7_287;
 
-/// A Metadata request that a drave broker answers at once, even if it has just started and knows no brokers.
+/// A Metadata request to which a drave broker responds immediately, even if it has just started and
+/// knows no brokers.
 pub fn metadata_request() -> MetadataRequest {
     MetadataRequest::default().with_unknown_tagged_field(KNOWS_STARTING_BROKERS, Bytes::new())
 }
@@ -75,7 +76,7 @@ impl Cluster {
         Cluster::secured(bootstrap, client_id, retry_timeout, Security::default())
     }
 
-    /// The same, with secured connections.
+    /// Like [`Cluster::with_retry_timeout`], with TLS and SASL settings.
     pub fn secured(
         bootstrap: &str,
         client_id: &str,
@@ -115,7 +116,7 @@ impl Cluster {
         &self.0.security
     }
 
-    /// Whether no broker has told of the others yet, or the newest attempt to connect to one has failed.
+    /// Whether no broker has returned metadata yet, or the latest connection attempt failed.
     pub fn is_unreachable(&self) -> bool {
         self.0.is_unreachable.load(Ordering::Relaxed) || self.0.brokers.lock().is_empty()
     }
@@ -142,7 +143,7 @@ impl Cluster {
         self.with_client_id(&self.0.client_id)
     }
 
-    /// The same under another client id.
+    /// Like [`Cluster::with_own_connections`], with another client id.
     pub fn with_client_id(&self, client_id: &str) -> Cluster {
         Cluster(Arc::new(Inner {
             bootstrap: self.0.bootstrap.clone(),
@@ -194,7 +195,7 @@ impl Cluster {
         let address = self.0.brokers.lock().get(&id).cloned();
         let address = address.ok_or_else(|| ClientError::Unreachable {
             address: format!("broker {id}"),
-            reason: "it is not in the cluster's metadata".to_owned(),
+            reason: "the broker is not in the cluster metadata".to_owned(),
         })?;
         // A broker's advertised address may not be reachable from here, so the error names the
         // broker.
@@ -225,7 +226,7 @@ impl Cluster {
         }
         Err(failure.unwrap_or_else(|| ClientError::Unreachable {
             address: "bootstrap".to_owned(),
-            reason: "no address is given".to_owned(),
+            reason: "no bootstrap server is configured".to_owned(),
         }))
     }
 

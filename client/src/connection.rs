@@ -66,7 +66,7 @@ struct Supported {
     features: HashMap<String, i16>,
 }
 
-/// A request that was sent and not answered yet.
+/// A request that was sent and awaits its response.
 pub struct PendingResponse<R> {
     answer: oneshot::Receiver<Result<Bytes, ClientError>>,
     /// Keeps the connection open until the response arrives.
@@ -134,7 +134,7 @@ impl Connection {
         let established = Self::establish(address, client_id, security, waits, timeout);
         match tokio::time::timeout(timeout, established).await {
             Ok(connected) => connected,
-            Err(_) => Err(unreachable(address, "no answer in time")),
+            Err(_) => Err(unreachable(address, "timed out")),
         }
     }
 
@@ -344,7 +344,7 @@ impl Inner {
             .and_then(|()| request.encode(&mut frame, version))
             .map_err(|error| ClientError::Malformed {
                 address: self.address.clone(),
-                reason: format!("request can't be encoded: {error:#}"),
+                reason: format!("cannot encode the request: {error:#}"),
             })?;
         let bytes = frame.len() as u32 - 4;
         frame[..4].copy_from_slice(&bytes.to_be_bytes());
@@ -390,8 +390,8 @@ impl Inner {
     fn wait_for_answer(&self, api_key: i16) -> Wait {
         let address = &self.address;
         self.waits.begin(match ApiKey::try_from(api_key) {
-            Ok(api) => format!("{address} has not answered {api:?} yet"),
-            Err(()) => format!("{address} has not answered yet"),
+            Ok(api) => format!("{address} has not responded to {api:?} yet"),
+            Err(()) => format!("{address} has not responded yet"),
         })
     }
 
@@ -413,7 +413,7 @@ impl Inner {
             let answer = self.enqueue(vec![frame], correlation_id).await?;
             let answer = tokio::time::timeout(timeout, answer).await;
             let mut bytes = match answer {
-                Err(_) => return Err(unreachable(&self.address, "no answer in time")),
+                Err(_) => return Err(unreachable(&self.address, "timed out")),
                 Ok(answer) => answer.unwrap_or_else(|_| Err(self.failure()))?,
             };
             // A broker that does not support the requested version responds with version 0 and

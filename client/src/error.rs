@@ -27,16 +27,16 @@ pub enum ClientError {
         reason: String,
     },
     /// No response within the request timeout; holds the address.
-    #[error("{0}: no answer in time")]
+    #[error("{0}: request timed out")]
     TimedOut(String),
     /// The broker has just started and does not have the metadata yet; holds the address.
     #[error("{0}: the broker has not caught up with the cluster yet")]
     NotReady(String),
     /// Client and broker have no version in common; holds the API key.
-    #[error("the broker does not support request {0}")]
+    #[error("the broker supports none of the client's versions of API key {0}")]
     Unsupported(i16),
     /// A response can't be decoded.
-    #[error("{address}: malformed answer: {reason}")]
+    #[error("{address}: malformed response: {reason}")]
     Malformed {
         /// `HOST:PORT`
         address: String,
@@ -136,14 +136,16 @@ pub fn check(
     }
 }
 
-/// What an error says of a topic that the brokers don't know, after its name.
+/// The error text for UNKNOWN_TOPIC_OR_PARTITION, which follows the topic's name.
 pub const NO_SUCH_TOPIC: &str = "there is no such topic or partition";
 
 /// Describes an error code; common ones in plain words.
 fn refusal(code: i16, message: Option<&str>) -> String {
     match (code, message) {
         (UNKNOWN_TOPIC_OR_PARTITION, _) => format!(": {NO_SUCH_TOPIC}"),
-        (UNSTABLE_OFFSET_COMMIT, _) => ": an open transaction changes them".to_owned(),
+        (UNSTABLE_OFFSET_COMMIT, _) => {
+            ": an open transaction has pending offset commits".to_owned()
+        }
         (code, None) => format!(": {}", error_name(code)),
         (code, Some(message)) => format!(": {}: {message}", error_name(code)),
     }

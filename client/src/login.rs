@@ -24,12 +24,12 @@ pub(super) async fn log_in(
         password,
         mechanism,
     } = account;
-    let about = || format!("login of {user}");
+    let about = || format!("authentication of user {user}");
     let handshake =
         SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
     let answer = connection.call(&handshake, timeout).await?;
     let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
-    let offered = format!("the broker offers {}", offered.join(", "));
+    let offered = format!("the broker's enabled mechanisms are {}", offered.join(", "));
     check(answer.error_code, about, Some(&offered))?;
     let step = async |message: String| {
         let request =
@@ -48,7 +48,9 @@ pub(super) async fn log_in(
     let foreign = || ClientError::Refused {
         about: about(),
         code: AUTHENTICATION_FAILED,
-        message: Some("the broker does not know the password either".to_owned()),
+        message: Some(
+            "the broker's SCRAM response is invalid, so its identity cannot be verified".to_owned(),
+        ),
     };
     let (last, proven) = exchange.answer(&step(first).await?).ok_or_else(foreign)?;
     if step(last).await? == proven.as_bytes() {

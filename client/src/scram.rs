@@ -56,7 +56,7 @@ impl ScramHash {
 /// Random text that nobody guesses: a number of 130 bits with the digits 0 to z, as the salts of Kafka's tools are.
 pub fn random_text() -> String {
     let mut bytes = [0; 17];
-    rand::fill(&mut bytes).expect("the system has random bytes");
+    rand::fill(&mut bytes).expect("the system's random number generator works");
     bytes[0] &= 0b11;
     let mut number = bytes.map(u32::from);
     let mut digits = Vec::new();

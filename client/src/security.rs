@@ -10,7 +10,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::scram::ScramHash;
 
-/// How a name is proven.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SaslMechanism {
     /// By the password itself.
@@ -22,7 +22,7 @@ pub enum SaslMechanism {
 }
 
 impl SaslMechanism {
-    /// Kafka's name.
+    /// The mechanism's name, as in `sasl.mechanism`.
     pub fn name(self) -> &'static str {
         match self {
             SaslMechanism::Plain => "PLAIN",
@@ -33,7 +33,7 @@ impl SaslMechanism {
         }
     }
 
-    /// The same where the name is that of a delegation token.
+    /// The corresponding mechanism for authenticating with a delegation token.
     pub fn by_token(self) -> SaslMechanism {
         match self {
             SaslMechanism::Scram(hash) => SaslMechanism::Token(hash),
@@ -41,7 +41,7 @@ impl SaslMechanism {
         }
     }
 
-    /// By Kafka's name.
+    /// Looks up a mechanism by its name in `sasl.mechanism`.
     pub fn by_name(name: &str) -> Option<SaslMechanism> {
         let all = [
             SaslMechanism::Plain,
@@ -53,20 +53,20 @@ impl SaslMechanism {
     }
 }
 
-/// A name and its password.
+/// SASL credentials.
 pub struct Account {
     /// Name of the user.
     pub user: String,
-    /// Never shown.
+    /// The password, which is never printed or logged.
     pub password: String,
-    /// How it is proven.
+    /// The SASL mechanism to authenticate with.
     pub mechanism: SaslMechanism,
 }
 
-/// Connects to the broker at `HOST:PORT` in another way than over the network.
+/// Opens a connection to the broker at `HOST:PORT` over a transport other than TCP.
 pub type Dial = Arc<dyn Fn(&str) -> std::io::Result<DuplexStream> + Send + Sync>;
 
-/// How connections are secured; by default not at all.
+/// TLS and SASL settings. The default is plaintext without authentication.
 #[derive(Clone, Default)]
 pub struct Security {
     pub(super) dial: Option<Dial>,
@@ -91,7 +91,7 @@ impl Security {
         }
     }
 
-    /// Leaves connecting, and with it who the client is, to `dial`.
+    /// Connects through `dial`, which also determines the client's principal.
     pub fn dialed(dial: Dial) -> Security {
         Security {
             dial: Some(dial),
@@ -99,12 +99,12 @@ impl Security {
         }
     }
 
-    /// Whether connections speak TLS.
+    /// Whether connections use TLS.
     pub fn has_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Who logs in, if anybody does.
+    /// The SASL user name, if SASL is configured.
     pub fn user(&self) -> Option<&str> {
         self.account.as_ref().map(|account| &*account.user)
     }

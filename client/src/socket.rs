@@ -128,7 +128,9 @@ pub(super) async fn read_responses(
             }
             first => {
                 let expected = first.map(|(expected, _)| expected);
-                let reason = format!("response {correlation_id} where {expected:?} was expected");
+                let reason = format!(
+                    "the response has correlation id {correlation_id}, expected {expected:?}"
+                );
                 return waiting.fail(ClientError::Malformed { address, reason });
             }
         }
@@ -164,24 +166,25 @@ async fn read_response(
 ) -> std::io::Result<Bytes> {
     let length = match socket.read_u32().await {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
-            return Err(std::io::Error::other("the broker closed it"));
+            return Err(std::io::Error::other("closed by the broker"));
         }
         length => length? as usize,
     };
     if length == u32::from_be_bytes(*b"HTTP") as usize {
         return Err(std::io::Error::other(
-            "it speaks HTTP, this is not the port for clients",
+            "the port serves HTTP: connect to the broker's Kafka listener instead",
         ));
     }
     // An alert of TLS 1.0 to 1.3.
     if matches!(length >> 8, 0x15_0301..=0x15_0303) {
         return Err(std::io::Error::other(
-            "it speaks TLS, and this client was not told to",
+            "the listener speaks TLS, but the client does not: set security.protocol to SSL or \
+             SASL_SSL",
         ));
     }
     if !(4..=RESPONSE_BYTES_MAX).contains(&length) {
         return Err(std::io::Error::other(format!(
-            "an answer of {length} bytes"
+            "invalid response size of {length} bytes"
         )));
     }
     let mut bytes = buffers.take(length);

@@ -87,7 +87,7 @@ macro_rules! control_requests {
             $(if api as i16 == $request::KEY {
                 return tests::again::<$request>(body, version);
             })+
-            panic!("{api:?} is served and has no codec here")
+            panic!("{api:?} is supported but has no codec")
         }
 
         /// Whether the guard and the codec accept the body.
@@ -96,7 +96,7 @@ macro_rules! control_requests {
             $(if request.header.api_key == $request::KEY {
                 return decode::<$request>(request).is_ok();
             })+
-            panic!("API {} is served and has no codec here", request.header.api_key)
+            panic!("API {} is supported but has no codec", request.header.api_key)
         }
     };
 }
@@ -177,7 +177,7 @@ control_requests! {
 /// # Panics
 /// If the API is not served.
 pub fn api(header: &RequestHeader) -> &'static Api {
-    api_versions::find(header.api_key).expect("header::decode passes requests of served APIs only")
+    api_versions::find(header.api_key).expect("header::decode accepts only supported APIs")
 }
 
 /// Checks and decodes a request body.

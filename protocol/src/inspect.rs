@@ -67,18 +67,18 @@ impl TimeRange {
     }
 }
 
-/// What the records of a valid batch have in common.
+/// Summary of the records of a valid batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Inspected {
     /// Greatest timestamp of any record.
     pub timestamp_max: i64,
-    /// Size of all records when unpacked.
+    /// Total decompressed size of the records.
     pub unpacked_bytes: u64,
-    /// Size of the largest record when unpacked.
+    /// Decompressed size of the largest record.
     pub record_bytes_max: u64,
 }
 
-/// Checks all records of a batch. Unpacks up to `unpacked_bytes_max`, then fails with
+/// Checks all records of a batch. Decompresses up to `unpacked_bytes_max`, then fails with
 /// [`BatchError::UnpacksToTooMuch`].
 pub fn check_records(
     batch: &[u8],
@@ -88,8 +88,9 @@ pub fn check_records(
 ) -> Result<Inspected, BatchError> {
     let mut records = &batch[HEADER_BYTES..];
     if header.compression() == 0 {
-        let walked = walk(&mut records, header, times)
-            .map_err(|_| BatchError::Invalid("records that do not fill their bytes"))??;
+        let walked = walk(&mut records, header, times).map_err(|_| {
+            BatchError::Invalid("the records are malformed or do not match the batch length")
+        })??;
         return Ok(Inspected {
             timestamp_max: walked.timestamp_max,
             unpacked_bytes: (batch.len() - HEADER_BYTES) as u64,
@@ -99,7 +100,9 @@ pub fn check_records(
     // Java clients can't read such frames, and Kafka refuses them.
     let flags = records.get(LZ4_FLAGS_AT);
     if header.compression() == LZ4 && flags.is_some_and(|flags| flags & LZ4_INDEPENDENT == 0) {
-        return Err(BatchError::Invalid("lz4 with blocks that need each other"));
+        return Err(BatchError::Invalid(
+            "LZ4 frames with dependent blocks are not supported",
+        ));
     }
     let refused = |error: io::Error| match error.kind() {
         TOO_MUCH => BatchError::UnpacksToTooMuch {
@@ -137,7 +140,7 @@ fn walk(
     for index in 0..header.record_count {
         let record = records::next(from)?;
         if record.offset_delta != i64::from(index) {
-            let message = "offset deltas do not count up from 0";
+            let message = "offset deltas are not consecutive from 0";
             return Ok(Err(BatchError::Invalid(message)));
         }
         let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);

@@ -31,7 +31,7 @@ pub fn require(batch: &[u8]) -> Result<(), BatchError> {
         index += 1;
     });
     match read {
-        Err(_) => Err(BatchError::Invalid("records that can't be read")),
+        Err(_) => Err(BatchError::Invalid("the records cannot be decoded")),
         Ok(()) if errors.is_empty() => Ok(()),
         Ok(()) => Err(BatchError::WithoutKey(errors)),
     }

@@ -75,7 +75,7 @@ impl NewBatch {
     /// # Panics
     /// When it has no records.
     pub fn finish(self, timestamp_ms: i64) -> Bytes {
-        assert!(self.count > 0, "a batch has records");
+        assert!(self.count > 0, "a batch must have at least one record");
         let mut batch = self.bytes;
         let length = batch.len() - LENGTH_OVERHEAD;
         BATCH_LENGTH.put(&mut batch, length as i32);

@@ -11,20 +11,20 @@ use super::pack::Compression;
 use super::record_batch::{BatchError, COMPRESSION_MASK};
 use super::unpack::{self, TOO_MUCH};
 
-/// How to compress the records of one batch again.
+/// Settings for recompressing the records of one batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Recompression {
     /// The compression of the topic.
     pub to: Compression,
-    /// Size of the records when unpacked, as [`inspect`](super::inspect) has found it.
+    /// Decompressed size of the records, as measured by [`inspect`](super::inspect).
     pub unpacked_bytes: u64,
     /// `max.message.bytes` of the topic.
     pub batch_bytes_max: usize,
 }
 
 impl Recompression {
-    /// Returns `batch` with its records compressed again. All else in its header stays, but for length and CRC.
-    /// Beside the result, it takes only the memory of the compressor.
+    /// Returns `batch` with its records recompressed. In the header, only the compression type, the
+    /// length and the CRC change. Apart from the result, only the compressor allocates memory.
     pub fn of(&self, batch: &[u8]) -> Result<Bytes, BatchError> {
         let (header, records) = batch.split_at(HEADER_BYTES);
         let mut into = Bounded {
@@ -37,7 +37,7 @@ impl Recompression {
                 TOO_MUCH => BatchError::RecompressedTooLarge {
                     bytes_max: self.batch_bytes_max,
                 },
-                _ => BatchError::Corrupt("compressed records that can't be read"),
+                _ => BatchError::Corrupt("the compressed records cannot be decoded"),
             })?;
         let mut batch = into.bytes;
         let length = (batch.len() - LENGTH_OVERHEAD) as i32;

@@ -79,7 +79,10 @@ pub enum BatchError {
         bytes_max: usize,
     },
     /// Compressed as the topic asks for, it would be larger than its `max.message.bytes`.
-    #[error("the record batch exceeds max.message.bytes of {bytes_max} in the topic's compression")]
+    #[error(
+        "the record batch exceeds max.message.bytes of {bytes_max} after recompression to the \
+         topic's compression.type"
+    )]
     RecompressedTooLarge {
         /// `max.message.bytes` of the topic.
         bytes_max: usize,
@@ -92,14 +95,14 @@ pub enum BatchError {
         /// `max.decompressed.message.bytes` of the topic.
         bytes_max: u64,
     },
-    /// Compressed records that can't be unpacked, or are none.
-    #[error("invalid record batch: compressed records that can't be read")]
+    /// The compressed data cannot be decompressed, or does not contain valid records.
+    #[error("invalid record batch: the compressed records cannot be decoded")]
     Unreadable,
     /// Unknown compression type, or one that this version of Produce doesn't allow.
     #[error("unsupported compression type {0}")]
     UnsupportedCompression(i16),
     /// Producers may not set the timestamp type LogAppendTime.
-    #[error("the timestamp type LogAppendTime is the broker's to set")]
+    #[error("producers must not set the timestamp type to LogAppendTime")]
     TimestampType,
     /// Records with timestamps that the topic doesn't accept.
     #[error("One or more records have been rejected due to invalid timestamp")]
@@ -107,8 +110,8 @@ pub enum BatchError {
     /// Records without a key, in a topic that is compacted by key.
     #[error("One or more records have been rejected due to a missing key")]
     WithoutKey(Vec<RecordError>),
-    /// Unpacks to far more than its size.
-    #[error("the record batch unpacks to more than {bytes_max} bytes")]
+    /// The batch exceeds the decompression limit for its size.
+    #[error("the record batch decompresses to more than {bytes_max} bytes")]
     UnpacksToTooMuch {
         /// Limit for a batch of this size.
         bytes_max: u64,
@@ -176,7 +179,7 @@ impl BatchHeader {
         buffer.extend_from_slice(&head);
     }
 
-    /// Size of the whole batch; `None` when the length cannot be one.
+    /// Size of the whole batch; `None` if the length field is invalid.
     pub fn size(&self) -> Option<usize> {
         let size = usize::try_from(self.batch_length)
             .ok()?
@@ -219,10 +222,14 @@ pub fn validate(
     max_message_bytes: usize,
 ) -> Result<BatchHeader, BatchError> {
     if records.is_empty() {
-        return Err(BatchError::Invalid("a partition without a record batch"));
+        return Err(BatchError::Invalid(
+            "the request has no record batch for the partition",
+        ));
     }
     if records.len() <= PATCHED_BYTES {
-        return Err(BatchError::Invalid("shorter than a header"));
+        return Err(BatchError::Invalid(
+            "the data is shorter than a batch header",
+        ));
     }
     // The magic follows, at the same place in all formats.
     match MAGIC.of(records) {
@@ -230,10 +237,12 @@ pub fn validate(
         0 | 1 => return Err(BatchError::Invalid("magic 0 and 1 are not accepted")),
         _ => return Err(BatchError::Corrupt("unknown magic")),
     }
-    let header = BatchHeader::parse(records).ok_or(BatchError::Invalid("shorter than a header"))?;
-    let size = header
-        .size()
-        .ok_or(BatchError::Corrupt("a batch length below the header's"))?;
+    let header = BatchHeader::parse(records).ok_or(BatchError::Invalid(
+        "the data is shorter than a batch header",
+    ))?;
+    let size = header.size().ok_or(BatchError::Corrupt(
+        "the batch length is less than the header size",
+    ))?;
     if size > max_message_bytes {
         return Err(BatchError::TooLarge {
             bytes: size,
@@ -241,14 +250,16 @@ pub fn validate(
         });
     }
     if size > records.len() {
-        return Err(BatchError::Invalid("a batch length beyond the bytes sent"));
+        return Err(BatchError::Invalid(
+            "the batch length exceeds the bytes received",
+        ));
     }
     if size < records.len() {
         let next = BatchHeader::parse(&records[size..]).is_some_and(|next| next.magic == 2);
         return Err(if next {
             BatchError::Invalid("more than one record batch for a partition")
         } else {
-            BatchError::Corrupt("bytes after the record batch")
+            BatchError::Corrupt("trailing bytes after the record batch")
         });
     }
     if crc32c::crc32c(&records[CHECKED_FROM..]) != header.crc {
@@ -270,24 +281,24 @@ fn check_header(header: &BatchHeader, produce_version: i16) -> Result<(), BatchE
             Ok(())
         }
     };
-    invalid(header.base_offset != 0, "a base offset other than 0")?;
+    invalid(header.base_offset != 0, "the base offset must be 0")?;
     invalid(header.record_count <= 0, "no records")?;
     invalid(
         i64::from(header.last_offset_delta) != i64::from(header.record_count) - 1,
-        "the last offset delta does not fit the record count",
+        "the last offset delta does not match the record count",
     )?;
     invalid(header.is_control(), "clients may not write control batches")?;
     invalid(
         header.is_idempotent() && header.base_sequence < 0,
-        "a producer id without a sequence",
+        "the batch has a producer id but no sequence number",
     )?;
     invalid(
         header.is_idempotent() && header.producer_epoch < 0,
-        "a producer id without an epoch",
+        "the batch has a producer id but no producer epoch",
     )?;
     invalid(
         header.is_transactional() && !header.is_idempotent(),
-        "transactional without a producer id",
+        "the batch is transactional but has no producer id",
     )?;
     if header.is_log_append_time() {
         Err(BatchError::TimestampType)

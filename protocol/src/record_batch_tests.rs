@@ -263,7 +263,9 @@ fn offset_deltas_that_do_not_count_up_are_refused() {
     let bytes = resealed(&bytes, 23, &1i32.to_be_bytes());
     assert_eq!(
         judge(&bytes, 9, LARGE),
-        Err(BatchError::Invalid("offset deltas do not count up from 0"))
+        Err(BatchError::Invalid(
+            "offset deltas are not consecutive from 0"
+        ))
     );
 }
 

@@ -18,7 +18,7 @@ const FORMAT: u8 = 1;
 /// Texts by name.
 pub type Files = BTreeMap<String, String>;
 
-/// Content of the field that asks.
+/// Content of the tagged field in the request.
 pub fn question() -> Bytes {
     Bytes::from_static(&[FORMAT])
 }
@@ -27,7 +27,7 @@ pub fn question() -> Bytes {
 pub fn encode(files: &Files) -> Bytes {
     let mut bytes = vec![FORMAT];
     for text in files.iter().flat_map(|(name, text)| [name, text]) {
-        bytes.put_u32(u32::try_from(text.len()).expect("a report has a bound"));
+        bytes.put_u32(u32::try_from(text.len()).expect("report files are smaller than 4 GiB"));
         bytes.put_slice(text.as_bytes());
     }
     bytes.into()

@@ -10,9 +10,9 @@ use super::produce::ProduceResponse;
 
 const BYTES: usize = size_of::<i32>();
 
-/// Sets `throttle_time_ms` in the response to the request with `header`. `chunks` are the response without its length. Nothing
-/// changes if the response has no such field; ApiVersions and those about delegation tokens are not told either, which have it
-/// behind arrays.
+/// Sets `throttle_time_ms` in the response to the request with `header`. `chunks` are the response
+/// without its length. Responses without that field are unchanged. So are the ApiVersions and
+/// delegation token responses, in which the field follows variable-length data.
 pub fn set(header: &RequestHeader, chunks: &mut Vec<Bytes>, throttle_time_ms: i32) {
     let api = api(header);
     let mut body_at = BYTES;
@@ -22,7 +22,7 @@ pub fn set(header: &RequestHeader, chunks: &mut Vec<Bytes>, throttle_time_ms: i3
     if api.key == ApiKey::Produce {
         let body = Bytes::from(chunks.concat()).slice(body_at..);
         let response = ProduceResponse::decode(&body, header.api_version);
-        let mut response = response.expect("the broker has encoded it");
+        let mut response = response.expect("the broker can decode its own response");
         response.throttle_time_ms = throttle_time_ms;
         let mut writer = header::response(api, header);
         response.encode(&mut writer, header.api_version);

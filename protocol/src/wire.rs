@@ -17,13 +17,13 @@ use crate::limits::{REQUEST_ELEMENTS_MAX, WRITE_COPY_BYTES_MAX};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// A field, count or length exceeds the remaining bytes.
-    #[error("the message is shorter than its fields say")]
+    #[error("the message is truncated")]
     Truncated,
     /// A negative length, or null in a field that is not nullable.
     #[error("a length is negative or a required field is null")]
     Length,
     /// A variable-length integer of more than five bytes.
-    #[error("a variable-length integer does not end")]
+    #[error("a varint is too long")]
     VarInt,
     /// A string that is not UTF-8.
     #[error("a string is not valid UTF-8")]
@@ -32,7 +32,7 @@ pub enum Malformed {
     #[error("the message has more than {REQUEST_ELEMENTS_MAX} array elements")]
     TooManyElements,
     /// The guard lacks the schema of this API.
-    #[error("no table of the request's fields")]
+    #[error("the request's API has no schema")]
     NoSchema,
 }
 
@@ -436,7 +436,7 @@ impl Writer {
         match topic {
             TopicRef::Id(id) if by_id => self.buffer.put_slice(id.as_bytes()),
             TopicRef::Name(name) if !by_id => self.string(name),
-            other => panic!("{other:?} in a message that names topics otherwise"),
+            other => panic!("{other:?} does not match how this message version identifies topics"),
         }
     }
 

@@ -164,7 +164,7 @@ impl Sender {
             if let Some(partition) = overdue {
                 let seconds = config.delivery_timeout.as_secs_f64();
                 let reason = self.cluster.no_leader(&self.topic, partition as i32);
-                let reason = format!("gave up after {seconds} s: {reason}");
+                let reason = format!("delivery timed out after {seconds} s: {reason}");
                 self.fail(ClientError::Undelivered(reason));
             }
             for (leader, partition, order, open) in to_close {
@@ -234,7 +234,7 @@ impl Sender {
         // The queue's capacity is the number of requests in flight, so it is never full.
         if broker.requests.try_send(batches).is_err() {
             self.fail(ClientError::Undelivered(
-                "a broker's worker has ended".to_owned(),
+                "the task that sends requests to the broker has stopped".to_owned(),
             ));
         }
     }
@@ -304,7 +304,9 @@ impl Sender {
                 (Err(error), _) => Err(error.clone()),
                 (Ok(None), _) => Ok(-1),
                 (Ok(Some(_)), Some(outcome)) => outcome.clone(),
-                (Ok(Some(_)), None) => Err(ClientError::Undelivered("not answered".to_owned())),
+                (Ok(Some(_)), None) => Err(ClientError::Undelivered(
+                    "the Produce response has no result for the partition".to_owned(),
+                )),
             };
             let named = named.get(&(batch.partition as i32)).copied();
             self.settle_batch(batch, outcome, (asked, named.unwrap_or((-1, -1))));
