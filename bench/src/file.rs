@@ -12,12 +12,12 @@ pub enum ReadError {
     #[error("the file cannot be read: {0}")]
     Io(#[from] std::io::Error),
     /// The file is not JSON, or lacks fields.
-    #[error("this is not a file of the durability benchmark: {0}")]
+    #[error("not a durability benchmark file: {0}")]
     Json(#[from] serde_json::Error),
     /// The file was written in another format version.
     #[error(
-        "the file has format version {found}, this program reads {reads}: \
-         read it with the version of drave that wrote it"
+        "the file has format version {found}, but this binary reads version {reads}: use the \
+         version of drave that wrote the file"
     )]
     Version {
         /// Version in the file.

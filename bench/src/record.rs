@@ -47,7 +47,9 @@ pub fn decode(value: &[u8]) -> Result<RecordId, String> {
     ) else {
         return Err(format!("a value of {} bytes", value.len()));
     };
-    let (sequence, _) = rest.split_first_chunk::<8>().expect("long enough");
+    let (sequence, _) = rest
+        .split_first_chunk::<8>()
+        .expect("the value's length was checked above");
     let id = RecordId {
         producer: u32::from_be_bytes(*producer),
         sequence: u64::from_be_bytes(*sequence),

@@ -134,8 +134,8 @@ fn a_lost_record_is_found() {
     assert_only(
         &history,
         FindingKind::AcknowledgedAndLost,
-        "producer 0 sequence 1 was acknowledged in partition 0 at offset 1 at 15 µs and is not \
-         there: broker 1 has nothing there",
+        "producer 0 sequence 1 was acknowledged in partition 0 at offset 1 at 15 µs and is \
+         missing: broker 1 has nothing there",
     );
 }
 
@@ -145,8 +145,8 @@ fn a_lost_tail_is_found_although_another_record_took_its_offset() {
     assert_only(
         &history,
         FindingKind::AcknowledgedAndLost,
-        "producer 0 sequence 3 was acknowledged in partition 0 at offset 3 at 35 µs and is not \
-         there: broker 1 has producer 0 sequence 2 there",
+        "producer 0 sequence 3 was acknowledged in partition 0 at offset 3 at 35 µs and is \
+         missing: broker 1 has producer 0 sequence 2 there",
     );
 }
 
@@ -182,7 +182,7 @@ fn a_record_that_was_acknowledged_without_an_offset_may_be_anywhere_but_not_nowh
     assert_only(
         &history,
         FindingKind::AcknowledgedAndLost,
-        "producer 0 sequence 3 was acknowledged in partition 0 at 35 µs and is not there",
+        "producer 0 sequence 3 was acknowledged in partition 0 at 35 µs and is missing",
     );
 }
 
@@ -211,7 +211,7 @@ fn a_duplicate_is_found_once_however_often_it_is_there() {
     assert_only(
         &history(IDEMPOTENT, &TOLD, &twice),
         FindingKind::Duplicated,
-        "producer 0 sequence 1 is in partition 0 at offsets 1, 4, 7, as broker 1 has it",
+        "producer 0 sequence 1 is in partition 0 at offsets 1, 4, 7, according to broker 1",
     );
     assert_tolerated(&history(ALL, &TOLD, &twice), FindingKind::Duplicated);
 }
@@ -222,7 +222,7 @@ fn a_record_that_was_given_up_is_not_there_twice() {
     assert_only(
         &history,
         FindingKind::Duplicated,
-        "producer 0 sequence 2 is in partition 0 at offsets 2, 4, as broker 1 has it",
+        "producer 0 sequence 2 is in partition 0 at offsets 2, 4, according to broker 1",
     );
 }
 
@@ -233,8 +233,8 @@ fn another_order_is_found() {
     assert_only(
         &history(IDEMPOTENT, &told, &found),
         FindingKind::Reordered,
-        "producer 0 sequence 1 is in partition 0 at offset 2, after sequence 3 at offset 1, as \
-         broker 1 has it",
+        "producer 0 sequence 1 is in partition 0 at offset 2, after sequence 3 at offset 1, \
+         according to broker 1",
     );
     assert_tolerated(&history(ALL, &told, &found), FindingKind::Reordered);
 }
@@ -278,8 +278,8 @@ fn corrupted_bytes_are_found_and_the_record_under_them_is_not_lost_as_well() {
     assert_only(
         &history,
         FindingKind::Corrupted,
-        "partition 0 offset 1: broker 1 was given a value of 3 bytes, where producer 0 sequence \
-         1 was acknowledged",
+        "partition 0 offset 1: broker 1 received a value of 3 bytes, where producer 0 sequence 1 \
+         was acknowledged",
     );
 }
 
@@ -312,7 +312,7 @@ fn corrupted_bytes_are_told_in_their_order_and_blamed_on_no_record_that_is_there
     assert_eq!(verdict.violations[0].count, 2);
     let sample = |offset| {
         format!(
-            "partition 0 offset {offset}: broker 1 was given a value of 3 bytes, where no missing \
+            "partition 0 offset {offset}: broker 1 received a value of 3 bytes, where no missing \
              record was acknowledged"
         )
     };
@@ -330,8 +330,8 @@ fn a_dirty_read_is_found_once_however_many_consumers_saw_it() {
     assert_only(
         &history,
         FindingKind::DirtyRead,
-        "partition 0 offset 2: consumer 1 was given producer 0 sequence 2 at 52 µs; in the end \
-         broker 1 has nothing there",
+        "partition 0 offset 2: consumer 1 received producer 0 sequence 2 at 52 µs; in the final \
+         read, broker 1 has nothing there",
     );
 }
 
@@ -344,7 +344,7 @@ fn a_consumer_that_goes_backwards_is_found() {
     assert_only(
         &history,
         FindingKind::OffsetsBackwards,
-        "partition 0: consumer 1 was given offset 0 after 3",
+        "partition 0: consumer 1 received offset 0 after 3",
     );
 }
 
@@ -408,8 +408,8 @@ fn a_record_from_nowhere_is_found() {
     assert_only(
         &history(IDEMPOTENT, &TOLD, &found),
         FindingKind::FromNowhere,
-        "producer 0 sequence 77 is in partition 0 at offset 4 as broker 1 saw it, but was sent by \
-         nobody",
+        "producer 0 sequence 77 is in partition 0 at offset 4 according to broker 1, but was sent \
+         by no producer",
     );
     let mut elsewhere = history(IDEMPOTENT, &TOLD, &[(0, 0), (1, 1), (3, 3)]);
     elsewhere.partitions = 2;
@@ -421,8 +421,8 @@ fn a_record_from_nowhere_is_found() {
     assert_only(
         &elsewhere,
         FindingKind::FromNowhere,
-        "producer 0 sequence 1 is in partition 1 at offset 0 as broker 2 saw it, but was sent to \
-         partition 0",
+        "producer 0 sequence 1 is in partition 1 at offset 0 according to broker 2, but was sent \
+         to partition 0",
     );
 }
 

@@ -113,9 +113,9 @@ fn half_a_transaction_is_found_whose_commit_was_never_answered() {
     assert_only(
         &history(UNKNOWN, &[0, 2]),
         FindingKind::TornTransaction,
-        "transaction 7, whose commit was never answered: records that are there: 2, the first is \
-         producer 0 sequence 0 in partition 0; that are not: 2, the first is producer 0 sequence \
-         1 in partition 1",
+        "transaction 7, whose commit result is unknown: records present: 2 (first: producer 0 \
+         sequence 0 in partition 0); records missing: 2 (first: producer 0 sequence 1 in \
+         partition 1)",
     );
 }
 
@@ -132,8 +132,8 @@ fn a_record_of_an_aborted_transaction_is_never_to_be_read() {
     assert_only(
         &history(Ending::Aborted, &[2]),
         FindingKind::AbortedRead,
-        "partition 0: broker 1 was given producer 0 sequence 2 in the end, of transaction 7, \
-         which was never committed",
+        "partition 0: broker 1 received producer 0 sequence 2 in the final read, from transaction \
+         7, which was never committed",
     );
     // It is right that the record is missing from the log: it should never have been read.
     let mut live = history(Ending::Aborted, &[]);
@@ -142,7 +142,7 @@ fn a_record_of_an_aborted_transaction_is_never_to_be_read() {
     assert_only(
         &live,
         FindingKind::AbortedRead,
-        "partition 1: consumer 1 was given producer 0 sequence 1 at 500 µs, of transaction 7, \
+        "partition 1: consumer 1 received producer 0 sequence 1 at 500 µs, from transaction 7, \
          which was never committed",
     );
     // Nor is it a partial transaction, although some of its records exist.
@@ -162,8 +162,8 @@ fn a_record_that_is_read_before_its_commit_is_asked_for_is_found() {
         assert_only(
             &history,
             FindingKind::IntermediateRead,
-            "partition 0: consumer 1 was given producer 0 sequence 2 at 39 µs, of transaction 7, \
-             whose commit was first asked for at 40 µs",
+            "partition 0: consumer 1 received producer 0 sequence 2 at 39 µs, from transaction 7, \
+             whose commit was first requested at 40 µs",
         );
     }
 }
@@ -239,6 +239,7 @@ fn transactions_that_contradict_the_records_are_a_broken_history() {
     assert_only(
         &without,
         FindingKind::BrokenHistory,
-        "producer 0 sequence 3 is in transaction 7, which was to be committed without it",
+        "producer 0 sequence 3 is in transaction 7, which was not aborted, although the record \
+         failed",
     );
 }

@@ -100,8 +100,9 @@ fn a_fetch_of_what_was_overwritten_is_found() {
     );
     assert_violated(
         &history,
-        "offset of group g in partition 3: client 1 fetch: 1 (0.004 to 0.005 s) can't be, it was 2 then; \
-         before: client 0 commit 1: done (0.000 to 0.001 s), client 0 commit 2: done (0.002 to 0.003 s)",
+        "offset of group g in partition 3: client 1 fetch: 1 (0.004 to 0.005 s) is not \
+         linearizable; state at that point: 2; before: client 0 commit 1: done (0.000 to 0.001 \
+         s), client 0 commit 2: done (0.002 to 0.003 s)",
     );
 }
 
@@ -117,8 +118,8 @@ fn a_lost_commit_is_found() {
     );
     assert_violated(
         &history,
-        "offset of group g in partition 3: client 2 fetch: nothing (0.004 to 0.005 s) can't be, it was 1 then; \
-         before: client 0 commit 1: done (0.000 to 0.001 s)",
+        "offset of group g in partition 3: client 2 fetch: nothing (0.004 to 0.005 s) is not \
+         linearizable; state at that point: 1; before: client 0 commit 1: done (0.000 to 0.001 s)",
     );
 }
 
@@ -140,9 +141,9 @@ fn two_fetches_that_disagree_on_the_order_of_commits_are_found() {
     assert_clean(&told(2, 2));
     assert_violated(
         &told(2, 1),
-        "offset of group g in partition 3: client 2 fetch: 1 (0.011 to 0.012 s) can't be, it was 2 then; \
-         before: client 2 fetch: 1 (0.001 to 0.002 s), client 1 commit 2: done (0.000 to 0.010 s), \
-         client 2 fetch: 2 (0.003 to 0.004 s)",
+        "offset of group g in partition 3: client 2 fetch: 1 (0.011 to 0.012 s) is not \
+         linearizable; state at that point: 2; before: client 2 fetch: 1 (0.001 to 0.002 s), \
+         client 1 commit 2: done (0.000 to 0.010 s), client 2 fetch: 2 (0.003 to 0.004 s)",
     );
 }
 
@@ -202,7 +203,8 @@ fn an_offset_that_nobody_committed_or_whose_commit_was_refused_is_found() {
     );
     assert_violated(
         &history,
-        "offset of group g in partition 3: client 1 fetch: 1 (0.002 to 0.003 s) can't be, it was nothing then",
+        "offset of group g in partition 3: client 1 fetch: 1 (0.002 to 0.003 s) is not \
+         linearizable; state at that point: nothing",
     );
     let history = about(
         &offset(),
@@ -238,8 +240,8 @@ fn of_two_creates_one_succeeds() {
     assert_clean(&told(lost()));
     assert_violated(
         &told(Answer::Done),
-        "topic t: client 1 create: done (0.001 to 0.004 s) can't be, it was there then; \
-         before: client 0 create: done (0.000 to 0.005 s)",
+        "topic t: client 1 create: done (0.001 to 0.004 s) is not linearizable; state at that \
+         point: present; before: client 0 create: done (0.000 to 0.005 s)",
     );
 }
 
@@ -258,8 +260,9 @@ fn a_deleted_topic_that_comes_back_is_found() {
     assert_clean(&told(Answer::Done));
     assert_violated(
         &told(Answer::AlreadyExists),
-        "topic t: client 1 create: already exists (0.004 to 0.005 s) can't be, it was not there then; \
-         before: client 0 create: done (0.000 to 0.001 s), client 0 delete: done (0.002 to 0.003 s)",
+        "topic t: client 1 create: already exists (0.004 to 0.005 s) is not linearizable; state \
+         at that point: absent; before: client 0 create: done (0.000 to 0.001 s), client 0 \
+         delete: done (0.002 to 0.003 s)",
     );
 }
 
@@ -274,8 +277,8 @@ fn a_delete_that_does_not_find_what_is_there_is_found() {
     );
     assert_violated(
         &history,
-        "topic t: client 1 delete: unknown topic (0.002 to 0.003 s) can't be, it was there then; \
-         before: client 0 create: done (0.000 to 0.001 s)",
+        "topic t: client 1 delete: unknown topic (0.002 to 0.003 s) is not linearizable; state at \
+         that point: present; before: client 0 create: done (0.000 to 0.001 s)",
     );
 }
 
@@ -368,8 +371,9 @@ fn objects_do_not_explain_each_other() {
     history.operations.extend(other.operations);
     assert_violated(
         &history,
-        "topic b: client 0 delete: done (0.006 to 0.007 s) can't be, it was not there then; \
-         before: client 0 create: done (0.002 to 0.003 s), client 0 delete: done (0.004 to 0.005 s)",
+        "topic b: client 0 delete: done (0.006 to 0.007 s) is not linearizable; state at that \
+         point: absent; before: client 0 create: done (0.002 to 0.003 s), client 0 delete: done \
+         (0.004 to 0.005 s)",
     );
 }
 

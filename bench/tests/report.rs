@@ -127,7 +127,7 @@ fn the_page_says_everything() {
             let verdict = &scenario.verdict;
             if verdict.counts.operations > 0 {
                 operations += 1;
-                let words = format!("{} calls about topics", verdict.counts.operations);
+                let words = format!("{} operations on topics", verdict.counts.operations);
                 assert!(all.contains(&words), "{words}");
             }
             for finding in verdict.violations.iter().chain(&verdict.tolerated) {
@@ -160,7 +160,7 @@ fn the_page_counts_transactions_where_there_are_some() {
     counts.transactions_committed = 1_200;
     counts.transactions_aborted = 300;
     counts.transactions_unknown = 2;
-    let words = "1,502 transactions: 1,200 committed, 300 aborted, 2 without an answer.";
+    let words = "1,502 transactions: 1,200 committed, 300 aborted, 2 with an unknown result.";
     assert!(said(&report).contains(words));
 }
 
@@ -208,11 +208,11 @@ fn the_overview_has_a_row_a_scenario_and_says_how_each_ended() {
     );
     assert_eq!(
         row("clock jump")[4],
-        "– skipped: the JVM cannot be given a clock of its own here"
+        "– skipped: the JVM's clock cannot be shifted on this machine"
     );
     assert_eq!(
         row("every link cut")[1],
-        "? unproven: nothing was acknowledged"
+        "? inconclusive: no records were acknowledged"
     );
     assert_eq!(row("wiped disk")[4], "– not run");
 

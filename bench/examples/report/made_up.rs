@@ -93,7 +93,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
     let mut plans = vec![
         plan(
             "kill -9 of leaders",
-            "A broker that leads partitions is killed and started again 4 s later, then another one.",
+            "A partition leader is killed and restarted 4 s later. Then another broker is killed.",
             vec![
                 kill("kill -9 of broker 1", 6_000_000, 1),
                 kill("kill -9 of broker 2", 18_000_000, 2),
@@ -101,7 +101,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
         ),
         plan(
             "power cut of all brokers",
-            "All brokers lose power at once, and with it everything that was not flushed. They start again 2 s later.",
+            "All brokers lose power at once, and lose all unsynced writes. They restart 2 s later.",
             vec![Blow {
                 name: "power cut of brokers 0, 1 and 2",
                 at_us: 10_000_000,
@@ -113,7 +113,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
         ),
         plan(
             "graceful rolling restart",
-            "Every broker is told to stop and started again, one after the other.",
+            "Each broker in turn is stopped gracefully and restarted.",
             (0..BROKERS)
                 .map(|broker| Blow {
                     name: [
@@ -139,7 +139,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
         ),
     ];
     plans.push(Plan {
-        notes: vec!["Delay is made by a switch in user space: this kernel has no netem."],
+        notes: vec!["A user-space switch adds the delay, because this kernel has no netem."],
         latency_us: latency_us * 20,
         ..plan(
             "packets delayed by 20 ms",
@@ -152,7 +152,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
         )
     });
     plans.push(Plan {
-        skipped: (unsynced > 0).then_some("the JVM cannot be given a clock of its own here"),
+        skipped: (unsynced > 0).then_some("the JVM's clock cannot be shifted on this machine"),
         ..plan(
             "clock jump",
             "The clock of one broker jumps an hour ahead.",
@@ -165,7 +165,7 @@ fn plans(latency_us: u64, outage_us: u64, unsynced: usize) -> Vec<Plan> {
         )
     });
     plans.push(Plan {
-        notes: vec!["All links stay cut to the end: no promise can be made, and none be broken."],
+        notes: vec!["All links stay cut until the end, so no guarantee can be tested."],
         latency_us: 0,
         ..plan(
             "every link cut",

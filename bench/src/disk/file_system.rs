@@ -97,7 +97,7 @@ impl FileSystem {
     pub(super) fn cut(&self, chance: &mut StdRng) -> io::Result<Loss> {
         let mut on = self.on.write();
         if !*on {
-            return Err(io::Error::other("the power of the disk is off already"));
+            return Err(io::Error::other("the disk is already powered off"));
         }
         *on = false;
         let mut tree = self.tree.lock();

@@ -111,7 +111,7 @@ fn creation(request: &Request, mode: u32) -> Creation {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "files have the wall clock's time"
+    reason = "file timestamps use the wall clock"
 )]
 fn time(time: TimeOrNow) -> SystemTime {
     match time {
@@ -123,7 +123,7 @@ fn time(time: TimeOrNow) -> SystemTime {
 impl Filesystem for FuseHandler {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS | InitFlags::FUSE_ASYNC_DIO;
-        let refused = |_| io::Error::other("FUSE refused its settings");
+        let refused = |_| io::Error::other("the kernel rejected the FUSE settings");
         let offered = config.capabilities() & wanted;
         config.add_capabilities(offered).map_err(|_| refused(0))?;
         config.set_max_write(WRITE_BYTES_MAX).map_err(refused)?;

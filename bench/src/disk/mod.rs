@@ -106,7 +106,7 @@ pub struct Options {
     pub names: NamesPolicy,
 }
 
-/// What a disk takes in a second.
+/// Throughput and IOPS limits of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     /// Bytes of files.

@@ -64,7 +64,7 @@ impl Disk {
         if at.starts_with(&backing) || backing.starts_with(&at) {
             return Err(invalid_input(
                 &at,
-                "and the backing folder must not contain each other",
+                "and the backing directory must not contain each other",
             ));
         }
         if at.read_dir()?.next().is_some() {
@@ -114,7 +114,7 @@ impl Disk {
     pub fn power_on(&self) -> io::Result<()> {
         let mut running = self.running.lock();
         if running.file_system.is_on() {
-            return Err(io::Error::other("the power of the disk is on already"));
+            return Err(io::Error::other("the disk is already powered on"));
         }
         if let Some(session) = running.session.take() {
             // Removing the old mount drops the kernel's caches.
@@ -158,7 +158,8 @@ impl Disk {
         *self.control.sync_delay.lock() = delay;
     }
 
-    /// Has the disk take no more than this in a second, so that syncs wait for what was written before. `None`: as much as it can.
+    /// Limits the disk's throughput and IOPS, so that syncs wait for earlier writes. `None` removes
+    /// the limits.
     pub fn set_rate(&self, rate: Option<Rate>) {
         self.control.device.lock().rate = rate;
     }
@@ -266,6 +267,6 @@ fn join_threads(session: BackgroundSession) {
     if !session.guard.is_finished() {
         warn!("a disk is still in use after it was unmounted");
     } else if let Err(error) = session.join() {
-        warn!(%error, "a disk ended with an error");
+        warn!(%error, "the FUSE session of a disk failed");
     }
 }

@@ -70,13 +70,13 @@ impl Space {
         usage.used = usage
             .used
             .checked_sub(pages)
-            .expect("pages are given back once");
+            .expect("pages are released only once");
     }
 
     /// Frees the pages of a hole that is not durable yet. Returns [`Space::commits`].
     pub(super) fn free_uncommitted(&self, pages: u64) -> u64 {
         let mut usage = self.usage.lock();
-        usage.used = (usage.used.checked_sub(pages)).expect("pages are given back once");
+        usage.used = (usage.used.checked_sub(pages)).expect("pages are released only once");
         usage.uncommitted += pages;
         usage.commits
     }

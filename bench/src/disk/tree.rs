@@ -365,7 +365,10 @@ impl Tree {
             return Ok(());
         }
         let waiting = self.hidden_path(id);
-        let node = self.nodes.remove(&id).expect("it was just found");
+        let node = self
+            .nodes
+            .remove(&id)
+            .expect("the node was looked up above");
         match node.kind {
             NodeKind::Folder(folder) => {
                 fs::remove_dir(waiting)?;

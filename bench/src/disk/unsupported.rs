@@ -39,7 +39,7 @@ impl Disk {
         match self.0 {}
     }
 
-    /// Has the disk take no more than this in a second.
+    /// Limits the disk's throughput and IOPS.
     pub fn set_rate(&self, _rate: Option<Rate>) {
         match self.0 {}
     }

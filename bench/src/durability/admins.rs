@@ -131,7 +131,7 @@ pub(super) async fn remove(cluster: &Cluster, topic: &str) -> Result<(), ClientE
         let answer = cluster.call(&request).await?;
         for gone in answer.responses {
             if !is_unknown(gone.error_code) {
-                check(gone.error_code, || "a topic's deletion".to_owned(), None)?;
+                check(gone.error_code, || "topic deletion".to_owned(), None)?;
             }
         }
         Ok(())

@@ -114,7 +114,7 @@ impl Brokers {
             let prepare = |config| scope.spawn(move || implementation.prepare(config, all));
             let prepared: Vec<_> = all.iter().map(prepare).collect();
             let mut outcomes = prepared.into_iter().map(|thread| thread.join());
-            outcomes.try_for_each(|outcome| outcome.expect("it does not panic"))
+            outcomes.try_for_each(|outcome| outcome.expect("preparing a broker does not panic"))
         })?;
         for id in brokers.ids() {
             brokers.start_process(id)?;
@@ -197,7 +197,7 @@ impl Brokers {
             .create(true)
             .append(true)
             .open(config.folder.join("log"))
-            .context("the broker's log")?;
+            .context("cannot open the broker's log file")?;
         // `ip netns exec` replaces itself with the broker, so the process id stays the same.
         let mut line: Vec<std::ffi::OsString> = Vec::new();
         if let Some(network) = &self.network {
@@ -206,7 +206,7 @@ impl Brokers {
         }
         line.extend(arguments);
         let mut words = line.into_iter();
-        let program = words.next().context("an empty command")?;
+        let program = words.next().context("the broker's command line is empty")?;
         let mut command = Command::new(program);
         if self.clocks {
             command.envs(wall_clock::environment(&clock_file(config))?);
@@ -219,7 +219,7 @@ impl Brokers {
             // A Ctrl-C in the terminal must not reach the brokers: this process ends them.
             .process_group(0)
             .spawn()
-            .with_context(|| format!("broker {id} can't be started"))?;
+            .with_context(|| format!("cannot start broker {id}"))?;
         self.children[id as usize - 1] = Some(child);
         Ok(())
     }
@@ -260,7 +260,7 @@ impl Brokers {
     pub(super) fn signal(&self, id: u32, signal: Signal) -> anyhow::Result<()> {
         let child = self.children[id as usize - 1].as_ref();
         let pid = child.and_then(|child| Pid::from_raw(child.id() as i32));
-        let pid = pid.with_context(|| format!("broker {id} does not run"))?;
+        let pid = pid.with_context(|| format!("broker {id} is not running"))?;
         kill_process(pid, signal).with_context(|| format!("broker {id}"))
     }
 
@@ -292,7 +292,7 @@ impl Brokers {
             let why = String::from_utf8_lossy(&done.stderr).into_owned();
             ensure!(
                 done.status.success(),
-                "drave recover {way} of broker {id}: {why}"
+                "`drave recover {way}` failed on broker {id}: {why}"
             );
             anyhow::Ok(done.stdout)
         };
@@ -324,11 +324,12 @@ impl Brokers {
                     break;
                 }
                 if let Some(why) = self.exit_reason(id) {
-                    bail!("broker {id} ended by itself, {why}");
+                    bail!("broker {id} exited unexpectedly, {why}");
                 }
                 ensure!(
                     Instant::now() < deadline,
-                    "broker {id} does not know all {count} brokers after {seconds} s"
+                    "the metadata of broker {id} does not list all {count} brokers after \
+                     {seconds} s"
                 );
                 sleep(Duration::from_millis(50)).await;
             }
@@ -412,5 +413,5 @@ fn free_ports(port: &mut impl FnMut() -> anyhow::Result<u16>) -> anyhow::Result<
             return Ok([client, peer, http]);
         }
     }
-    bail!("no {PORTS} free ports for a broker")
+    bail!("cannot find {PORTS} free ports for a broker")
 }

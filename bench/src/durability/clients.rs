@@ -79,7 +79,7 @@ impl Load {
             load.all_producers() > 0,
             "the load has only transactional producers, but the target does not support transactions"
         );
-        let note = "no transactions were written: the target does not have them";
+        let note = "no transactions were written: the target does not support transactions";
         Ok((load, Some(note.to_owned())))
     }
 
@@ -97,7 +97,8 @@ impl Load {
         }
     }
 
-    /// The same load without transactions and groups, of which nobody can say what a restored cluster should have.
+    /// The same load without transactions and groups, whose expected state after a restore is
+    /// undefined.
     pub fn without_groups(&self) -> Load {
         Load {
             producers: self.producers + self.transactional_producers,
@@ -257,7 +258,7 @@ impl Clients {
         self.stop_producers.send_replace(true);
         history.stopped_us = clock.now_us();
         while let Some(ended) = self.producers.join_next().await {
-            let produced = ended.context("a producer")?;
+            let produced = ended.context("a producer task failed")?;
             history.producers.extend(produced.kinds);
             history.writes.extend(produced.writes);
             history.transactions.extend(produced.transactions);
@@ -280,7 +281,7 @@ impl Clients {
             }
         }
         while let Some(ended) = self.callers.join_next().await {
-            let operations = ended.context("a client")?;
+            let operations = ended.context("an admin or offset commit task failed")?;
             history.operations.extend(operations);
         }
         history
@@ -304,13 +305,17 @@ impl Clients {
         group.wait_settled(&self.counters, clock).await;
         self.stop_consumers.send_replace(true);
         while let Some(ended) = self.consumers.join_next().await {
-            history.live.extend(ended.context("a consumer")?);
+            history
+                .live
+                .extend(ended.context("a consumer task failed")?);
         }
         if group.members == 0 {
             return Ok(());
         }
         while let Some(ended) = self.sharers.join_next().await {
-            history.shares.append(ended.context("a sharer")?);
+            history
+                .shares
+                .append(ended.context("a share consumer task failed")?);
         }
         history.shares.sort();
         history.shares.deliveries_max = group.deliveries_max;

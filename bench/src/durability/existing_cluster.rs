@@ -116,7 +116,7 @@ impl ExistingCluster {
         }
         clients.stop(clock, &mut history, &mut notes).await?;
         history.shares.had_time = true;
-        progress.fault("reading everything back");
+        progress.fault("reading all records back");
         history.finals =
             consumers::read_back(&admin, topic, "the cluster", None, &expected_ends(&history))
                 .await;
@@ -144,10 +144,10 @@ impl ExistingCluster {
             .stdout(Stdio::null())
             .kill_on_drop(true)
             .spawn()
-            .context("sh can't be run")?;
+            .context("cannot run sh")?;
         let ended = timeout(COMMAND_TIMEOUT, process.wait()).await;
-        let status = ended.with_context(|| format!("`{command}` does not end"))??;
-        ensure!(status.success(), "`{command}` ended with {status}");
+        let status = ended.with_context(|| format!("`{command}` timed out"))??;
+        ensure!(status.success(), "`{command}` failed with {status}");
         Ok(())
     }
 }

@@ -130,10 +130,10 @@ impl Implementation {
             .arg("-c")
             .arg(&properties)
             .output()
-            .context("java can't be run")?;
+            .context("cannot run java")?;
         ensure!(
             formatted.status.success(),
-            "Kafka's storage can't be formatted: {}",
+            "cannot format Kafka's storage: {}",
             String::from_utf8_lossy(&formatted.stderr).trim()
         );
         Ok(())
@@ -148,7 +148,7 @@ impl Implementation {
         match self {
             Implementation::Drave { program } => {
                 let program = program.clone().map_or_else(std::env::current_exe, Ok);
-                let program = program.context("this program's own path")?;
+                let program = program.context("cannot find the path of the drave binary")?;
                 let peers: Vec<String> = all
                     .iter()
                     .map(|config| format!("{}@{}", config.id, config.peer))
@@ -268,6 +268,6 @@ fn kafka_settings(fsync: bool) -> String {
 /// Address of the Kafka controller: one port above the peer listener.
 fn controller(peer: &str) -> String {
     let (host, port) = peer.rsplit_once(':').expect("HOST:PORT");
-    let port: u16 = port.parse().expect("a port");
+    let port: u16 = port.parse().expect("the peer address has a valid port");
     format!("{host}:{}", port + 1)
 }

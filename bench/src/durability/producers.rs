@@ -289,7 +289,7 @@ impl Pace {
 pub(super) async fn flush(producer: &Producer) -> Result<(), String> {
     match timeout(FLUSH_TIMEOUT, producer.flush()).await {
         Ok(flushed) => flushed.map_err(|error| error.to_string()),
-        Err(_) => Err("no answer until the end".to_owned()),
+        Err(_) => Err("timed out waiting for the producer to flush".to_owned()),
     }
 }
 

@@ -31,7 +31,7 @@ impl Progress {
     pub fn new(scenarios: usize) -> Progress {
         let bar = ProgressBar::new(scenarios as u64);
         let style = ProgressStyle::with_template("{bar:20} {pos}/{len} {elapsed} {wide_msg}");
-        bar.set_style(style.expect("a template that is written above"));
+        bar.set_style(style.expect("the progress template is valid"));
         Progress {
             bar,
             now: Arc::default(),

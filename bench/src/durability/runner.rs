@@ -156,12 +156,12 @@ impl Runner {
         if let Err(error) = clients.stop(clock, &mut history, &mut testbed.notes).await {
             // The records of the failed client are lost, so the history can't be judged.
             return Ok(ScenarioOutcome {
-                broken_off: Some(format!("a client of the load ended: {error:#}")),
+                broken_off: Some(format!("a load client failed: {error:#}")),
                 ..ScenarioOutcome::default()
             });
         }
         history.shares.had_time = completed.is_ok();
-        progress.fault("reading everything back");
+        progress.fault("reading all records back");
         let read = match completed {
             Ok(()) => {
                 self.read_replicas(&mut testbed, &mut history, &cluster)
@@ -230,7 +230,7 @@ impl Runner {
             pids: Vec::new(),
         };
         let warmed = load::produce(cluster, &load, |_| {}).await;
-        warmed.map(|_| ()).context("before anything was measured")
+        warmed.map(|_| ()).context("the warm-up failed")
     }
 
     /// Reads every replica: from each of its brokers directly if followers serve consumers, else with each
@@ -273,7 +273,10 @@ impl Runner {
                     history.finals.extend(finals);
                     break;
                 }
-                ensure!(damages_max > 0, "brokers find more damage than was done");
+                ensure!(
+                    damages_max > 0,
+                    "brokers detected more corruptions than were injected"
+                );
                 damages_max -= 1;
             }
         }

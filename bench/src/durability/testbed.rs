@@ -148,7 +148,7 @@ impl Testbed<'_> {
         others
             .choose(&mut self.rng)
             .copied()
-            .context("there are other brokers")
+            .context("the cluster has no other broker")
     }
 
     /// All brokers in random order.
@@ -172,7 +172,8 @@ impl Testbed<'_> {
     /// Flips one bit in each of up to three files of a stopped broker.
     pub(super) fn flip_bits(&mut self, id: u32) -> anyhow::Result<()> {
         let mut files = Vec::new();
-        list(self.brokers.data_dir(id), &mut files).context("the broker's data")?;
+        list(self.brokers.data_dir(id), &mut files)
+            .context("cannot list the broker's data files")?;
         files.sort();
         files.shuffle(&mut self.rng);
         for path in files.iter().take(3) {
@@ -199,7 +200,7 @@ impl Testbed<'_> {
             let may_be_damaged = self.flipped.iter().any(|bit| bit.broker == id);
             if may_be_damaged && let Some(why) = self.brokers.exit_reason(id) {
                 self.notes.push(format!(
-                    "broker {id} found damage while another one was away, {why}"
+                    "broker {id} detected corruption while another broker was down, {why}"
                 ));
                 self.brokers.start_process(id)?;
                 has_damage = true;

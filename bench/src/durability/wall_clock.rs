@@ -26,7 +26,7 @@ pub(super) fn library() -> anyhow::Result<PathBuf> {
         .chain(of_machines)
         .map(|folder| folder.join(LIBRARY))
         .find(|file| file.exists())
-        .with_context(|| format!("{LIBRARY} is missing (Debian has it in libfaketime)"))
+        .with_context(|| format!("{LIBRARY} is missing: install it (Debian package libfaketime)"))
 }
 
 /// Environment variables of a process whose clock is set by `file`.

@@ -43,7 +43,9 @@ impl Key {
             1
         };
         let mut records = self.records();
-        records.nth(nth as usize).expect("one of its records")
+        records
+            .nth(nth as usize)
+            .expect("the index is within the key's records")
     }
 
     /// Index of the partition to which the key belongs.

@@ -116,7 +116,8 @@ impl Case<'_> {
                 if self.has_missed(live, write, offset, compaction) {
                     self.findings.violation(FindingKind::DeletionMissed, || {
                         format!(
-                            "partition {} offset {offset}: consumer {} was not given {}, which deletes its key",
+                            "partition {} offset {offset}: consumer {} did not receive the \
+                             tombstone {}",
                             write.partition,
                             live.consumer,
                             describe_record(write.id),

@@ -14,7 +14,7 @@ pub(super) trait State {
 
 impl State for bool {
     fn describe(&self) -> String {
-        let word = if *self { "there" } else { "not there" };
+        let word = if *self { "present" } else { "absent" };
         word.to_owned()
     }
 }
@@ -53,7 +53,7 @@ pub(super) fn operation(operation: &Operation) -> String {
         Answer::Offset(None) => "nothing".to_owned(),
         Answer::Offset(Some(offset)) => offset.to_string(),
         Answer::Refused(why) => format!("refused: {why}"),
-        Answer::Unknown(_) => "no answer".to_owned(),
+        Answer::Unknown(_) => "no response".to_owned(),
     };
     format!(
         "client {} {asked}: {result} ({:.3} to {:.3} s)",
@@ -71,11 +71,11 @@ pub(super) fn stuck<T: State, S>(
 ) -> String {
     let (blocked, _) = &calls[stuck.blocked];
     let mut text = format!(
-        "{}: {} can't be",
+        "{}: {} is not linearizable",
         self::object(object),
         self::operation(blocked)
     );
-    text += &format!(", it was {} then", stuck.state.describe());
+    text += &format!("; state at that point: {}", stuck.state.describe());
     let skipped = stuck.order.len().saturating_sub(NEIGHBOURS_MAX);
     let before: Vec<String> = stuck.order[skipped..]
         .iter()
@@ -95,7 +95,7 @@ pub(super) fn stuck<T: State, S>(
     let beside = beside.map(|(_, (operation, _))| self::operation(operation));
     let beside: Vec<String> = beside.take(NEIGHBOURS_MAX).collect();
     if !beside.is_empty() {
-        text += &format!("; at the same time: {}", beside.join(", "));
+        text += &format!("; concurrent: {}", beside.join(", "));
     }
     text
 }
@@ -110,7 +110,7 @@ pub(super) fn stale<T: State, S>(
     let mut before = stuck.order.iter().map(|number| calls[*number].0).rev();
     let last = before.find(|it| !std::ptr::eq(*it, read));
     let after = last.map_or_else(
-        || "before anything was done".to_owned(),
+        || "before any other operation".to_owned(),
         |last| format!("after {}", self::operation(last)),
     );
     format!(

@@ -15,7 +15,7 @@ impl<'a> Case<'a> {
             let (from, partition) = (final_read.from.as_str(), final_read.partition);
             let Some(logs) = self.logs.get_mut(partition as usize) else {
                 self.findings.violation(FindingKind::BrokenHistory, || {
-                    format!("{from} was read for partition {partition}")
+                    format!("the final read of {from} has the unknown partition {partition}")
                 });
                 continue;
             };
@@ -81,14 +81,16 @@ impl<'a> Case<'a> {
                 Some((sequence, offset)) if write.id.sequence < sequence => {
                     if !state.reordered {
                         state.reordered = true;
-                        self.findings.add(FindingKind::Reordered, kind.idempotent, || {
-                            format!(
-                                "{} is in partition {partition} at offset {}, after sequence {sequence} at offset {offset}, as {} has it",
-                                describe_record(write.id),
-                                seen.offset,
-                                log.from,
-                            )
-                        });
+                        self.findings
+                            .add(FindingKind::Reordered, kind.idempotent, || {
+                                format!(
+                                    "{} is in partition {partition} at offset {}, after sequence \
+                                     {sequence} at offset {offset}, according to {}",
+                                    describe_record(write.id),
+                                    seen.offset,
+                                    log.from,
+                                )
+                            });
                     }
                 }
                 _ => latest[slot] = Some((write.id.sequence, seen.offset)),
@@ -140,7 +142,7 @@ fn describe_duplicate(id: RecordId, partition: u32, log: &Log<'_>) -> String {
     let same = log.seen.iter().filter(|it| it.record == Ok(id));
     let offsets: Vec<_> = same.take(4).map(|it| it.offset.to_string()).collect();
     format!(
-        "{} is in partition {partition} at offsets {}, as {} has it",
+        "{} is in partition {partition} at offsets {}, according to {}",
         describe_record(id),
         offsets.join(", "),
         log.from,

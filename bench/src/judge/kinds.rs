@@ -196,54 +196,60 @@ impl FindingKind {
                 "G1a: a consumer read a record of a transaction that was never committed."
             }
             Self::IntermediateRead => {
-                "G1b: a consumer read a record of a transaction before its commit was asked for, while more could follow."
+                "G1b: a consumer read a record of an open transaction, before its commit was \
+                 requested."
             }
             Self::CircularRead => {
-                "G1c: transactions read each other's records in a circle, so that none can have come first."
+                "G1c: transactions read each other's records in a cycle, so they have no serial \
+                 order."
             }
             Self::TornTransaction => {
-                "Some effects of a transaction are there, records or committed offsets, and others are missing."
+                "Only some of a transaction's records and offset commits took effect."
             }
             Self::ZombieAccepted => {
-                "The cluster accepted a record or a commit of a producer that had been replaced."
+                "The cluster accepted a record or a commit from a producer that should have been \
+                 fenced."
             }
             Self::OffsetsBackwards => {
                 "A consumer read an offset that is not higher than the previous one."
             }
             Self::RecordsSkipped => "A consumer skipped an offset at which the log has a record.",
-            Self::PollSkip => {
-                "A member of a group polled on behind a record that the group had not processed."
-            }
+            Self::PollSkip => "A group member skipped a record that the group had not processed.",
             Self::NonMonotonicPoll => {
-                "A member of a group polled records again that the group had processed and committed."
+                "A group member polled records that the group had already processed and committed."
             }
             Self::SkipAfterAbort => {
-                "A group continued behind the records of an aborted transaction, as if its offsets had been committed."
+                "A group skipped the input of an aborted transaction, as if its offsets had been \
+                 committed."
             }
             Self::OffsetAfterRevocation => {
-                "A member committed offsets after the group had moved on to a later generation."
+                "A member of an earlier group generation committed offsets."
             }
             Self::TwoOwners => {
-                "Two members of a group had the same partition in the same generation."
+                "Two members of a group owned the same partition in the same generation."
             }
             Self::ProcessedTwice => {
-                "The log has several records that were derived from the same one in different transactions."
+                "Different transactions derived output records from the same input record."
             }
             Self::NeverProcessed => {
-                "A group's committed offset is behind a record from which nothing was derived."
+                "A group committed an offset past an input record that has no output record."
             }
             Self::TwoHolders => {
-                "A member of a share group was given a record while it was locked for another one."
+                "A record was delivered to a share consumer while another member held its \
+                 acquisition lock."
             }
             Self::DeliveredAfterAcceptance => {
-                "A share group was given a record again after a member had accepted or rejected it, and had been told so."
+                "A record was redelivered to a share group after the broker had confirmed that it \
+                 was accepted or rejected."
             }
             Self::WrongDeliveryCount => {
-                "The delivery count of a shared record fell, skipped a number, or exceeded its limit."
+                "The delivery count of a record decreased, skipped a number, or exceeded its \
+                 limit."
             }
-            Self::NeverDelivered => "No member of a share group was given a record of the log.",
+            Self::NeverDelivered => "A record in the log was never delivered to the share group.",
             Self::NeverSettled => {
-                "A share group did not get a record again that nobody had accepted or rejected, although it had deliveries left."
+                "A record was not redelivered to the share group, although it was neither \
+                 accepted nor rejected and had not reached the delivery count limit."
             }
             Self::ReadableTooLate => {
                 "No consumer could read an acknowledged record in time, although no fault was in effect."
@@ -252,7 +258,8 @@ impl FindingKind {
                 "A compacted log has a value of a key that was deleted later."
             }
             Self::DeletionMissed => {
-                "A consumer of a compacted topic was not given a deletion, although it read on within delete.retention.ms."
+                "A consumer of a compacted topic missed a tombstone, although it passed the \
+                 tombstone's offset within delete.retention.ms."
             }
             Self::ReplicasDisagree => "Replicas of one partition hold different logs.",
             Self::Unreadable => {
@@ -265,13 +272,11 @@ impl FindingKind {
                 "No order of the operations on a topic, or on a committed offset, explains all their results."
             }
             Self::StaleMetadata => {
-                "A broker answered a Metadata request with a state that had changed before the request."
+                "A broker returned metadata that was already outdated when the request was sent."
             }
-            Self::Undecided => {
-                "The search for an order of the operations was given up before it found one or ruled it out."
-            }
+            Self::Undecided => "The linearizability check reached its step limit without a result.",
             Self::BrokenHistory => {
-                "The history contradicts itself, so the benchmark that wrote it is at fault."
+                "The history is inconsistent, which indicates a bug in the benchmark."
             }
             Self::NotServed => {
                 "A replica does not serve an acknowledged record at or above its log start offset."

@@ -57,7 +57,8 @@ impl<'a> Case<'a> {
         if !held && !self.may_be_cleaned(*id) && self.dirty.insert((partition, seen.offset, *id)) {
             self.findings.violation(FindingKind::DirtyRead, || {
                 format!(
-                    "partition {partition} offset {}: {} was given {} at {seen_us} µs; in the end {}",
+                    "partition {partition} offset {}: {} received {} at {seen_us} µs; in the \
+                     final read, {}",
                     seen.offset,
                     reader(),
                     describe_record(*id),
@@ -86,7 +87,10 @@ impl Cursor {
         let offset = seen.offset;
         if let Some(last) = self.last.filter(|last| offset <= *last) {
             findings.violation(FindingKind::OffsetsBackwards, || {
-                format!("partition {partition}: consumer {consumer} was given offset {offset} after {last}")
+                format!(
+                    "partition {partition}: consumer {consumer} received offset {offset} after \
+                     {last}"
+                )
             });
         }
         if let (Some(highest), Some((first, others))) = (self.highest, logs.split_first())

@@ -29,7 +29,7 @@ impl<'a> Log<'a> {
             if after <= before {
                 ascending = false;
                 findings.violation(FindingKind::OffsetsBackwards, || {
-                    format!("partition {partition}: {from} gave offset {after} after {before}")
+                    format!("partition {partition}: {from} returned offset {after} after {before}")
                 });
             }
         }

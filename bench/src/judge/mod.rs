@@ -107,7 +107,7 @@ pub(crate) use verdict::Findings;
 pub use verdict::{Counts, Finding, SAMPLES_MAX, Verdict};
 pub use visibility::READABLE_US_MAX;
 
-/// Checks a history for broken promises.
+/// Checks a history for violated guarantees.
 pub fn judge(history: &History) -> Verdict {
     let binding = history.without_lost_time();
     let history = binding.as_ref().unwrap_or(history);
@@ -228,10 +228,11 @@ impl Case<'_> {
             self.findings.violation(FindingKind::FromNowhere, || {
                 let sent = match sent_to {
                     Some(sent_to) => format!("to partition {sent_to}"),
-                    None => "by nobody".to_owned(),
+                    None => "by no producer".to_owned(),
                 };
                 format!(
-                    "{} is in partition {partition} at offset {offset} as {} saw it, but was sent {sent}",
+                    "{} is in partition {partition} at offset {offset} according to {}, but was \
+                     sent {sent}",
                     describe_record(id),
                     reader(),
                 )
@@ -307,7 +308,7 @@ impl Case<'_> {
                 };
                 let Corrupted { reader, why, .. } = it;
                 format!(
-                    "partition {partition} offset {offset}: {reader} was given {why}, {expected}"
+                    "partition {partition} offset {offset}: {reader} received {why}, {expected}"
                 )
             });
         }
@@ -351,12 +352,13 @@ fn describe_lost(write: &Write, offset: Option<i64>, logs: &[Log<'_>]) -> String
     let (record, partition) = (describe_record(write.id), write.partition);
     match offset {
         Some(offset) => format!(
-            "{record} was acknowledged in partition {partition} at offset {offset} at {} µs and is not there: {}",
+            "{record} was acknowledged in partition {partition} at offset {offset} at {} µs and \
+             is missing: {}",
             write.answered_us,
             describe_all(logs, offset),
         ),
         None => format!(
-            "{record} was acknowledged in partition {partition} at {} µs and is not there",
+            "{record} was acknowledged in partition {partition} at {} µs and is missing",
             write.answered_us
         ),
     }

@@ -147,7 +147,7 @@ fn call<S>(operation: &Operation, step: S) -> Call<S> {
 
 fn mismatch(operation: &Operation) -> String {
     let Operation { asked, answer, .. } = operation;
-    format!("{asked:?} was answered {answer:?}")
+    format!("{asked:?} returned {answer:?}")
 }
 
 /// Simplifies commits without a result. One whose offset was fetched took effect before the

@@ -26,7 +26,7 @@ impl Case<'_> {
             if operation.answered_us < operation.called_us {
                 self.findings.violation(FindingKind::BrokenHistory, || {
                     format!(
-                        "answered before it was asked: {}",
+                        "the response precedes the request: {}",
                         describe::operation(operation)
                     )
                 });

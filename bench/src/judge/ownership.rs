@@ -82,7 +82,10 @@ impl Case<'_> {
             {
                 self.findings.violation(FindingKind::ZombieAccepted, || {
                     let number = transaction.number;
-                    format!("transaction {number} was committed, asked for at {asked_us} µs; its producer was replaced at {at_us} µs")
+                    format!(
+                        "transaction {number} was committed by a request at {asked_us} µs; its \
+                         producer was replaced at {at_us} µs"
+                    )
                 });
             }
         }

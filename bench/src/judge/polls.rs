@@ -59,7 +59,10 @@ impl Case<'_> {
             let joined_us = joined_us.get(&(poll.member, poll.generation));
             let (Some(log), Some(joined_us)) = (known, joined_us) else {
                 self.findings.violation(FindingKind::BrokenHistory, || {
-                    format!("{} is not assigned to it", describe(poll))
+                    format!(
+                        "{}, but the partition is not assigned to the member",
+                        describe(poll)
+                    )
                 });
                 continue;
             };
@@ -158,10 +161,10 @@ impl Case<'_> {
             let (kind, why) = if aborted.contains(&from) {
                 (
                     FindingKind::SkipAfterAbort,
-                    "the offset of an aborted transaction",
+                    "the offset is from an aborted transaction",
                 )
             } else {
-                (FindingKind::PollSkip, "an offset that nobody committed")
+                (FindingKind::PollSkip, "the offset was never committed")
             };
             self.findings.violation(kind, || {
                 let end = committed.end;

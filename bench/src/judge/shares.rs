@@ -59,7 +59,9 @@ impl Given<'_> {
                 self.record.treatment, it.sent_us, it.outcome
             ),
         };
-        format!("sharer {member} from {sent_us} to {arrived_us} µs (delivery {count}, {then})")
+        format!(
+            "share consumer {member} from {sent_us} to {arrived_us} µs (delivery {count}, {then})"
+        )
     }
 }
 
@@ -141,14 +143,17 @@ impl<'a> Case<'a> {
             let (member, partition) = (delivery.member, delivery.partition);
             let Some(logs) = logs.get(partition as usize) else {
                 self.findings.violation(FindingKind::BrokenHistory, || {
-                    format!("sharer {member} was given records of partition {partition}")
+                    format!(
+                        "share consumer {member} received records of the unknown partition \
+                         {partition}"
+                    )
                 });
                 continue;
             };
             for record in &delivery.records {
                 let seen = &record.seen;
                 let held = logs.is_empty() || logs.iter().any(|log| log.has(seen));
-                let reader = || format!("sharer {member}");
+                let reader = || format!("share consumer {member}");
                 self.check_seen(partition, delivery.arrived_us, seen, reader, (logs, held));
                 if let Ok(id) = seen.record {
                     let deliveries = given.entry((partition, seen.offset, id)).or_default();
@@ -232,7 +237,7 @@ impl<'a> Case<'a> {
                 self.findings
                     .violation(FindingKind::WrongDeliveryCount, || {
                         let (record, it) = (describe(at), it.describe());
-                        format!("{record}: {it}; the count has to be from {least} to {most}")
+                        format!("{record}: {it}; expected a delivery count from {least} to {most}")
                     });
             }
         }
@@ -254,10 +259,13 @@ impl<'a> Case<'a> {
         }
         match given.last() {
             None => self.findings.violation(FindingKind::NeverDelivered, || {
-                format!("{} is in the log, and no sharer was given it", describe(at))
+                format!(
+                    "{} is in the log, but no share consumer received it",
+                    describe(at)
+                )
             }),
             Some(last) => self.findings.violation(FindingKind::NeverSettled, || {
-                format!("{}: last {}", describe(at), last.describe())
+                format!("{}: last delivered to {}", describe(at), last.describe())
             }),
         }
     }

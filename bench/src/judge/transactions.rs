@@ -41,9 +41,9 @@ impl Transactions {
             let given_up = matches!(write.outcome, Outcome::GivenUp { .. });
             let contradiction = match transactions.of(write) {
                 None => "is not listed",
-                Some(it) if it.producer != write.id.producer => "is another producer's",
+                Some(it) if it.producer != write.id.producer => "belongs to another producer",
                 Some(it) if given_up && it.ending != Ending::Aborted => {
-                    "was to be committed without it"
+                    "was not aborted, although the record failed"
                 }
                 Some(_) => continue,
             };
@@ -159,13 +159,13 @@ impl Case<'_> {
                 None => FindingKind::AbortedRead,
             };
             self.findings.violation(kind, || {
-                let when = at_us.map_or("in the end".to_owned(), |at| format!("at {at} µs"));
+                let when = at_us.map_or("in the final read".to_owned(), |at| format!("at {at} µs"));
                 let ending = match asked_us {
-                    Some(asked) => format!("whose commit was first asked for at {asked} µs"),
+                    Some(asked) => format!("whose commit was first requested at {asked} µs"),
                     None => "which was never committed".to_owned(),
                 };
                 format!(
-                    "partition {}: {} was given {} {when}, of transaction {}, {ending}",
+                    "partition {}: {} received {} {when}, from transaction {}, {ending}",
                     write.partition,
                     reader(),
                     describe_record(write.id),
@@ -189,7 +189,7 @@ impl Case<'_> {
         for (transaction, found) in self.transactions.listed.iter().zip(all) {
             let ending = match transaction.ending {
                 Ending::Committed { .. } => "which was committed",
-                Ending::Unknown { .. } => "whose commit was never answered",
+                Ending::Unknown { .. } => "whose commit result is unknown",
                 // Any record of it in the log is reported as an aborted read.
                 Ending::Aborted => continue,
             };
@@ -197,10 +197,15 @@ impl Case<'_> {
                 self.findings.violation(FindingKind::TornTransaction, || {
                     let record = |position: usize| {
                         let write = &self.history.writes[position];
-                        format!("{} in partition {}", describe_record(write.id), write.partition)
+                        format!(
+                            "{} in partition {}",
+                            describe_record(write.id),
+                            write.partition
+                        )
                     };
                     format!(
-                        "transaction {}, {ending}: records that are there: {}, the first is {}; that are not: {}, the first is {}",
+                        "transaction {}, {ending}: records present: {} (first: {}); records \
+                         missing: {} (first: {})",
                         transaction.number,
                         found.there,
                         record(there),

@@ -51,12 +51,12 @@ impl<'a> Case<'a> {
         let there = copies.map_or(&[][..], |copies| &copies.there);
         let explained = copies.is_some_and(|copies| copies.explained);
         let (kind, why) = match there {
-            [] if processed && !explained => (FindingKind::NeverProcessed, "nothing was derived"),
+            [] if processed && !explained => (FindingKind::NeverProcessed, "no record was derived"),
             [_] if !processed => (
                 FindingKind::TornTransaction,
-                "the offset is not committed with what was derived",
+                "a record was derived, but the offset was not committed",
             ),
-            [_, _, ..] => (FindingKind::ProcessedTwice, "several were derived"),
+            [_, _, ..] => (FindingKind::ProcessedTwice, "several records were derived"),
             _ => return,
         };
         self.findings.violation(kind, || {

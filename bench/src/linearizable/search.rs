@@ -253,7 +253,9 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn failed(self) -> CheckResult<M::State> {
-        let (_, stuck) = self.deepest.expect("a search that fails meets a return");
+        let (_, stuck) = self
+            .deepest
+            .expect("a failed search has reached at least one return entry");
         CheckResult::NotLinearizable(stuck)
     }
 }

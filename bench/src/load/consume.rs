@@ -49,7 +49,7 @@ pub async fn consume(
         let next = tokio::time::timeout(FETCH_TIMEOUT, consumer.next()).await;
         let fetched = next
             .with_context(|| format!("no record arrived for {FETCH_TIMEOUT:?}"))?
-            .context("the consumer ended")??;
+            .context("the consumer stopped unexpectedly")??;
         bytes += fetched.bytes as u64;
         let position = positions.entry(fetched.partition).or_default();
         let end = ends.get(&fetched.partition).copied().unwrap_or(0);

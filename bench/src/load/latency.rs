@@ -58,9 +58,9 @@ pub async fn latency(
             let next = tokio::time::timeout(FETCH_TIMEOUT, consumer.next()).await;
             let latency = sent_at.elapsed();
             let next = next.with_context(|| {
-                format!("record {number} did not come within {FETCH_TIMEOUT:?}")
+                format!("record {number} was not consumed within {FETCH_TIMEOUT:?}")
             })?;
-            anyhow::Ok((next.context("the consumer ended")??, latency))
+            anyhow::Ok((next.context("the consumer stopped unexpectedly")??, latency))
         };
         // Waiting for the acknowledgement too ends the measurement at once if the record is
         // refused.
@@ -71,7 +71,11 @@ pub async fn latency(
             read.extend(records(batch)?);
         }
         let is_it = matches!(&read[..], [record] if record.value.as_deref() == Some(value));
-        ensure!(is_it, "another client writes to {}", load.topic);
+        ensure!(
+            is_it,
+            "another client is producing to topic {}: use a dedicated topic",
+            load.topic
+        );
         latencies.saturating_record(latency.as_micros() as u64);
         reporter.update(number + 1, (number + 1) * load.record_bytes as u64);
     }

@@ -47,7 +47,8 @@ struct Accepted {
     bytes: u64,
 }
 
-/// Has a new group read from the log start to the log end as it is when the measurement begins.
+/// Reads with a new share group from the log start offset to the log end offset at the start of the
+/// measurement.
 pub fn share<'a>(
     cluster: &'a Cluster,
     load: &'a ShareLoad,
@@ -63,7 +64,7 @@ async fn share_records(
 ) -> anyhow::Result<Measurement> {
     ensure!(
         ShareMember::are_supported(cluster).await?,
-        "the cluster has no share groups"
+        "the cluster does not support share groups"
     );
     let group = format!("{}-{}", load.topic, uuid::Uuid::new_v4().simple());
     set_group_config(cluster, &group, "share.auto.offset.reset", "earliest").await?;
@@ -107,7 +108,7 @@ async fn join(
         }
         ensure!(
             Instant::now() < deadline,
-            "the members have only {} of {partitions} partitions",
+            "timed out with only {} of {partitions} partitions assigned to the share consumers",
             all.len()
         );
         sleep(JOIN_PAUSE).await;
@@ -139,9 +140,9 @@ async fn measure(
     while all.offsets < offsets as u64 && all.records < load.records_max {
         let next = async {
             tokio::select! {
-                next = news.recv() => next.context("the members ended"),
+                next = news.recv() => next.context("all share consumers stopped unexpectedly"),
                 Some(ended) = sessions.join_next() => match ended? {
-                    Ok(()) => bail!("a member ended"),
+                    Ok(()) => bail!("a share consumer stopped unexpectedly"),
                     Err(error) => Err(error),
                 },
             }
@@ -216,7 +217,7 @@ async fn read(
             .fetch(&partitions, &acknowledgements, &config)
             .await?;
         if let Some((partition, error)) = fetched.refused.into_iter().next() {
-            bail!("acknowledgements of partition {partition} were refused: {error}");
+            bail!("the broker rejected the acknowledgements for partition {partition}: {error}");
         }
         if pending.offsets > 0 && accepted.send(pending).await.is_err() {
             return Ok(());

@@ -40,7 +40,8 @@ struct Committed {
     latencies: Histogram<u64>,
 }
 
-/// Commits transactions, each producer one after the other. The latencies are those of the commits.
+/// Commits transactions, sequentially within each producer. The reported latency is that of the
+/// commits.
 pub async fn transactions(
     cluster: &Cluster,
     load: &TransactionLoad,
@@ -137,7 +138,7 @@ async fn begin(
             Err(error) if error.is_retriable() && Instant::now() < deadline => {
                 sleep(CONCURRENT_PAUSE).await;
             }
-            added => return added.context("add partitions"),
+            added => return added.context("cannot add partitions to the transaction"),
         }
     }
 }

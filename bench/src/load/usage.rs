@@ -17,7 +17,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Sums up the usage of these processes. Fails if one has ended.
+    /// Sums the usage of these processes. Fails if any has exited.
     pub fn of(pids: &[u32]) -> anyhow::Result<Usage> {
         let mut sum = Usage::default();
         let ticks = rustix::param::clock_ticks_per_second() as f64;
@@ -25,7 +25,7 @@ impl Usage {
             let read = |file: &str| {
                 let path = format!("/proc/{pid}/{file}");
                 std::fs::read_to_string(&path)
-                    .with_context(|| format!("{path}: there is no such process any more"))
+                    .with_context(|| format!("cannot read {path}: the process may have exited"))
             };
             let stat = read("stat")?;
             let after_name = stat.rfind(')').map_or("", |at| &stat[at + 1..]);

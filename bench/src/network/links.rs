@@ -70,7 +70,9 @@ impl Links {
 
     /// Changes a link for packets that are sent from now on.
     pub(super) fn set(&mut self, direction: Direction, link: Link) {
-        self.state(direction).expect("brokers of this network").link = link;
+        self.state(direction)
+            .expect("both brokers belong to this network")
+            .link = link;
     }
 
     /// All directions between different brokers.
@@ -87,7 +89,7 @@ impl Links {
             .directions
             .iter()
             .find(|found| found.direction == direction);
-        state.expect("brokers of this network").traffic
+        state.expect("both brokers belong to this network").traffic
     }
 
     /// Accepts a packet that a broker sent. Returns its direction if it has to be delivered
@@ -118,7 +120,9 @@ impl Links {
     /// Counts a packet that was passed to the receiver's device; `taken` is `false` if the
     /// device refused it.
     pub(super) fn count(&mut self, direction: Direction, bytes: usize, taken: bool) {
-        let state = self.state(direction).expect("brokers of this network");
+        let state = self
+            .state(direction)
+            .expect("both brokers belong to this network");
         if taken {
             state.traffic.passed += 1;
             state.traffic.passed_bytes += bytes as u64;

@@ -107,12 +107,7 @@ fn ip(arguments: &[&str], input: &str) -> io::Result<()> {
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| {
-            io_error(
-                error.kind(),
-                &format!("the tool `ip` can't be run: {error}"),
-            )
-        })?;
+        .map_err(|error| io_error(error.kind(), &format!("cannot run `ip`: {error}")))?;
     let mut stdin = process.stdin.take().expect("piped");
     // Fails if `ip` has ended already; its standard error says why.
     stdin.write_all(input.as_bytes()).ok();

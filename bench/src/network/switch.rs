@@ -113,7 +113,7 @@ impl Ports {
     fn wait(&self, until: Option<Instant>) -> io::Result<Wake> {
         let timeout = until.map(|until| {
             let left = until.saturating_duration_since(Instant::now());
-            Timespec::try_from(left).expect("delays are short")
+            Timespec::try_from(left).expect("the delay fits in a Timespec")
         });
         let mut brokers = Vec::with_capacity(self.devices.len());
         let mut polled = vec![PollFd::new(&*self.stop, PollFlags::IN)];
@@ -155,7 +155,7 @@ impl Ports {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => {
                     // Its namespace was deleted.
-                    warn!(broker = id, %error, "a broker's device to its peers failed");
+                    warn!(broker = id, %error, "the TUN device of a broker failed");
                     self.devices[index] = None;
                 }
             }

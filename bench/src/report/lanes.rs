@@ -32,7 +32,8 @@ pub(super) fn lanes(scale: &Scale, run: &Availability, faults: &[Fault]) -> Mark
             figcaption {
                 "Partitions "
                 small {
-                    "(thin: takes records; high: outage; right: longest time without an acknowledgement)"
+                    "(thin bar: available; thick bar: outage; right: longest time without an \
+                     acknowledgement)"
                     @if lanes.len() < run.partitions.len() {
                         " The " (lanes.len()) " worst of " (run.partitions.len()) " are shown."
                     }
@@ -73,7 +74,7 @@ fn bar(scale: &Scale, run: &Availability, lane: &PartitionAvailability, top: f64
             @let (left, right) = (scale.time.at(gap.from_us), scale.time.at(gap.until_us));
             rect class="down" x=(format!("{left:.1}")) width=(format!("{:.1}", (right - left).max(1.5))) y=(top + 2.0) height=(LANE - 4.0) {
                 title {
-                    "Partition " (lane.partition) " acknowledged nothing for " (units::duration(gap.length_us()))
+                    "Partition " (lane.partition) " acknowledged no records for " (units::duration(gap.length_us()))
                     ", from " (units::moment(gap.from_us)) " to " (units::moment(gap.until_us))
                     @if !gap.recovered { ", when the producers stopped" }
                 }

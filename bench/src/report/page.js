@@ -25,7 +25,7 @@ for (const plots of document.querySelectorAll(".plots[data-bucket-us]")) {
   };
   const hide = () => {
     for (const cursor of cursors) cursor.setAttribute("visibility", "hidden");
-    readout.textContent = "Point at a plot to read its figures.";
+    readout.textContent = "Hover over a chart to see its values.";
   };
   plots.addEventListener("pointermove", show);
   plots.addEventListener("pointerdown", show);

@@ -75,7 +75,7 @@ fn facts(report: &Report) -> Markup {
             dd { (report.started) }
             dt { "Seed" }
             dd { code { (report.seed) } }
-            dt { "Repeat it with" }
+            dt { "Command to reproduce" }
             dd { pre { code { (report.command) } } }
             @for (name, value) in &report.circumstances {
                 dt { (name) }
@@ -148,18 +148,22 @@ fn cells(run: Option<&ScenarioReport>) -> Markup {
 fn legend() -> Markup {
     html! {
         details {
-            summary { "What the columns say" }
+            summary { "Column definitions" }
             ul {
                 li {
-                    strong { "OK" } ": every record that was acknowledged to a producer with acks=all is there, once, in order, at the "
-                    "offset that the producer was told, and all replicas and consumers agree on it."
+                    strong { "OK" }
+                        ": every record acknowledged with acks=all is in the log exactly once, in \
+                         order and at the "
+                    "acknowledged offset, and all replicas and consumers agree on it."
                 }
-                li { strong { "Longest gap" } ": the longest time in which any partition acknowledged nothing although producers wrote to it." }
+                li { strong { "Longest gap" } ": the longest time for which a partition under load acknowledged no records." }
                 li {
-                    strong { "Failover" } ": how long a partition that a fault interrupted acknowledged nothing, median and worst over "
-                    "all interrupted partitions and all faults of the scenario. " em { "None" } ": no fault interrupted any."
+                    strong { "Failover" }
+                        ": the time for which a partition acknowledged no records because of a \
+                         fault; median and worst of "
+                    "all interrupted partitions and all faults of the scenario. " em { "None" } ": no partition was interrupted."
                 }
-                li { strong { "Over" } ": the producers stopped before it ended." }
+                li { strong { "Over" } ": the outage was still in progress when the producers stopped." }
             }
         }
     }

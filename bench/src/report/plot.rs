@@ -78,7 +78,7 @@ pub(super) fn throughput(scale: &Scale, run: &Availability, faults: &[Fault]) ->
     let silent = run.timeline.buckets.iter();
     let silent = silent.filter(|bucket| bucket.acknowledged == 0).count() as u64;
     let summary = format!(
-        "At most {} records a second; nothing was acknowledged in {} of {}.",
+        "Peak of {} records/s; no records were acknowledged in {} of {}.",
         units::count(peak.round() as u64),
         units::count(silent),
         units::counted(run.timeline.buckets.len() as u64, "interval"),
@@ -93,12 +93,12 @@ pub(super) fn throughput(scale: &Scale, run: &Availability, faults: &[Fault]) ->
             figcaption {
                 "Throughput "
                 small {
-                    "(records acknowledged a second"
+                    "(acknowledged records/s"
                     @if scale.rates.cuts(peak) { "; bursts of up to " (units::count(peak.round() as u64)) " are cut off" }
                     ")"
                 }
             }
-            (plot("Records acknowledged a second over time", &summary, scale.time, faults, &ticks, &curves))
+            (plot("Acknowledged records per second over time", &summary, scale.time, faults, &ticks, &curves))
         }
     }
 }
@@ -134,7 +134,7 @@ pub(super) fn latency(scale: &Scale, run: &Availability, faults: &[Fault]) -> Ma
     html! {
         figure {
             figcaption { "Latency " small { "(from send to acknowledgement; p50 and p99)" } }
-            (plot("Time from send to acknowledgement over time", &summary, scale.time, faults, &ticks, &curves))
+            (plot("Produce latency over time", &summary, scale.time, faults, &ticks, &curves))
         }
     }
 }
@@ -145,7 +145,7 @@ fn steps(scale: &Scale, run: &Availability) -> String {
     for (index, rate) in (1..).zip(rates(run)) {
         let right = scale.time.at(run.timeline.bucket_us.saturating_mul(index));
         let y = scale.rates.at(rate);
-        write!(path, "V{y:.1}H{right:.1}").expect("a String takes all text");
+        write!(path, "V{y:.1}H{right:.1}").expect("writing to a String cannot fail");
     }
     path
 }
@@ -167,7 +167,7 @@ fn curve(scale: &Scale, run: &Availability, value: impl Fn(&Bucket) -> Option<u6
         // A single point becomes a line of length 0, which is visible because of its round
         // ends.
         let start = if joined { "L" } else { "M" };
-        write!(path, "{start}{x:.1} {y:.1}").expect("a String takes all text");
+        write!(path, "{start}{x:.1} {y:.1}").expect("writing to a String cannot fail");
         if !joined {
             path.push_str("h0");
         }

@@ -66,28 +66,28 @@ fn counts(run: &ScenarioReport) -> Markup {
             p {
                 (units::counted(counts.sent, "record")) " sent: "
                 (units::count(counts.acknowledged)) " acknowledged, "
-                (units::count(counts.given_up)) " given up; "
-                (units::count(counts.read_back)) " read back in the end, "
+                (units::count(counts.given_up)) " failed; "
+                (units::count(counts.read_back)) " in the final read, "
                 (units::count(counts.seen_live)) " seen by live consumers."
                 @if transactions > 0 {
                     " " (units::counted(transactions, "transaction")) ": "
                     (units::count(counts.transactions_committed)) " committed, "
                     (units::count(counts.transactions_aborted)) " aborted, "
-                    (units::count(counts.transactions_unknown)) " without an answer."
+                    (units::count(counts.transactions_unknown)) " with an unknown result."
                 }
             }
             @if counts.shared > 0 {
                 p {
                     (units::counted(counts.shared, "record"))
-                    " delivered to a share group, and "
-                    (units::count(counts.shared_again)) " times again."
+                    " delivered to a share group; redeliveries: "
+                    (units::count(counts.shared_again)) "."
                 }
             }
             @if counts.operations > 0 {
                 p {
-                    (units::counted(counts.operations, "call"))
-                    " about topics and committed offsets: "
-                    (units::count(counts.operations_unknown)) " without an answer."
+                    (units::counted(counts.operations, "operation"))
+                    " on topics and committed offsets: "
+                    (units::count(counts.operations_unknown)) " with an unknown result."
                 }
             }
         }
@@ -115,7 +115,7 @@ fn findings(run: &ScenarioReport) -> Markup {
             }
         }
         @if !run.verdict.tolerated.is_empty() {
-            h4 { "Tolerated: seen, but not promised to be otherwise" }
+            h4 { "Tolerated anomalies (no guarantee violated)" }
             @for found in &run.verdict.tolerated {
                 (finding(found, "quiet"))
             }
@@ -180,10 +180,10 @@ fn faults(faults: &[FaultImpact]) -> Markup {
                         tr {
                             th class="number" scope="col" { "#" }
                             th scope="col" { "fault" }
-                            th class="number" scope="col" { "from, to" }
-                            th class="number" scope="col" { "partitions out" }
+                            th class="number" scope="col" { "start, end" }
+                            th class="number" scope="col" { "partitions interrupted" }
                             th class="number" scope="col" { "outage median / worst" }
-                            th class="number" scope="col" { "recovered after" }
+                            th class="number" scope="col" { "recovery time" }
                         }
                     }
                     tbody {
@@ -240,10 +240,7 @@ fn latencies(availability: &Availability) -> Markup {
         ("during faults", latency.during),
         ("between faults", latency.between),
         ("after the last fault", latency.after),
-        (
-            "from there until a consumer read them",
-            availability.visible,
-        ),
+        ("from acknowledgement to first read", availability.visible),
     ];
     html! {
         @if phases.iter().any(|(_, latency)| latency.is_some()) {
@@ -289,8 +286,8 @@ fn latency_row(phase: &str, latency: Latency) -> Markup {
 
 fn errors(availability: &Availability) -> Markup {
     html! {
-        (counted("Errors that producers were given", "records", &availability.errors))
-        (counted("Errors that made clients send again by themselves", "batches", &availability.repeated))
+        (counted("Errors returned to producers", "records", &availability.errors))
+        (counted("Errors that clients retried automatically", "batches", &availability.repeated))
     }
 }
 

@@ -9,11 +9,11 @@ use crate::judge::FindingKind;
 /// Result of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScenarioResult {
-    /// All promises were kept.
+    /// All guarantees held.
     Held,
-    /// At least one promise was broken.
+    /// At least one guarantee was violated.
     Violated,
-    /// No promise was broken, but the scenario ended early.
+    /// No guarantee was violated, but the scenario was aborted.
     BrokenOff,
     /// No record was acknowledged, so nothing was tested.
     Unproven,
@@ -78,7 +78,7 @@ impl ScenarioReport {
 }
 
 impl Report {
-    /// Whether at least one scenario was run and all promises were kept.
+    /// Whether at least one scenario was run and all guarantees held.
     pub fn holds(&self) -> bool {
         let scenarios = self.targets.iter().flat_map(|target| &target.scenarios);
         let mut run = scenarios
@@ -129,10 +129,10 @@ pub(super) fn verdict(run: Option<&ScenarioReport>) -> String {
     match run.result() {
         ScenarioResult::Skipped => format!("skipped: {}", reason(&run.skipped)),
         ScenarioResult::NotStarted => format!("did not start: {}", reason(&run.not_started)),
-        ScenarioResult::BrokenOff => format!("broken off: {}", reason(&run.broken_off)),
-        ScenarioResult::Unproven => "unproven: nothing was acknowledged".to_owned(),
+        ScenarioResult::BrokenOff => format!("aborted: {}", reason(&run.broken_off)),
+        ScenarioResult::Unproven => "inconclusive: no records were acknowledged".to_owned(),
         ScenarioResult::Violated => {
-            let broken_off = (run.broken_off.as_ref()).map(|why| format!("; broken off: {why}"));
+            let broken_off = (run.broken_off.as_ref()).map(|why| format!("; aborted: {why}"));
             format!(
                 "{}: {}{}",
                 units::counted(run.violations(), "violation"),
@@ -194,33 +194,37 @@ pub(super) fn headline(target: &TargetReport) -> (ScenarioResult, String) {
     let broken_off = amount(ScenarioResult::BrokenOff);
     let held = run - violated - unproven - broken_off;
     let mut sentence = match (run, violated) {
-        (0, _) if not_started > 0 => "it did not start, so nothing is proven".to_owned(),
+        (0, _) if not_started > 0 => {
+            "the cluster did not start, so the result is inconclusive".to_owned()
+        }
         (0, _) => "no scenario was run".to_owned(),
-        (_, 0) if unproven == run => "nothing was acknowledged, so nothing is proven".to_owned(),
-        (1, 0) if held == 1 => "every promise was kept in the one scenario that was run".to_owned(),
+        (_, 0) if unproven == run => {
+            "no records were acknowledged, so the result is inconclusive".to_owned()
+        }
+        (1, 0) if held == 1 => "all guarantees held in the only scenario that was run".to_owned(),
         (_, 0) => format!(
-            "every promise was kept in {}",
+            "all guarantees held in {}",
             units::counted(held, "scenario")
         ),
         _ => format!(
-            "promises were broken in {} of {} ({})",
+            "guarantees were violated in {} of {} ({})",
             units::count(violated),
             units::counted(run, "scenario"),
             kinds(among(ScenarioResult::Violated))
         ),
     };
     if broken_off > 0 {
-        sentence += &format!(", {} broken off", units::counted(broken_off, "scenario"));
+        sentence += &format!(", {} aborted", units::counted(broken_off, "scenario"));
     }
     if unproven > 0 && unproven < run {
         sentence += &format!(
-            ", nothing was acknowledged in {}",
+            ", no records were acknowledged in {}",
             units::counted(unproven, "scenario")
         );
     }
     if not_started > 0 && run > 0 {
         sentence += &format!(
-            ", it did not start for {}",
+            ", the cluster did not start in {}",
             units::counted(not_started, "scenario")
         );
     }
@@ -405,48 +409,47 @@ mod tests {
             (
                 vec![silent.clone()],
                 ScenarioResult::Unproven,
-                "nothing was acknowledged, so nothing is proven.",
+                "no records were acknowledged, so the result is inconclusive.",
             ),
             (
                 vec![not_started(silent.clone())],
                 ScenarioResult::NotStarted,
-                "it did not start, so nothing is proven.",
+                "the cluster did not start, so the result is inconclusive.",
             ),
             (
                 vec![stop.clone(), not_started(silent.clone())],
                 ScenarioResult::NotStarted,
-                "every promise was kept in the one scenario that was run, it did not start for \
-                 1 scenario; longest gap 1.20 s (stop); worst failover 1.20 s.",
+                "all guarantees held in the only scenario that was run, the cluster did not start \
+                 in 1 scenario; longest gap 1.20 s (stop); worst failover 1.20 s.",
             ),
             (
                 vec![kill.clone()],
                 ScenarioResult::Held,
-                "every promise was kept in the one scenario that was run; \
-                 longest gap 600 ms (kill); worst failover 600 ms.",
+                "all guarantees held in the only scenario that was run; longest gap 600 ms \
+                 (kill); worst failover 600 ms.",
             ),
             (
                 vec![kill.clone(), stop.clone(), silent, skipped(kill)],
                 ScenarioResult::Unproven,
-                "every promise was kept in 2 scenarios, nothing was acknowledged in 1 scenario, \
+                "all guarantees held in 2 scenarios, no records were acknowledged in 1 scenario, \
                  1 skipped; longest gap 1.20 s (stop); worst failover 1.20 s.",
             ),
             (
                 vec![broken_off(stop.clone())],
                 ScenarioResult::BrokenOff,
-                "every promise was kept in 0 scenarios, 1 scenario broken off.",
+                "all guarantees held in 0 scenarios, 1 scenario aborted.",
             ),
             (
                 vec![broken_off(lost.clone())],
                 ScenarioResult::Violated,
-                "promises were broken in 1 of 1 scenario (3 acknowledged and lost); \
-                 longest gap 600 ms (kill); worst failover 600 ms.",
+                "guarantees were violated in 1 of 1 scenario (3 acknowledged and lost); longest \
+                 gap 600 ms (kill); worst failover 600 ms.",
             ),
             (
                 vec![lost, stop, both],
                 ScenarioResult::Violated,
-                "promises were broken in 2 of 3 scenarios \
-                 (6 acknowledged and lost, 1,000 duplicated); \
-                 longest gap 1.20 s (stop); worst failover 1.20 s.",
+                "guarantees were violated in 2 of 3 scenarios (6 acknowledged and lost, 1,000 \
+                 duplicated); longest gap 1.20 s (stop); worst failover 1.20 s.",
             ),
         ];
         for (scenarios, result, sentence) in cases {

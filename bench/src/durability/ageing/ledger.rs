@@ -249,7 +249,10 @@ impl Ledger {
 
     /// Records that the last change of configs was acknowledged.
     pub(super) fn confirm_config(&mut self, now_us: u64) {
-        let (current, earlier) = self.periods.split_last_mut().expect("the first configs");
+        let (current, earlier) = self
+            .periods
+            .split_last_mut()
+            .expect("there is always an initial config");
         for period in earlier {
             period.until_us = period.until_us.min(now_us);
         }
@@ -335,7 +338,7 @@ impl Ledger {
                     let (name, broker, seconds) = (&self.name, read.broker, read.at_us / 1_000_000);
                     let Range { start, end } = read.offsets;
                     format!(
-                        "{name}, offset {offset}: when broker {broker} was read from offset \
+                        "{name}, offset {offset}: found by a read of broker {broker} from offset \
                          {start} to {end}, after {seconds} s"
                     )
                 });

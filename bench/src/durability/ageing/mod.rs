@@ -143,7 +143,7 @@ impl Ageing {
         while !writing.is_empty() {
             restart_exited(testbed, state)?;
             tokio::select! {
-                Some(writer) = writing.join_next() => writers.push(writer.context("a writer")?),
+                Some(writer) = writing.join_next() => writers.push(writer.context("a writer task failed")?),
                 () = sleep(Duration::from_secs(5)) => {}
             }
         }
@@ -152,7 +152,7 @@ impl Ageing {
             if let Err(error) = ended
                 && error.is_panic()
             {
-                return Err(error).context("a reader");
+                return Err(error).context("a reader task failed");
             }
         }
         Ok((writers, stopped_us))
@@ -179,7 +179,7 @@ impl Ageing {
                 written as f64 / self.disk_bytes as f64,
             );
             notes.push(format!(
-                "broker {id} wrote {times:.1} times its disk of {mib} MiB"
+                "broker {id} wrote {times:.1} times its disk capacity of {mib} MiB"
             ));
         }
         notes.push(format!(

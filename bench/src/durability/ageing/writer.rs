@@ -177,7 +177,7 @@ impl Writer {
         let manager = session
             .transactions
             .as_ref()
-            .expect("a transactional session");
+            .expect("the session is transactional");
         let topic = self.topic();
         let partitions: Vec<i32> = (0..self.workload.partitions as i32).collect();
         let commits = !self.rng.random_ratio(1, ABORTED_ONE_IN);
@@ -288,7 +288,7 @@ impl Writer {
             assert_eq!(
                 report.appended_at.len(),
                 shape.records as usize,
-                "a split batch"
+                "the producer split a batch"
             );
             let mut ledger = topic.ledgers[partition].lock();
             ledger.acknowledge(

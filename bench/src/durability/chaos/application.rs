@@ -39,7 +39,7 @@ pub struct Application {
 }
 
 impl Application {
-    /// Runs until the process ends. Starts anew after each error, which aborts the open transaction.
+    /// Runs until the process exits. Restarts after each error, which aborts the open transaction.
     pub fn run(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async {
             let cluster = Cluster::new(&self.bootstrap, "drave-chaos");
@@ -141,7 +141,10 @@ async fn poll(source: &mut Consumer) -> anyhow::Result<Vec<Fetched>> {
     let mut polled = Vec::new();
     while let Ok(next) = timeout_at(until, source.next()).await {
         let fetched = next.context("the consumer has stopped")??;
-        ensure!(fetched.next_offset > fetched.from_offset, "an empty fetch");
+        ensure!(
+            fetched.next_offset > fetched.from_offset,
+            "a fetch returned no records"
+        );
         polled.push(fetched);
     }
     Ok(polled)

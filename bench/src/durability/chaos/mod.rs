@@ -112,14 +112,16 @@ impl Applications {
     }
 
     fn spawn(&self, number: usize) -> anyhow::Result<Child> {
-        let (program, arguments) = self.commands[number].split_first().context("no program")?;
+        let (program, arguments) = self.commands[number]
+            .split_first()
+            .context("the application's command line is empty")?;
         let mut command = Command::new(program);
         command
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        command.spawn().context("an application can't be started")
+        command.spawn().context("cannot start an application")
     }
 
     fn kill(&mut self, number: usize) {
@@ -158,7 +160,7 @@ impl Chaos {
         self.kill_by_turns(&mut brokers, &mut applications, &mut outcome)
             .await?;
         stop.send_replace(true);
-        let acknowledged = input.await?.context("the input can't be written")?;
+        let acknowledged = input.await?.context("cannot produce to the input topic")?;
         for topic in [FROM, TO] {
             wait_in_sync(&cluster, topic).await?;
         }
@@ -267,7 +269,8 @@ async fn wait_copied(cluster: &Cluster) -> anyhow::Result<()> {
         }
         ensure!(
             Instant::now() < deadline,
-            "the applications don't reach the end: they have committed {committed:?} of {ends:?}"
+            "the applications did not process all input in time: committed offsets {committed:?}, \
+             log end offsets {ends:?}"
         );
         sleep(Duration::from_millis(200)).await;
     }

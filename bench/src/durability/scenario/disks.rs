@@ -19,7 +19,7 @@ pub(super) const SLOWER: Duration = Duration::from_millis(200);
 
 pub(super) async fn wiped_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let leader = testbed.leader().await?;
-    testbed.begin_fault(format!("broker {leader} loses its disk"));
+    testbed.begin_fault(format!("the disk of broker {leader} is wiped"));
     replace_disk(testbed, leader).await
 }
 
@@ -38,15 +38,15 @@ pub(super) async fn restored_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<(
     };
     let data = testbed.brokers.data_dir(restored).to_owned();
     let kept = data.with_extension("kept");
-    testbed.begin_fault(format!("the disk of broker {restored} is copied"));
+    testbed.begin_fault(format!("the disk of broker {restored} is backed up"));
     testbed.brokers.stop(restored).await?;
     copy(&data, &kept)?;
     restart(testbed, &[restored]).await?;
-    testbed.begin_fault(format!("broker {behind} is away"));
+    testbed.begin_fault(format!("broker {behind} is stopped"));
     testbed.brokers.stop(behind).await?;
     testbed.pause(2_000, 4_000).await;
     testbed.next_fault(format!(
-        "the disk of broker {restored} is put back from the copy; broker {knowing} comes back last"
+        "the disk of broker {restored} is restored from the backup; broker {knowing} restarts last"
     ));
     testbed.brokers.kill(knowing);
     testbed.brokers.kill(restored);
@@ -97,7 +97,7 @@ async fn start_or_wipe(testbed: &mut Testbed<'_>, id: u32) -> anyhow::Result<()>
     if let Err(error) = testbed.brokers.wait_ready().await {
         testbed
             .notes
-            .push(format!("{error:#}; it got an empty disk"));
+            .push(format!("{error:#}; the broker's disk was wiped"));
         testbed.brokers.kill(id);
         std::fs::remove_dir_all(testbed.brokers.data_dir(id))?;
         testbed.brokers.start_process(id)?;
@@ -129,7 +129,7 @@ pub(super) async fn power_cut(
     for id in ids {
         let loss = testbed.brokers.disk(*id)?.power_cut()?;
         testbed.notes.push(format!(
-            "broker {id} lost {} bytes of {} files and {} names that were not synced",
+            "broker {id} lost unsynced data: {} bytes in {} files, and {} directory entries",
             loss.bytes, loss.files, loss.names
         ));
     }
@@ -182,7 +182,7 @@ pub(super) async fn full_disk(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 pub(super) fn run_again(testbed: &mut Testbed<'_>, ids: &[u32]) -> anyhow::Result<()> {
     for id in ids {
         if let Some(why) = testbed.brokers.exit_reason(*id) {
-            testbed.notes.push(format!("broker {id} ended, {why}"));
+            testbed.notes.push(format!("broker {id} exited, {why}"));
             testbed.brokers.start_process(*id)?;
         }
     }

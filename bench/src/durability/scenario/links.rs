@@ -13,7 +13,7 @@ pub(super) async fn isolate_leader(testbed: &mut Testbed<'_>) -> anyhow::Result<
     let leader = testbed.leader().await?;
     let others = (1..=BROKERS).filter(|id| *id != leader);
     let lost: Vec<_> = others.flat_map(|id| both_ways(leader, id)).collect();
-    let name = format!("broker {leader}, the leader, is cut off from its peers");
+    let name = format!("broker {leader}, the leader, is isolated from its peers");
     cut(testbed, name, &lost).await
 }
 
@@ -29,12 +29,12 @@ pub(super) async fn old_leader_returns(testbed: &mut Testbed<'_>) -> anyhow::Res
     let lost = others.iter().flat_map(|id| both_ways(old, *id));
     let lost: Vec<_> = lost.collect();
     testbed.begin_fault(format!(
-        "broker {old}, which leads, is cut off from its peers"
+        "broker {old}, the leader, is isolated from its peers"
     ));
     set(testbed, &lost, Link::CUT)?;
     testbed.pause(8_000, 12_000).await;
     testbed.next_fault(format!(
-        "kill -9 of brokers {}, which come back to broker {old} one after the other",
+        "kill -9 of brokers {}, which then rejoin broker {old} one at a time",
         join_ids(&others)
     ));
     for id in &others {
@@ -82,7 +82,7 @@ pub(super) async fn one_way_loss(testbed: &mut Testbed<'_>) -> anyhow::Result<()
     let leader = testbed.leader().await?;
     let others = (1..=BROKERS).filter(|id| *id != leader);
     let lost: Vec<_> = others.map(|id| (leader, id)).collect();
-    let name = format!("what broker {leader}, the leader, sends to its peers is lost");
+    let name = format!("packets from broker {leader}, the leader, to its peers are dropped");
     cut(testbed, name, &lost).await
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn lossy(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         lost: 0.1,
         ..Link::default()
     };
-    let name = "one packet in ten between brokers is lost";
+    let name = "10% packet loss between brokers";
     spoil(testbed, name.to_owned(), link).await
 }
 
@@ -103,7 +103,7 @@ pub(super) async fn slow(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
         jitter: Duration::from_millis(20),
         ..Link::default()
     };
-    let name = "packets between brokers are under way for 30 to 70 ms";
+    let name = "packets between brokers are delayed by 30 to 70 ms";
     spoil(testbed, name.to_owned(), link).await
 }
 
@@ -116,7 +116,7 @@ async fn spoil(testbed: &mut Testbed<'_>, name: String, link: Link) -> anyhow::R
     let after = testbed.brokers.network()?.all_traffic();
     testbed.brokers.network()?.set_all(Link::default());
     testbed.notes.push(format!(
-        "between brokers {} packets arrived, {} were lost, {} were dropped by full queues",
+        "packets between brokers: {} delivered, {} lost, {} dropped by full queues",
         after.passed - before.passed,
         after.lost - before.lost,
         after.dropped - before.dropped,

@@ -39,7 +39,7 @@ pub(super) async fn there_and_slowly_back(
     let [away, home] = SIDES;
     for restarted in [away, home] {
         testbed.begin_fault(format!(
-            "partitions with one replica each move to brokers {}",
+            "partitions with replication factor 1 are reassigned to brokers {}",
             join_ids(&away)
         ));
         start(testbed, home, 1).await?;
@@ -56,7 +56,8 @@ pub(super) async fn there_and_slowly_back(
         };
         let to = join_ids(&home);
         testbed.begin_fault(format!(
-            "{how} of broker {id} while partitions with one replica each move slowly to {to}"
+            "{how} of broker {id} during a throttled reassignment to brokers {to}, with \
+             replication factor 1"
         ));
         limit_copies(testbed, SLOW).await?;
         start(testbed, home, 1).await?;
@@ -99,7 +100,11 @@ async fn limit_copies(testbed: &Testbed<'_>, rate: u64) -> anyhow::Result<()> {
     let cluster = &testbed.cluster;
     let attempt = || async {
         for set in cluster.call(&request).await?.responses {
-            check(set.error_code, || "a throttle".to_owned(), None)?;
+            check(
+                set.error_code,
+                || "setting the replication throttle".to_owned(),
+                None,
+            )?;
         }
         Ok(())
     };

@@ -97,11 +97,11 @@ fn describe(planned: &Planned) -> String {
         Fault::Paused(id) => format!("broker {id} is paused"),
         Fault::WithoutPower(id) => format!("broker {id} has no power"),
         Fault::Cut(from, to) => format!("packets from broker {from} to {to} are lost"),
-        Fault::Lossy => "one packet in ten is lost".to_owned(),
-        Fault::Slow => "packets take 30 to 70 ms".to_owned(),
+        Fault::Lossy => "10% packet loss".to_owned(),
+        Fault::Slow => "packets are delayed by 30 to 70 ms".to_owned(),
         Fault::SlowSync(id) => format!("syncs of broker {id} are slow"),
         Fault::Clock(id, ahead) => format!("the clock of broker {id} is {ahead} s ahead"),
-        Fault::Requests => "clients' requests are hurt".to_owned(),
+        Fault::Requests => "faults are injected into client requests".to_owned(),
     };
     let seconds = |ms: u64| ms as f64 / 1e3;
     let (from, until) = (seconds(planned.from_ms), seconds(planned.until_ms));

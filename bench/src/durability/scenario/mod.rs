@@ -26,39 +26,39 @@ use super::wall_clock;
 /// A scenario. The documentation of each is its description in the report and in `--help`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// Nothing happens: what the other scenarios are compared with
+    /// No faults: the baseline for the other scenarios
     Calm,
-    /// kill -9 of the leader, again and again
+    /// Repeated kill -9 of the leader
     KillLeader,
-    /// kill -9 of a follower, again and again
+    /// Repeated kill -9 of a follower
     KillFollower,
     /// kill -9 of all brokers at once
     KillAll,
-    /// kill -9 of one broker after the other
+    /// kill -9 of each broker in turn
     KillRolling,
     /// SIGSTOP of the leader for 10 s
     PauseLeader,
-    /// Graceful stop and start of one broker after the other
+    /// Graceful restart of each broker in turn
     RollingRestart,
-    /// The leader is cut off from the other brokers, not from its clients
+    /// The leader is isolated from the other brokers, but clients can still reach it
     IsolateLeader,
     /// Two brokers can't reach each other; the third one reaches both
     Bridge,
-    /// What the leader sends to the other brokers is lost; what they send arrives
+    /// Packets from the leader to the other brokers are dropped, but not packets to the leader
     OneWayLoss,
-    /// One packet in ten between brokers is lost
+    /// 10% packet loss between brokers
     LossyNetwork,
-    /// Packets between brokers are under way for 30 to 70 ms
+    /// Packets between brokers are delayed by 30 to 70 ms
     SlowNetwork,
-    /// Brokers that elected another leader, and crashed, come back to the one that was cut off
+    /// The leader is isolated; the other brokers elect a new leader, crash and rejoin the old one
     OldLeaderReturns,
-    /// A broker comes back with an empty disk
+    /// A broker restarts with an empty disk
     WipedDisk,
-    /// A broker gets its disk back from an older copy, while the one that knows better is down
+    /// A broker's disk is restored from an old backup while the only up-to-date broker is down
     RestoredDisk,
     /// Bits are flipped in the files of a stopped broker
     FlippedBits,
-    /// The leader loses power: what it had not synced is gone, but for torn pages
+    /// The leader loses power: unsynced writes are lost or torn
     PowerCut,
     /// All brokers lose power at once
     PowerCutAll,
@@ -66,22 +66,23 @@ pub enum Scenario {
     SlowSync,
     /// The leader's syncs fail
     FailingSync,
-    /// All disks are full, and then have room again
+    /// All disks fill up, then space is freed
     FullDisk,
     /// The leader's wall clock jumps an hour ahead, then two hours back
     ClockJump,
-    /// Requests of clients are delayed, lose their answers, or are delivered twice
+    /// Client requests are delayed or duplicated, or their responses are dropped
     ClientRequests,
-    /// kill -9 of one broker after the other, while a compacted topic is cleaned
+    /// kill -9 of each broker in turn during log compaction
     Compaction,
-    /// The partitions move to three other brokers and back; with one replica each, slowly, while brokers restart
+    /// Reassignment to three other brokers and back; with replication factor 1, it is throttled and
+    /// brokers restart
     Move,
-    /// kill -9 of the leader, of a target or of the controller while the partitions move to other brokers, with one replica
-    /// each and with three
+    /// kill -9 of the leader, a target replica or the controller during a reassignment, with
+    /// replication factors 1 and 3
     MoveAndKill,
-    /// All machines are lost, and come back from snapshots that were made one after the other
+    /// All machines are lost and restored from snapshots that were taken at different times
     Snapshots,
-    /// Several faults of all kinds at once, at random
+    /// Random overlapping faults of all kinds
     Mix,
     /// Small disks are overwritten many times under retention, compaction and deletion, with kills, pauses and power cuts
     Ageing,
@@ -95,13 +96,17 @@ impl Scenario {
 
     /// Name on the command line and in reports.
     pub fn name(self) -> String {
-        let value = self.to_possible_value().expect("none is skipped");
+        let value = self
+            .to_possible_value()
+            .expect("no scenario is skipped by clap");
         value.get_name().to_owned()
     }
 
     /// One sentence for reports.
     pub fn description(self) -> String {
-        let value = self.to_possible_value().expect("none is skipped");
+        let value = self
+            .to_possible_value()
+            .expect("no scenario is skipped by clap");
         value
             .get_help()
             .map(ToString::to_string)
@@ -168,7 +173,7 @@ impl Scenario {
         let tried = links.map_err(Into::into).and(disks).and(clocks);
         tried
             .err()
-            .map(|error| format!("not possible here: {error:#}"))
+            .map(|error| format!("not supported on this machine: {error:#}"))
     }
 
     /// Injects the scenario's faults and repairs them; faults of single moments are repeated

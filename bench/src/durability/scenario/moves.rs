@@ -38,7 +38,7 @@ pub(super) async fn there_and_back(testbed: &mut Testbed<'_>) -> anyhow::Result<
     for _ in 0..2 {
         for side in SIDES {
             let to = join_ids(&side);
-            testbed.begin_fault(format!("the partitions move to brokers {to}"));
+            testbed.begin_fault(format!("the partitions are reassigned to brokers {to}"));
             start(testbed, side, 3).await?;
             wait_moved(testbed).await?;
             testbed.end_fault().await?;
@@ -55,11 +55,11 @@ pub(super) async fn with_kills(testbed: &mut Testbed<'_>) -> anyhow::Result<()> 
         let side = SIDES[number % 2];
         let (id, who) = match victim {
             Victim::Leader => (testbed.leader().await?, "the leader"),
-            Victim::Target => (side[number % side.len()], "a target"),
+            Victim::Target => (side[number % side.len()], "a target replica"),
             Victim::Controller => (testbed.controller().await?, "the controller"),
         };
         let to = join_ids(&side);
-        let name = format!("kill -9 of broker {id} ({who}) while the partitions move to {to}");
+        let name = format!("kill -9 of broker {id} ({who}) during a reassignment to brokers {to}");
         testbed.begin_fault(name);
         start(testbed, side, 3).await?;
         testbed.pause(0, 400).await;
@@ -95,10 +95,18 @@ pub(super) async fn start(
     let cluster = &testbed.cluster;
     let attempt = || async {
         let answer = cluster.call(&request).await?;
-        check(answer.error_code, || "a move".to_owned(), None)?;
+        check(
+            answer.error_code,
+            || "partition reassignment".to_owned(),
+            None,
+        )?;
         let topics = answer.responses.iter();
         for partition in topics.flat_map(|topic| &topic.partitions) {
-            check(partition.error_code, || "a move".to_owned(), None)?;
+            check(
+                partition.error_code,
+                || "partition reassignment".to_owned(),
+                None,
+            )?;
         }
         Ok(())
     };
@@ -109,7 +117,10 @@ pub(super) async fn wait_moved(testbed: &Testbed<'_>) -> anyhow::Result<()> {
     let deadline = Instant::now() + MOVE_TIMEOUT;
     while is_moving(&testbed.cluster).await != Some(false) {
         let seconds = MOVE_TIMEOUT.as_secs();
-        ensure!(Instant::now() < deadline, "still moving after {seconds} s");
+        ensure!(
+            Instant::now() < deadline,
+            "the reassignment did not complete within {seconds} s"
+        );
         sleep(POLL).await;
     }
     Ok(())

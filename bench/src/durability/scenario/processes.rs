@@ -24,7 +24,7 @@ pub(super) async fn kill_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 
 pub(super) async fn kill_rolling(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     for id in testbed.shuffled() {
-        kill(testbed, &[id], "one after the other").await?;
+        kill(testbed, &[id], "one at a time").await?;
     }
     Ok(())
 }

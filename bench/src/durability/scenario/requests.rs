@@ -40,15 +40,12 @@ pub(super) const ALL: RequestFaults = RequestFaults {
 /// One kind after the other, then all at once.
 pub(super) async fn hurt(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
     let kinds = [
-        (DELAYED, "a fifth of the clients' requests is delayed"),
-        (LOST, "a tenth of the clients' requests loses its answer"),
-        (
-            TWICE,
-            "three in ten requests of clients are delivered twice",
-        ),
+        (DELAYED, "20% of client requests are delayed"),
+        (LOST, "10% of responses to clients are dropped"),
+        (TWICE, "30% of client requests are duplicated"),
         (
             ALL,
-            "requests of clients are delayed, lose their answers, or are delivered twice",
+            "client requests are delayed or duplicated, or their responses are dropped",
         ),
     ];
     for (faults, name) in kinds {
@@ -66,7 +63,7 @@ pub(super) async fn hurt(testbed: &mut Testbed<'_>) -> anyhow::Result<()> {
 pub(super) fn note(testbed: &mut Testbed<'_>) {
     let affected = testbed.brokers.affected_requests();
     testbed.notes.push(format!(
-        "of the clients' requests {} were delayed, {} lost their answers, {} were delivered twice",
+        "client requests: {} delayed, {} with a dropped response, {} duplicated",
         affected.delayed, affected.lost, affected.twice
     ));
 }

@@ -36,7 +36,8 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
         testbed.pause(2_000, 4_000).await;
     }
     testbed.next_fault(format!(
-        "all machines are lost; brokers {first} and {second} come back from their snapshots, then {newest}"
+        "all machines are lost; brokers {first} and {second} are restored from snapshots, then \
+         broker {newest}"
     ));
     for id in &all {
         testbed.brokers.kill(*id);
@@ -53,13 +54,14 @@ pub(super) async fn restore_all(testbed: &mut Testbed<'_>) -> anyhow::Result<()>
     if let Some(refusal) = refusal(testbed, newest).await {
         testbed
             .notes
-            .push(format!("broker {newest} ended, {refusal}"));
+            .push(format!("broker {newest} exited, {refusal}"));
         for _ in 0..STARTS_AGAIN {
             testbed.brokers.start_process(newest)?;
             let again = self::refusal(testbed, newest).await;
             ensure!(
                 again.is_some(),
-                "broker {newest} has given up what it had said it would keep"
+                "broker {newest} refused to start in order to keep its data, but a later restart \
+                 succeeded"
             );
         }
     }

@@ -59,7 +59,10 @@ impl ShareGroup {
         };
         if members == 0 || !are_supported(cluster).await? {
             if members > 0 {
-                notes.push("nobody shared records: the target has no share groups".to_owned());
+                notes.push(
+                    "no share consumers were run: the target does not support share groups"
+                        .to_owned(),
+                );
             }
             prepared.members = 0;
             return Ok(prepared);

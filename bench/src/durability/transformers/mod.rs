@@ -341,11 +341,18 @@ impl Transformer {
     /// Commits the transaction.
     async fn commit(&mut self) -> Result<(), ClientError> {
         let asked_us = self.task.clock.now_us();
-        let transaction = self.transactions.last_mut().expect("it has begun");
+        let transaction = self
+            .transactions
+            .last_mut()
+            .expect("a transaction has begun");
         transaction.ending = Ending::Unknown { asked_us };
         self.manager.end(true, END_TIMEOUT).await?;
         transaction.ending = Ending::Committed { asked_us };
-        let commit = self.transforms.commits.last_mut().expect("it has offsets");
+        let commit = self
+            .transforms
+            .commits
+            .last_mut()
+            .expect("the transaction has offsets");
         commit.committed_us = Some(self.task.clock.now_us());
         Ok(())
     }
