@@ -57,7 +57,7 @@ pub(crate) async fn rising_load(
         };
         match run.await {
             Ok(figures) => {
-                eprintln!("  {rate} a second: {}", figures.sentence());
+                eprintln!("  {rate} records/s: {}", figures.sentence());
                 let keeps_up = figures.records_a_second >= rate as f64 * KEPT_UP;
                 points.push((figures.mb_a_second, figures));
                 if !keeps_up {
@@ -65,7 +65,7 @@ pub(crate) async fn rising_load(
                 }
             }
             Err(error) => {
-                eprintln!("  {rate} a second: {error:#}");
+                eprintln!("  {rate} records/s: {error:#}");
                 break;
             }
         }

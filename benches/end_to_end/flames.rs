@@ -48,7 +48,7 @@ impl Recording {
             .output()?;
         fs::remove_file(&self.samples).ok();
         let all = Frame::of(&String::from_utf8_lossy(&script.stdout));
-        ensure!(all.samples > 0, "`perf` has taken no samples");
+        ensure!(all.samples > 0, "`perf` recorded no samples");
         fs::write(to, all.svg(title)).with_context(|| to.display().to_string())
     }
 }
@@ -185,7 +185,7 @@ impl Frame {
                     y + 12.0,
                     escape(&shown),
                 )
-                .expect("a string takes it");
+                .expect("writing to a String cannot fail");
                 frame.draw_callees(svg, all, scale, (x, y + ROW));
             }
             x += width;

@@ -57,13 +57,14 @@ struct Arguments {
     /// Process id of a broker of --bootstrap; may be repeated
     #[arg(long)]
     pid: Vec<u32>,
-    /// Measure what the page about performance tells, Kafka in both ways, and write it
+    /// Measure drave and Kafka (with and without fsync), and write the performance page to PATH
     #[arg(long, value_name = "PATH", requires = "kafka_script", conflicts_with_all = ["scenario", "rounds", "earlier", "bootstrap", "only_kafka"])]
     page: Option<PathBuf>,
-    /// Write at a steady rate with retention for so many minutes instead, and draw what becomes of the brokers
+    /// Run a soak test instead: produce at a constant rate with retention, and chart the brokers'
+    /// resource usage and latency
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["scenario", "rounds", "page"])]
     steady: Option<u64>,
-    /// Where that is drawn
+    /// Output file for the chart of --steady
     #[arg(
         long,
         value_name = "PATH",
@@ -71,16 +72,16 @@ struct Arguments {
         requires = "steady"
     )]
     steady_plot: PathBuf,
-    /// Give each broker a disk that takes so many MB and 3,000 operations in a second, as a small volume of a cloud
+    /// Limit each broker's disk to this many MB/s and 3,000 IOPS, like a small cloud volume
     #[arg(long, value_name = "MB", num_args = 0..=1, default_missing_value = "125")]
     disk_rate: Option<u64>,
-    /// Draw what the brokers' processor time goes to under each load into this folder, with `perf`; it costs some of their speed
+    /// Write a CPU flame graph for each load to DIR; requires `perf` and slows the brokers
     #[arg(long, value_name = "DIR", conflicts_with_all = ["page", "steady"])]
     flame_graphs: Option<PathBuf>,
     /// Don't measure drave
     #[arg(long)]
     only_kafka: bool,
-    /// Folder for the brokers' data [default: a temporary one]
+    /// Data directory for the brokers [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Output format
@@ -209,15 +210,24 @@ impl Target {
         match self {
             Target::Drave => Servers::drave(Path::new(PROGRAM), folder, arguments.disk_rate).await,
             Target::Earlier => {
-                let earlier = arguments.earlier.as_deref().context("no program")?;
+                let earlier = arguments
+                    .earlier
+                    .as_deref()
+                    .context("--earlier is required")?;
                 Servers::drave(earlier, folder, arguments.disk_rate).await
             }
             Target::Kafka { syncs } => {
-                let script = arguments.kafka_script.as_deref().context("no script")?;
+                let script = arguments
+                    .kafka_script
+                    .as_deref()
+                    .context("--kafka-script is required")?;
                 Servers::kafka(script, folder, syncs, arguments.disk_rate).await
             }
             Target::Given => {
-                let bootstrap = arguments.bootstrap.as_deref().context("no brokers")?;
+                let bootstrap = arguments
+                    .bootstrap
+                    .as_deref()
+                    .context("--bootstrap is required")?;
                 Ok(Servers::existing(bootstrap, &arguments.pid))
             }
         }
@@ -230,7 +240,7 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_drave");
 async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let temporary = tempfile::tempdir()?;
     let data = (arguments.data.clone()).unwrap_or_else(|| temporary.path().to_owned());
-    std::fs::create_dir_all(&data).context("data folder")?;
+    std::fs::create_dir_all(&data).context("cannot create the data directory")?;
     if let Some(page) = &arguments.page {
         return measure_page(arguments, &data, page).await;
     }
@@ -250,7 +260,7 @@ async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             let name = target.name(arguments);
             eprintln!("round {}: {name}", round + 1);
             let folder = data.join(format!("{name}-{round}"));
-            std::fs::create_dir_all(&folder).context("data folder")?;
+            std::fs::create_dir_all(&folder).context("cannot create the data directory")?;
             let servers = target.start(arguments, &folder).await?;
             for scenario in &scenarios {
                 let measured = measure(arguments, *scenario, &servers, round).await;
@@ -286,7 +296,7 @@ fn rows_of(
 /// An empty folder in the place of what was there.
 fn fresh(folder: &Path) -> anyhow::Result<PathBuf> {
     std::fs::remove_dir_all(folder).ok();
-    std::fs::create_dir_all(folder).context("data folder")?;
+    std::fs::create_dir_all(folder).context("cannot create the data directory")?;
     Ok(folder.to_owned())
 }
 

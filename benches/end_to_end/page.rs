@@ -138,7 +138,7 @@ fn latencies(figures: &Figures) -> String {
 /// Writes the page to `path`, and the plots into the folder `performance` beside it.
 pub(crate) fn write(path: &Path, results: &Results) -> anyhow::Result<()> {
     let folder = path.parent().unwrap_or(Path::new(".")).join("performance");
-    fs::create_dir_all(&folder).context("the plots' folder")?;
+    fs::create_dir_all(&folder).context("cannot create the directory for the charts")?;
     let p99 = |figures: &Figures| figures.p99_ms;
     let axes = Axes {
         title: "p99 produce latency by load (1 KiB, 6 partitions)",
@@ -154,7 +154,7 @@ pub(crate) fn write(path: &Path, results: &Results) -> anyhow::Result<()> {
     };
     let curves = &results.more_partitions;
     plot(&folder.join("partitions.svg"), &axes, curves, cost)?;
-    fs::write(path, text(results)).context("the page")
+    fs::write(path, text(results)).context("cannot write the performance page")
 }
 
 fn text(results: &Results) -> String {
@@ -178,7 +178,7 @@ fn text(results: &Results) -> String {
         machine::description(),
     );
     for (_, title) in TARGETS {
-        write!(text, " {title} |").expect("a string takes it");
+        write!(text, " {title} |").expect("writing to a String cannot fail");
     }
     text += " drave / Kafka |\n| --- | --- | --- | --- | --- |\n";
     for line in &LINES {
@@ -195,7 +195,7 @@ fn text(results: &Results) -> String {
             Some(ratio) if line.more_is_better => format!("**{ratio:.1}×**"),
             Some(ratio) => format!("{ratio:.2}×"),
         });
-        writeln!(text, "| {} |", cells.join(" | ")).expect("a string takes it");
+        writeln!(text, "| {} |", cells.join(" | ")).expect("writing to a String cannot fail");
     }
     text += "\n\
         The last column compares drave with Kafka's default configuration. Higher is better for the bold\n\

@@ -88,13 +88,13 @@ impl Servers {
         while servers.brokers().await < usize::from(NODES) {
             ensure!(
                 Instant::now() < deadline,
-                "drave is not ready; its logs: {}",
+                "drave did not become ready: see the logs in {}",
                 folder.display()
             );
             for child in &mut servers.children {
                 if let Some(status) = child.try_wait()? {
                     bail!(
-                        "a broker ended with {status}; its log: {}",
+                        "a broker exited with {status}: see the logs in {}",
                         folder.display()
                     );
                 }
@@ -114,7 +114,7 @@ impl Servers {
         let disks = disk_rate.map(|rate| slow_disks(folder, "data", rate));
         ensure!(
             std::net::TcpListener::bind("127.0.0.1:19092").is_ok(),
-            "port 19092 is in use: is a Kafka running already?"
+            "port 19092 is in use: stop the Kafka broker or other process that listens on it"
         );
         let status = Command::new(script)
             .arg("up")
@@ -137,7 +137,7 @@ impl Servers {
         ensure!(status.success(), "Kafka did not start");
         ensure!(
             servers.pids.len() == usize::from(NODES),
-            "the script wrote no pids"
+            "the Kafka script did not write a process id for each broker"
         );
         Ok(servers)
     }

@@ -22,10 +22,10 @@ const WINDOW: Duration = Duration::from_secs(30);
 
 /// What is drawn, with its unit.
 const CURVES: [&str; 4] = [
-    "memory of three brokers, MB",
-    "their descriptors",
-    "their disk use, MB",
-    "p99 of acknowledgements, ms",
+    "Memory of three brokers (MB)",
+    "File descriptors",
+    "Disk usage (MB)",
+    "p99 produce latency (ms)",
 ];
 
 /// Minutes since the start, and a figure for each curve.

@@ -31,28 +31,28 @@ const REST: Duration = Duration::from_secs(4);
 const SETTLED: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// Measures what one more topic costs.
+/// Measures the CPU time of creating a topic as the number of partitions grows.
 #[derive(Parser)]
 struct Arguments {
-    /// Partitions that the cluster has when topics are created
+    /// Numbers of existing partitions at which to measure
     #[arg(long, value_delimiter = ',', default_value = "100,1000,10000")]
     partitions: Vec<usize>,
-    /// Topics that are created one after the other, and deleted, in a round
+    /// Number of topics to create sequentially, and then delete, in each round
     #[arg(long, default_value_t = 40)]
     topics: usize,
-    /// Rounds with each number of partitions; medians are shown
+    /// Number of rounds for each partition count; the medians are shown
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Measure three Kafka brokers, which this starts and stops
+    /// Measure Kafka instead, using this script to start and stop three brokers
     #[arg(long, value_name = "PATH")]
     kafka_script: Option<PathBuf>,
     /// Measure these brokers instead of starting any
     #[arg(long, value_name = "HOST:PORT", requires = "pid")]
     bootstrap: Option<String>,
-    /// Process of a broker of --bootstrap; may be repeated
+    /// Process id of a broker of --bootstrap; may be repeated
     #[arg(long)]
     pid: Vec<u32>,
-    /// Given by `cargo bench`
+    /// Passed by `cargo bench`
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -70,7 +70,7 @@ async fn main() -> anyhow::Result<()> {
     };
     let cluster = servers.cluster();
     let (mut filled, mut first) = (0, None);
-    println!("partitions  CPU ms a topic  to the first");
+    println!("partitions    CPU ms/topic     vs. first");
     for partitions in arguments.partitions {
         fill(&cluster, filled..partitions).await?;
         filled = filled.max(partitions);
@@ -129,7 +129,7 @@ async fn measure(servers: &Servers, cluster: &Cluster, names: &[String]) -> anyh
         .with_topics(names.iter().map(gone).collect())
         .with_timeout_ms(60_000);
     for topic in cluster.call(&request).await?.responses {
-        check(topic.error_code, || "a deletion".to_owned(), None)?;
+        check(topic.error_code, || "topic deletion".to_owned(), None)?;
     }
     Ok(cpu_seconds * 1_000.0 / names.len() as f64)
 }
@@ -146,7 +146,7 @@ async fn create(cluster: &Cluster, names: &[String]) -> anyhow::Result<()> {
         .with_timeout_ms(60_000);
     let created = cluster.call(&request).await.context("creating topics")?;
     for topic in created.topics {
-        check(topic.error_code, || "a new topic".to_owned(), None)?;
+        check(topic.error_code, || "topic creation".to_owned(), None)?;
     }
     Ok(())
 }
