@@ -24,7 +24,7 @@ use crate::metadata::state::stored_image;
 /// File in a data directory with the other brokers' addresses in `peers` at the last start, one a line.
 const LAST_PEERS: &str = "last-peers";
 
-/// Has the directory forget the brokers that it knew, if it was taken elsewhere. Blocks.
+/// Discards the stored peer addresses if the data directory was relocated. Blocks.
 pub(crate) fn leave_former_peers(
     config: &Config,
     directory: &DataDirectory,
@@ -75,8 +75,8 @@ fn leave_unless_known(
     let left: Vec<String> = met.union(&registered).cloned().collect();
     warn!(
         ?left,
-        "this data directory was taken to another address, and peers names no broker where it was: only peers counts, and the \
-         brokers at the old addresses are left alone"
+        "the broker's address has changed and `peers` lists none of the known brokers; discarding \
+         the stored peer addresses and using only `peers`"
     );
     Ok(directory.leave_behind(left)?)
 }
@@ -87,7 +87,7 @@ fn registered_elsewhere(
     store: &SharedStore,
 ) -> anyhow::Result<Option<BTreeSet<String>>> {
     let image = stored_image::read(store)
-        .map_err(|reason| anyhow!("the metadata can't be read: {reason}"))?;
+        .map_err(|reason| anyhow!("can't read the cluster metadata: {reason}"))?;
     let here = image.brokers.get(&config.node_id);
     if here.is_none_or(|here| here.peer_address == *config.peer_advertised()) {
         return Ok(None);

@@ -82,8 +82,8 @@ fn ways_on(broker: u32) -> String {
     )
 }
 
-/// Waits until leaders turn out to lack what was committed here. Returns why the broker ends, which the directory
-/// remembers.
+/// Waits until a leader is found to lack entries that were committed on this broker. Returns the
+/// error with which the broker exits, after storing it in the data directory.
 pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> StorageError {
     let mut lost = broker.raft.watch_lost_pasts();
     if lost.wait_for(|lost| !lost.is_empty()).await.is_err() {

@@ -20,7 +20,7 @@ use crate::metadata::state::stored_image;
 /// Arguments of `drave recover --lost`.
 #[derive(Args)]
 pub(super) struct LostMajorityArgs {
-    /// Brokers whose disks are lost for good
+    /// Brokers whose disks are permanently lost
     #[arg(long, required = true, value_delimiter = ',', value_name = "ID,…")]
     lost: Vec<u32>,
     /// Skip the confirmation
@@ -40,7 +40,8 @@ pub(super) fn run(args: &LostMajorityArgs) -> anyhow::Result<()> {
     let orphans = find_orphans(&store, node, &args.lost)?;
     if orphans.is_empty() && args.lost.contains(&config.node_id) {
         bail!(
-            "broker {} is the survivor: --lost names the others",
+            "--lost includes this broker ({}): run the command on a surviving broker, and list \
+             only the brokers whose disks are lost",
             config.node_id
         );
     }
@@ -50,8 +51,10 @@ pub(super) fn run(args: &LostMajorityArgs) -> anyhow::Result<()> {
     }
     print_orphans(&orphans)?;
     print_line(&format!(
-        "\nBroker {} will go on alone with {}. Records that only {} had are lost then, acknowledged ones too.\n\
-         Do this on one broker only. The lost ones may come back with empty disks, never with the old ones.",
+        "\nBroker {} will become the only voter of {}. Records that existed only on {} will be \
+         lost, including acknowledged records.\n\
+         Run this command on one broker only. Start the lost brokers with empty data directories, \
+         never with their old disks.",
         config.node_id,
         count(orphans.len(), "group"),
         name_brokers(&args.lost),
@@ -73,7 +76,7 @@ fn find_orphans(
     lost: &[u32],
 ) -> anyhow::Result<Vec<(GroupId, String, Orphan)>> {
     let image = stored_image::read(store)
-        .map_err(|reason| anyhow!("the metadata can't be read: {reason}"))?;
+        .map_err(|reason| anyhow!("can't read the cluster metadata: {reason}"))?;
     let mut orphans = Vec::new();
     for (group, name) in stored_image::groups(&image) {
         let orphan = quorum_loss::orphaned(store, group, node, lost);
@@ -83,7 +86,7 @@ fn find_orphans(
                 Some(orphan) if !lost.contains(&node.broker) => Ok(Some(orphan)),
                 _ => left_with_nothing(&image, store, group, node, lost),
             })
-            .map_err(|reason| anyhow!("{name} can't be read: {reason}"))?;
+            .map_err(|reason| anyhow!("can't read {name}: {reason}"))?;
         orphans.extend(orphan.map(|orphan| (group, name, orphan)));
     }
     Ok(orphans)
@@ -114,7 +117,7 @@ fn print_orphans(orphans: &[(GroupId, String, Orphan)]) -> anyhow::Result<()> {
             return vec![
                 name.clone(),
                 "none".into(),
-                "none: begins anew".into(),
+                "none: restarts empty".into(),
                 "-".into(),
             ];
         }

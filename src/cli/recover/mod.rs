@@ -1,5 +1,5 @@
-//! `drave recover`: what a person decides about the data of stopped brokers, when the cluster can't decide
-//! it by itself. Each way has a file of its own.
+//! `drave recover`: offline recovery of a stopped broker's data directory, for failures that need
+//! an operator's decision. Each subcommand has its own module.
 
 mod lost_majority;
 mod new_cluster;
@@ -29,13 +29,13 @@ pub(super) struct RecoverArgs {
 
 #[derive(Subcommand)]
 enum Way {
-    /// Print what this stopped broker has, as JSON for `drave recover restore`
+    /// Describe a stopped broker's replicas as JSON, for `drave recover restore`
     Report(BrokerArgs),
-    /// Have a cluster go on from copies of its disks that were made at different times
+    /// Restore a cluster from backups of its data directories, even if taken at different times
     Restore(restore::RestoreArgs),
-    /// Make a cluster of its own of copies of another one's data directories
+    /// Clone a cluster: assign a new cluster id to a copy of a data directory
     NewCluster(new_cluster::NewClusterArgs),
-    /// Set the data of this stopped broker aside: the others fill a new data directory
+    /// Quarantine a stopped broker's data, so that the broker is rebuilt from the other replicas
     SetAside(set_aside::SetAsideArgs),
 }
 
@@ -43,7 +43,8 @@ enum Way {
 #[derive(Args)]
 #[command(mut_args(hide_unused))]
 struct BrokerArgs {
-    /// Config file: TOML, or Kafka's format if the name ends in .properties. Variables and flags override it
+    /// Config file: TOML, or Kafka's format if the name ends in .properties. Environment variables
+    /// and flags override it
     #[arg(long, env = "DRAVE_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -81,7 +82,10 @@ fn open(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
         .read_dir()
         .with_context(|| format!("can't read {}", path.display()))?;
     if files.next().is_none() {
-        bail!("{} is empty: no broker ran here", path.display());
+        bail!(
+            "data directory {} is empty: check --data or --config",
+            path.display()
+        );
     }
     let directory = DataDirectory::open_stopped(path, config.node_id)?;
     directory.check_store()?;
@@ -89,15 +93,15 @@ fn open(config: &Config) -> anyhow::Result<(DataDirectory, SharedStore)> {
     Ok((directory, store))
 }
 
-/// Asks whether to go on, unless `yes` says so.
+/// Asks for confirmation, unless `yes` is set.
 fn confirm(yes: bool) -> anyhow::Result<()> {
     if yes {
         return Ok(());
     }
     if !stdin().is_terminal() {
-        bail!("nothing was changed: say --yes to go on without being asked");
+        bail!("nothing was changed: standard input is not a terminal; pass --yes to confirm");
     }
-    print!("Type yes to go on: ");
+    print!("Type yes to continue: ");
     stdout().flush()?;
     let mut answer = String::new();
     stdin().read_line(&mut answer)?;

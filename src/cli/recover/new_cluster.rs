@@ -18,7 +18,7 @@ use crate::metadata::state::stored_image;
 /// Arguments of `drave recover new-cluster`. The broker is configured as for `drave server`.
 #[derive(Args)]
 pub(super) struct NewClusterArgs {
-    /// The cluster that the copy of another broker belongs to by now; default: a new one
+    /// Cluster id that this command printed for the first copy; default: generate a new id
     #[arg(value_name = "ID", allow_hyphen_values = true)]
     id: Option<String>,
     /// Skip the confirmation
@@ -28,26 +28,27 @@ pub(super) struct NewClusterArgs {
     broker: BrokerArgs,
 }
 
-/// Has the data directory of a stopped broker belong to the cluster with the given id, or to a new one.
+/// Assigns the given cluster id, or a random one, to a stopped broker's data directory.
 pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
     let config = args.broker.config()?;
     let new = match args.id.as_deref() {
-        Some(id) => uuid_of(id).ok_or_else(|| anyhow!("`{id}` is no cluster id"))?,
+        Some(id) => uuid_of(id).ok_or_else(|| anyhow!("`{id}` is not a valid cluster id"))?,
         None => Uuid::new_v4(),
     };
     let path = config.data.display();
     let (directory, store) = open(&config)?;
     let Some(old) = directory.cluster_id().map(Uuid::from_u128) else {
-        bail!("{path} belongs to no cluster yet: there is nothing to do");
+        bail!("data directory {path} has not joined a cluster yet: there is nothing to do");
     };
     let (old_id, new_id) = (kafka_uuid(old), kafka_uuid(new));
     print_line(&format!(
-        "{path} is of broker {} of cluster {old_id}, and will be of cluster {new_id}.\n\
-         Do this to copies only, and to all of them: the brokers of {old_id} will have nothing to do with it any more.",
+        "The cluster id of {path} (broker {}) will change from {old_id} to {new_id}.\n\
+         Run this command only on copies, and on all of them. The brokers of cluster {old_id} will \
+         reject this data directory afterwards.",
         config.node_id
     ))?;
     confirm(args.yes)?;
-    let unreadable = |reason| anyhow!("the metadata can't be changed: {reason}");
+    let unreadable = |reason| anyhow!("can't change the cluster id in the metadata: {reason}");
     let image = stored_image::read(&store).map_err(unreadable)?;
     let registered = image.brokers.values();
     let registered = registered.map(|broker| broker.peer_address.to_string());
@@ -60,7 +61,7 @@ pub(super) fn run(args: &NewClusterArgs) -> anyhow::Result<()> {
     // Last: until then, the same can be done again.
     directory.change_cluster(new.as_u128(), left.into_iter().collect())?;
     print_line(&format!(
-        "done; now the copies of the other brokers: drave recover new-cluster {new_id}"
+        "done; for each remaining copy, run: drave recover new-cluster {new_id}"
     ))?;
     Ok(())
 }

@@ -15,54 +15,54 @@ use uuid::Uuid;
 use super::report::{ReplicaReport, Report};
 use crate::metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 
-/// What the operator has decided besides.
+/// The operator's options.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wishes {
-    /// Brokers whose disks are lost, copies included.
+    /// Brokers whose disks and backups are lost.
     pub(super) without: Vec<u32>,
-    /// Broker whose past goes on where copies have gone different ways.
+    /// The broker whose history is kept if copies have diverged.
     pub(super) prefer: Option<u32>,
 }
 
-/// How one group goes on.
+/// The restore plan of one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct GroupPlan {
     pub(super) group: u64,
     pub(super) name: String,
-    /// Broker whose copy goes on.
+    /// The broker whose copy is kept.
     pub(super) leader: u32,
     /// Index and term of its last entry.
     pub(super) last: (u64, u64),
     /// When that copy was last written, in ms since 1970; 0 if unknown.
     pub(super) last_ms: i64,
-    /// Brokers that vote, according to it.
+    /// The voters according to the kept copy.
     pub(super) voters: Vec<u32>,
-    /// For each copy, the index after the last entry that it has in common with that one.
+    /// For each copy, the index after the last entry that it shares with the kept copy.
     pub(super) forks: BTreeMap<u32, u64>,
-    /// What other copies have and this one lacks.
+    /// Committed data that only the discarded copies have.
     pub(super) losses: Vec<Loss>,
 }
 
-/// What is lost with copies that don't go on.
+/// Data that is lost when diverged copies are discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
-    /// Brokers that have it, or the beginning of it; the first one has all.
+    /// Brokers that have the data or a prefix of it. The first broker has all of it.
     pub(super) brokers: Vec<u32>,
     /// Committed entries.
     pub(super) entries: u64,
-    /// Records in them; `None` if the group is no partition, or they can't be counted.
+    /// Records in them; `None` if the group is not a partition, or they can't be counted.
     pub(super) records: Option<i64>,
 }
 
-/// How a cluster goes on.
+/// The restore plan of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) groups: Vec<GroupPlan>,
-    /// Names of groups that the metadata which goes on does not know: their data is deleted.
+    /// Names of groups that are not in the kept metadata. Their data is deleted.
     pub(super) unknown: Vec<String>,
 }
 
-/// Decides for each group which copy goes on.
+/// Chooses the copy to keep for each group.
 pub(super) fn choose(reports: &[Report], wishes: &Wishes) -> anyhow::Result<Plan> {
     check(reports)?;
     let mut copies: BTreeMap<u64, BTreeMap<u32, &ReplicaReport>> = BTreeMap::new();
@@ -73,7 +73,7 @@ pub(super) fn choose(reports: &[Report], wishes: &Wishes) -> anyhow::Result<Plan
         }
     }
     let Some(metadata) = copies.get(&METADATA_GROUP.0) else {
-        bail!("no report has the metadata of the cluster");
+        bail!("no report contains the cluster metadata: pass the reports of all brokers");
     };
     let by_broker: BTreeMap<u32, &Report> = reports.iter().map(|it| (it.broker, it)).collect();
     let kept = by_broker[&furthest(metadata, wishes.prefer)];
@@ -112,10 +112,13 @@ fn check(reports: &[Report]) -> anyhow::Result<()> {
     let mut brokers = BTreeSet::new();
     for report in reports {
         let broker = report.broker;
-        ensure!(brokers.insert(broker), "broker {broker} has two reports");
+        ensure!(
+            brokers.insert(broker),
+            "two reports are from broker {broker}: pass one report for each broker"
+        );
         ensure!(
             report.cluster == reports[0].cluster,
-            "broker {broker} belongs to another cluster than broker {}",
+            "the reports of broker {broker} and broker {} are from different clusters",
             reports[0].broker
         );
     }
@@ -129,15 +132,16 @@ fn check_voters(groups: &[GroupPlan], reports: &[Report], lost: &[u32]) -> anyho
         let mut absent = group.voters.iter().filter(|voter| !has_report(voter));
         if let Some(broker) = absent.clone().find(|voter| !lost.contains(voter)) {
             bail!(
-                "broker {broker} has a copy of {} too: give its report, or say --without {broker} if its disk and all \
-                 copies of it are lost",
+                "broker {broker} has a replica of {}, but its report is missing: pass the report, \
+                 or --without {broker} if the broker's disk and all of its backups are lost",
                 group.name
             );
         }
         let count = absent.by_ref().count();
         ensure!(
             count * 2 < group.voters.len(),
-            "{} of {} copies of {} are lost: a broker that still has one has to go on alone, by `drave recover --lost`",
+            "{} of {} copies of {} are lost, so no majority remains: run \
+             `drave recover --lost` on a broker that still has a copy",
             count,
             group.voters.len(),
             group.name
@@ -191,7 +195,7 @@ fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 
     let latest = candidates
         .into_iter()
         .max_by_key(|id| (reach(id), prefer == Some(*id)));
-    latest.expect("a group has a copy")
+    latest.expect("every group has at least one copy")
 }
 
 fn plan(group: u64, copies: &BTreeMap<u32, &ReplicaReport>, leader: u32) -> GroupPlan {

@@ -22,7 +22,7 @@ const OFFSETS: usize = 16;
 /// Entries searched for a command at the start of a term.
 const FIRST_ENTRIES: usize = 16;
 
-/// What a stopped broker has.
+/// The contents of a stopped broker's data directory.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) format: u32,
@@ -61,17 +61,18 @@ pub(super) struct ReplicaReport {
 }
 
 impl Report {
-    /// Reads a report, from text that may come from anywhere.
+    /// Parses a report from untrusted text.
     pub(super) fn parse(text: &str) -> anyhow::Result<Report> {
         #[derive(Deserialize)]
         struct Version {
             format: u32,
         }
-        let wrong = |error| anyhow!("it is no report of `drave recover report`: {error}");
+        let wrong = |error| anyhow!("not valid output of `drave recover report`: {error}");
         let Version { format } = serde_json::from_str(text).map_err(wrong)?;
         if format != FORMAT {
             return Err(anyhow!(
-                "it has format {format}, this program knows {FORMAT}: use one program for all"
+                "the report has format {format}, but this version of drave supports format \
+                 {FORMAT}: use the same version on all brokers"
             ));
         }
         serde_json::from_str(text).map_err(wrong)
@@ -87,10 +88,10 @@ pub(super) fn run(broker: &BrokerArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads what the store of a stopped broker has.
+/// Builds the report from a stopped broker's store.
 pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Result<Report> {
     let image = stored_image::read(store)
-        .map_err(|reason| anyhow!("the metadata can't be read: {reason}"))?;
+        .map_err(|reason| anyhow!("can't read the cluster metadata: {reason}"))?;
     let groups: Vec<(GroupId, String)> = stored_image::groups(&image).collect();
     // An earlier run of `drave recover restore` may have emptied the metadata and kept these logs.
     let stored = store.groups()?.into_iter();
@@ -100,7 +101,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
     let mut replicas = Vec::new();
     for (group, name) in &names {
         let replica = replica(store, *group, name);
-        replicas.extend(replica.map_err(|reason| anyhow!("{name} can't be read: {reason}"))?);
+        replicas.extend(replica.map_err(|reason| anyhow!("can't read {name}: {reason}"))?);
     }
     let topics = image.topics.values().flat_map(|topic| {
         let partitions = topic.partitions.iter();

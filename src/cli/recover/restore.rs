@@ -31,13 +31,13 @@ const INTERRUPTED: &str =
 /// Arguments of `drave recover restore`.
 #[derive(Args)]
 pub(super) struct RestoreArgs {
-    /// What `drave recover report` has printed, of every broker
+    /// Files with the output of `drave recover report`, one for each broker
     #[arg(required = true, value_name = "REPORT")]
     reports: Vec<PathBuf>,
-    /// Brokers whose disks are lost, copies included: they come back with empty ones
+    /// Brokers whose disks and backups are lost; start them with empty data directories
     #[arg(long, value_delimiter = ',', value_name = "ID,…")]
     without: Vec<u32>,
-    /// Where copies have gone different ways, go on with that of this broker, not with the one that has more
+    /// If copies have diverged, keep this broker's copy instead of the one with more data
     #[arg(long, value_name = "ID")]
     prefer: Option<u32>,
     /// Skip the confirmation
@@ -57,11 +57,14 @@ pub(super) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     let (directory, store) = open(&args.broker.config()?)?;
     let broker = directory.broker_id();
     let own = reports.iter().find(|report| report.broker == broker);
-    let own = own.with_context(|| format!("there is no report of broker {broker}"))?;
+    let own = own.with_context(|| {
+        format!("the report of broker {broker} is missing: pass the reports of all brokers")
+    })?;
     let now = report::read(&directory, &store)?;
     ensure!(
         (own.directory, &own.replicas) == (now.directory, &now.replicas),
-        "broker {broker} has changed since its report: stop all brokers, and take the reports again"
+        "the data directory of broker {broker} has changed since its report was written: stop all \
+         brokers and run `drave recover report` again on each"
     );
     let wishes = Wishes {
         without: args.without.clone(),
@@ -73,7 +76,7 @@ pub(super) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
     prepare(&directory, &store, &plan, &reports)
 }
 
-/// Says which copies go on, and what is lost.
+/// Prints which copies are kept and which data is lost.
 fn explain(plan: &Plan) -> anyhow::Result<()> {
     let mut brokers: Vec<u32> = plan.groups.iter().map(|group| group.leader).collect();
     brokers.sort_unstable();
@@ -87,13 +90,9 @@ fn explain(plan: &Plan) -> anyhow::Result<()> {
             times::utc(last_ms.unwrap_or(0)),
         ]
     });
-    let header = [
-        "COPY OF BROKER",
-        "REACHES FURTHEST IN GROUPS",
-        "LAST WRITE IN IT",
-    ];
+    let header = ["BROKER", "GROUPS KEPT", "LAST WRITE"];
     print_line(&table(&header, rows).trim_fmt())?;
-    print_line("\nWhat was written after that is lost, acknowledged records too.")?;
+    print_line("\nAll later writes are lost, including acknowledged records.")?;
     let losing: Vec<&GroupPlan> = (plan.groups.iter())
         .filter(|group| !group.losses.is_empty())
         .collect();
@@ -109,24 +108,27 @@ fn explain(plan: &Plan) -> anyhow::Result<()> {
                 vec![group.name.clone(), brokers.join(", "), lost]
             })
         });
-        print_line("\nThe copies have gone different ways. These are given up:\n")?;
+        print_line("\nThe copies have diverged. The following data will be lost:\n")?;
         print_line(&table(&["GROUP", "ONLY ON BROKERS", "LOST"], rows).trim_fmt())?;
         if losing.len() > LISTED_MAX {
             print_line(&format!(
-                "and of {} more",
+                "Not listed: {} with further losses",
                 count(losing.len() - LISTED_MAX, "group")
             ))?;
         }
-        print_line("\n--prefer ID goes on with the copies of another broker.")?;
+        print_line("\nTo keep another broker's copies instead, pass --prefer ID.")?;
     }
     if !plan.unknown.is_empty() {
         let (number, names) = summarize(plan.unknown.iter().cloned());
         let groups = count(number, "partition");
         print_line(&format!(
-            "\nThe metadata that goes on does not know {groups}, whose data is deleted: {names}"
+            "\nThe restored metadata does not include {groups}, whose data will be deleted: {names}"
         ))?;
     }
-    print_line("\nGive every broker the same reports and options. Start none before all are done.")
+    print_line(
+        "\nUse the same reports and options on every broker. Do not start any broker until all \
+         are restored.",
+    )
 }
 
 /// Prepares this broker's copy.
@@ -166,12 +168,12 @@ fn prepare(
     let emptied = adapted.iter().filter(|it| **it == Adapted::Emptied).count();
     if emptied > 0 {
         print_line(&format!(
-            "{} of broker {broker} will be filled by the others",
+            "{} of broker {broker} will be copied from the other brokers",
             count(emptied, "group")
         ))?;
     }
     print_line(&format!(
-        "done: start broker {broker} when every broker has come so far"
+        "done: start broker {broker} after this command has completed on every broker"
     ))
 }
 

@@ -27,15 +27,16 @@ pub(super) fn run(args: &SetAsideArgs) -> anyhow::Result<()> {
     let (broker, path) = (config.node_id, config.data.display());
     let held = UnusableDirectory::lock(&config.data, broker)?;
     print_line(&format!(
-        "Broker {broker} will begin with an empty data directory, which the others fill. What only {path} has is lost \
-         to the cluster. Do this only while a majority of the brokers is up, and never on several at once."
+        "Broker {broker} will start with an empty data directory and copy its replicas from the \
+         other brokers. The cluster loses any data that exists only in {path}. Continue only if a \
+         majority of the brokers is up, and never run this command on several brokers at once."
     ))?;
     confirm(args.yes)?;
     #[expect(clippy::disallowed_methods, reason = "names a folder")]
     let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let aside = held.set_aside(time)?;
     print_line(&format!(
-        "done: start the broker, and remove {} when nobody needs it",
+        "done: start the broker, and delete {} when you no longer need the data",
         aside.display()
     ))
 }
