@@ -37,15 +37,15 @@ pub(super) struct Destination {
 pub(super) enum Fault {
     /// The topic does not exist, and has to be created.
     Missing(String),
-    /// The configs don't allow it.
+    /// The group, topic or broker configs do not allow the destination.
     Refused(String),
-    /// It is unknown now.
+    /// A transient failure; the caller retries.
     Passing,
 }
 
 impl Broker {
-    /// The destination for the dead letters that a group has in a partition with this index. Creates the topic if that is
-    /// allowed. [`Fault::Refused`] is what the configs say now, on all brokers.
+    /// Returns the destination for a group's dead letters from the source partition `index`.
+    /// Creates the topic if that is allowed. [`Fault::Refused`] is based on up-to-date metadata.
     pub(super) async fn dead_letter_queue(
         self: &Arc<Self>,
         group: &str,
@@ -90,7 +90,9 @@ impl Broker {
         let name = group_configs::text(image, group, DEAD_LETTER_TOPIC).unwrap_or_default();
         let prefix = &self.config.errors_deadletterqueue_topic_name_prefix;
         if name.is_empty() {
-            return refused("the group has no errors.deadletterqueue.topic.name any more".into());
+            return refused(
+                "errors.deadletterqueue.topic.name is no longer set for the group".into(),
+            );
         }
         if name.starts_with("__") || !name.starts_with(prefix.as_str()) {
             return refused(format!("topic {name} does not begin with {prefix}"));
@@ -102,11 +104,14 @@ impl Broker {
                 refused(format!("topic {name} does not exist"))
             };
         };
-        let row = topic_config(DEAD_LETTERS_ENABLE).expect("the table of topic configs has it");
+        let row =
+            topic_config(DEAD_LETTERS_ENABLE).expect("DEAD_LETTERS_ENABLE is a known topic config");
         let values = topic_values(row, Some(topic), image, &self.config);
         let value = values.first().map(|(_, value, _)| value.as_str());
         if !value.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return refused(format!("topic {name} has no {DEAD_LETTERS_ENABLE}=true"));
+            return refused(format!(
+                "topic {name} does not set {DEAD_LETTERS_ENABLE}=true"
+            ));
         }
         // As in Kafka, all of a partition go into the same one.
         let at = usize::try_from(index).unwrap_or(0) % topic.partitions.len().max(1);

@@ -30,13 +30,13 @@ pub(super) struct Source {
 #[derive(Debug, Default)]
 pub(super) struct Originals {
     by_offset: BTreeMap<i64, Copy>,
-    /// Those from here on were not looked for.
+    /// The first offset that was not searched.
     pub end_offset: i64,
 }
 
 impl Originals {
-    /// Reads the records of the `letters` from batches of the log. What can't be read, or is larger than `bytes_max`, is
-    /// left out. Ends where there are enough for a batch of letters.
+    /// Reads the original records of `letters` from log batches. Skips records that are unreadable
+    /// or larger than `bytes_max`. Stops when the records fill one dead-letter batch.
     pub(super) fn read(batches: &[u8], letters: &[DeadLetter], bytes_max: usize) -> Originals {
         let is_wanted = |offset| {
             letters
@@ -60,7 +60,7 @@ impl Originals {
             }
             // Nobody can read the others of a damaged batch later either.
             if let Err(error) = read {
-                debug!(%error, "a batch with dead letters can't be read");
+                debug!(%error, "can't decode a source batch for the dead-letter queue");
             }
             originals.end_offset = batch.base_offset() + batch.offset_count();
         }
@@ -68,8 +68,8 @@ impl Originals {
     }
 }
 
-/// Builds a batch with the first of the `letters`, at least one. Returns how many it has. An original that makes its record
-/// larger than `bytes_max` is left out.
+/// Builds a batch from a non-empty prefix of `letters`, and returns it with its record count. The
+/// original key and value are omitted if they would make a record larger than `bytes_max`.
 pub(super) fn write(
     source: &Source,
     letters: &[DeadLetter],

@@ -18,7 +18,7 @@ use crate::partition::log::ReadError;
 use crate::partition::log::read::ReadRange;
 use crate::partition::share::undeliverable::DeadLetter;
 
-/// Writes until there are no more, or something is in the way that may pass: the next search begins again.
+/// Writes dead letters until none is pending or a transient error occurs. The next poll retries.
 pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: String) {
     let source = Source {
         topic: replica.topic.clone(),
@@ -37,7 +37,10 @@ pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: S
         let Some(count) = written else { return };
         let archived = shares.archive(&sharing, revision, &letters[..count]);
         if let Err(error) = archived.await {
-            debug!(group = source.group, %error, "dead letters are written, and will be again");
+            debug!(
+                group = source.group, %error,
+                "can't archive dead letters; they will be written again"
+            );
             return;
         }
     }
@@ -80,7 +83,7 @@ async fn write_some(
             Some(count)
         }
         (Err(error), _) if error.is_retriable() && error != ResponseError::CorruptMessage => {
-            debug!(group = source.group, %error, "dead letters have to wait");
+            debug!(group = source.group, %error, "can't write to the dead-letter queue, retrying");
             None
         }
         (Err(error), count) => {
@@ -113,7 +116,7 @@ async fn read(
         // They were deleted meanwhile.
         Err(ReadError::OutOfRange { .. }) => return Some(Originals::default()),
         Err(error) => {
-            debug!(%error, "dead letters can't be read now");
+            debug!(%error, "can't read the source records of dead letters, retrying");
             return None;
         }
     };
@@ -138,7 +141,7 @@ fn note_loss(broker: &Broker, source: &Source, records: usize, reason: &str) {
             records,
             reason,
             withheld,
-            "records that a share group can't process are dropped: they can't go to its dead-letter queue"
+            "can't write to a share group's dead-letter queue; dropping the undeliverable records"
         );
     }
 }
