@@ -37,7 +37,7 @@ pub(crate) struct AppendedBatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AppendError {
     /// This replica is not the leader, or is no longer.
-    #[error("this replica does not lead the partition")]
+    #[error("this replica is not the partition leader")]
     NotLeader,
     /// No quorum acknowledged the batch in time. It may still be committed.
     #[error("no quorum acknowledged the batch in time")]
@@ -244,7 +244,10 @@ impl Appender {
 
     fn next(&self, in_flight: usize) -> Next {
         let mut queue = self.lock();
-        assert!(in_flight <= APPENDS_IN_FLIGHT_MAX, "entries in flight");
+        assert!(
+            in_flight <= APPENDS_IN_FLIGHT_MAX,
+            "too many entries are in flight"
+        );
         queue.in_flight = in_flight;
         if !queue.may_send(self.in_flight_prompt()) {
             if in_flight > 0 {

@@ -82,7 +82,7 @@ impl drave_raft::Command for Command {
             TRIM_PREFIX_TAG => Command::TrimPrefix { offset: number()? },
             BOUND_PRODUCERS_TAG => Command::BoundProducers {
                 producers_max: (number()?.try_into()).map_err(|_| {
-                    FormatError::Malformed("the bound on producers is not a u32".to_owned())
+                    FormatError::Malformed("the producer limit is not a u32".to_owned())
                 })?,
             },
             CLEAN_TAG => Command::Clean(codec::decode_fixed(VERSION, payload)?),

@@ -315,7 +315,8 @@ impl Queued {
                 Err(_) if lacks_replicas() => {
                     return Err(Refused::because(
                         ResponseError::NotEnoughReplicasAfterAppend,
-                        "fewer replicas than min.insync.replicas have the batch, and too few are in sync",
+                        "the batch was appended, but the partition has fewer in-sync replicas than \
+                         min.insync.replicas",
                     ));
                 }
                 Err(_) => {}

@@ -56,7 +56,7 @@ where
     type Value = C;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list behind its length")
+        f.write_str("a length-prefixed list")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<C, A::Error> {

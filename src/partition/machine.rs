@@ -182,8 +182,7 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
-        let malformed =
-            |_| FormatError::Malformed("the bound on producers is not a u32".to_owned());
+        let malformed = |_| FormatError::Malformed("the producer limit is not a u32".to_owned());
         producers.bound = Some(u32::try_from(bound).map_err(malformed)?);
     }
     (producers.transactions, log.aborted_end) =

@@ -1,7 +1,7 @@
-//! Opens the replicas that the metadata places on this broker, and closes those that it no longer does.
+//! Opens the replicas that are assigned to this broker, and closes those that no longer are.
 //!
-//! One task owns the set of open replicas and the registry. Opening and closing run in tasks of
-//! their own, a bounded number at a time.
+//! One task owns the set of open replicas and the registry. Opening and closing run in separate
+//! tasks, with bounded concurrency.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -181,7 +181,7 @@ impl Manager {
             info!(
                 replicas = closing.len(),
                 ?topics,
-                "erasing replicas that are no longer placed here"
+                "deleting replicas that are no longer assigned to this broker"
             );
         }
         for partition in closing {
@@ -255,7 +255,7 @@ impl Manager {
                 self.partitions.publish(&partition);
             }
             Finished::Opened(group, Err(error)) => {
-                error!(%group, %error, "a partition can't be opened, trying again");
+                error!(%group, %error, "can't open a partition, retrying");
                 self.work.spawn(async move {
                     tokio::time::sleep(OPEN_RETRY).await;
                     Finished::Closed(group)
@@ -342,7 +342,7 @@ impl Manager {
     /// Closes a replica that is no longer placed here, and deletes its data.
     fn close_removed(&mut self, partition: Arc<Partition>) {
         let group = partition.group();
-        debug!(%group, topic = partition.topic, partition = partition.index, "erasing a replica");
+        debug!(%group, topic = partition.topic, partition = partition.index, "deleting a replica");
         let registry = self.partitions.registry.load();
         let topic = registry.by_name(&partition.topic);
         let slot = topic.and_then(|topic| topic.partition(partition.index));
@@ -384,7 +384,7 @@ impl Manager {
                     Finished::Closed(group)
                 }
                 Err(error) => {
-                    debug!(%group, %error, "the erasure of a replica is postponed");
+                    debug!(%group, %error, "the deletion of a replica is postponed");
                     (partitions.raft.close_group(group, DataAfterClose::Kept)).await;
                     drop(permit);
                     tokio::time::sleep(ERASE_RETRY).await;
@@ -400,8 +400,8 @@ impl Manager {
         let store = Arc::clone(&self.store);
         let stored = match blocking::run(store.never_blocks(), move || store.groups()).await {
             Ok(Ok(stored)) => stored,
-            Ok(Err(error)) => return warn!(%error, "the stored groups can't be listed"),
-            Err(error) => return warn!(%error, "the stored groups can't be listed"),
+            Ok(Err(error)) => return warn!(%error, "can't list the stored groups"),
+            Err(error) => return warn!(%error, "can't list the stored groups"),
         };
         let elsewhere: HashSet<u64> = image.placements().map(|placed| placed.group).collect();
         let mut orphans = 0u32;
@@ -410,7 +410,7 @@ impl Manager {
             if group.0 < PARTITION_GROUP_MIN || known {
                 continue;
             }
-            debug!(%group, "erasing a replica that is no longer placed here");
+            debug!(%group, "deleting a replica that is no longer assigned to this broker");
             orphans += 1;
             self.erase(Erasure {
                 group,
@@ -420,7 +420,7 @@ impl Manager {
         if orphans > 0 {
             info!(
                 replicas = orphans,
-                "erasing replicas that were deleted or moved away while this broker was down"
+                "deleting replicas that were unassigned while this broker was down"
             );
         }
     }

@@ -140,7 +140,11 @@ impl<T: Send + 'static> MinInsync<T> {
                 Ok(Ok(offset)) => first = Some(first.map_or(offset.0, |it| it.min(offset.0))),
                 // They are committed, and better read than refused for good.
                 Ok(Err(error)) => {
-                    warn!(group = %self.group.id(), %error, "records of fewer than min.insync.replicas are shown");
+                    warn!(
+                        group = %self.group.id(), %error,
+                        "can't enforce min.insync.replicas for committed records; consumers may \
+                         read records that have fewer replicas"
+                    );
                 }
                 Err(_) => return,
             }

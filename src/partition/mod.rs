@@ -1,9 +1,9 @@
-//! Partitions: the records of each are the log of a Raft group.
+//! Partitions. Each partition stores its records in the log of its own Raft group.
 //!
 //! [`Partitions`] owns every replica on this broker. Produce pushes batches into a partition's
 //! [`append::Appender`]. When the entry is committed, the [`machine`] assigns the offsets and
 //! publishes them in the [`view`]. Fetch reads the [`log`], and waits as a [`delayed_fetch`].
-//! Nothing here knows a request of Kafka's protocol, sessions aside.
+//! Except for fetch and share sessions, this module does not depend on Kafka's request types.
 
 pub(crate) mod append;
 mod appenders;
@@ -230,7 +230,7 @@ impl Partition {
     }
 }
 
-/// Why a partition takes no records.
+/// A partition has too few in-sync replicas to accept records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{in_sync} of {replicas} replicas are up and in sync, {needed} are needed")]
 pub(crate) struct Lacking {
@@ -479,7 +479,7 @@ impl Partitions {
             lacking.map(|(index, _)| format!("{}-{index}", topic.topic.name))
         });
         let (count, named) = summarize(lacking);
-        let lacking = format!("fewer replicas are up than min.insync.replicas says: {named}");
+        let lacking = format!("fewer in-sync replicas than min.insync.replicas: {named}");
         let lacking = (count > 0).then_some(lacking);
         self.disk.refusal().into_iter().chain(lacking).collect()
     }

@@ -56,7 +56,7 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
 async fn propose(replica: Arc<Partition>, producers_max: u32) {
     let bound = Command::BoundProducers { producers_max };
     if let Err(error) = replica.group.propose(bound, PROPOSE_TIMEOUT).await {
-        debug!(group = %replica.group(), %error, "the bound on producers is not committed, trying again later");
+        debug!(group = %replica.group(), %error, "can't commit the producer limit, retrying");
     }
 }
 

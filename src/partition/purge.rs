@@ -232,7 +232,7 @@ async fn rebuild(replica: Weak<Partition>, first: FirstEntry) -> Option<GroupId>
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
             let (topic, partition) = (&replica.topic, replica.index);
-            warn!(topic, partition, %error, "a checkpoint can't be rebuilt now");
+            warn!(topic, partition, %error, "can't rebuild a checkpoint");
             None
         }
     }

@@ -129,7 +129,7 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
             for replica in topic.replicas_among(&groups) {
                 let (name, partition) = (&replica.topic, replica.index);
                 if let Err(error) = purger.purge(&partitions, &replica, round.is_full).await {
-                    warn!(topic = name, partition, %error, "deleted records can't be purged now");
+                    warn!(topic = name, partition, %error, "can't purge deleted records");
                 }
                 match check(
                     &partitions,
@@ -145,7 +145,7 @@ pub(super) async fn run(partitions: Arc<Partitions>) {
                     }
                     Ok(None) => {}
                     Err(error) => {
-                        warn!(topic = name, partition, %error, "old records can't be deleted now");
+                        warn!(topic = name, partition, %error, "the retention check failed");
                     }
                 }
             }
@@ -205,7 +205,7 @@ async fn trim(partitions: Arc<Partitions>, replica: Arc<Partition>, decision: De
     match partitions.confirm(decision).await {
         Ok(trim) => match replica.delete_before(trim, TRIM_TIMEOUT).await {
             Ok(start) => debug!(%group, start, "deleted old records"),
-            Err(error) => debug!(%group, %error, "old records are not deleted, trying again later"),
+            Err(error) => debug!(%group, %error, "can't delete old records, retrying"),
         },
         Err(error) => {
             debug!(%group, %error, "the deletion of old records is postponed");

@@ -152,7 +152,7 @@ impl Transactions {
         let forgotten = self.by_producer.remove(&producer_id);
         assert!(
             forgotten.is_none_or(|transactions| !transactions.is_open()),
-            "an open transaction is forgotten"
+            "a producer with an open transaction must not be removed"
         );
     }
 }

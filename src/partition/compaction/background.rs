@@ -8,14 +8,14 @@ use tracing::debug;
 /// Added to the nice value of the thread: it gets an eighth of the time that a thread of the same processor gets which is busy too.
 const NICENESS: i32 = 9;
 
-/// Runs `work` on such a thread, and waits for it.
+/// Runs `work` on a low-priority thread, and waits for the result.
 pub(super) fn run<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let give_way = || {
         // Linux has a nice value for each thread, and takes no process for the thread that asks.
         let nicer = getpriority_process(None).map(|now| now + NICENESS);
         let set = nicer.and_then(|nicer| setpriority_process(None, nicer));
         if let Err(error) = set {
-            debug!(%error, "a log is cleaned with the priority of clients");
+            debug!(%error, "can't lower the priority of the compaction thread");
         }
     };
     let ran = std::thread::scope(|scope| {

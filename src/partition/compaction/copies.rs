@@ -1,5 +1,5 @@
-//! Copies the compacted prefix of another replica: for a replica that starts from a checkpoint of its leader, or whose own
-//! prefix is not that of the majority.
+//! Copies the compacted prefix of another replica. A replica needs a copy when it installs its
+//! leader's checkpoint, or when its own prefix differs from the majority's.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -329,7 +329,7 @@ impl SideData for PrefixCopies {
                     let end = theirs.end.base_offset.0;
                     make_room_for_copy(&partitions, &replica, end, bytes).await;
                 }
-                Err(error) => warn!(%group, %error, "a compacted log can't be copied now"),
+                Err(error) => warn!(%group, %error, "can't copy the leader's compacted log"),
             }
             false
         })
@@ -344,7 +344,7 @@ impl SideData for PrefixCopies {
             match adopt(&partitions, &replica).await {
                 Ok(true) => info!(%group, "copied the compacted log of the leader"),
                 Ok(false) => {}
-                Err(error) => warn!(%group, %error, "a copied log can't be used yet"),
+                Err(error) => warn!(%group, %error, "can't install the copied compacted log yet"),
             }
         })
     }

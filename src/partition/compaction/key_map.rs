@@ -86,7 +86,10 @@ impl KeyMap {
                 slots.put(hash.finish128(), base_offset + record.offset_delta);
             }
         });
-        assert!(read_again.is_ok(), "a batch can be read only once");
+        assert!(
+            read_again.is_ok(),
+            "a batch that was decoded once must decode again"
+        );
     }
 
     /// Whether a newer record has the key with this hash.

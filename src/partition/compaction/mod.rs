@@ -1,25 +1,27 @@
-//! Compaction: of all records with the same key, the log keeps the newest, as Kafka's log cleaner does.
+//! Log compaction: keeps the latest record of each key, as Kafka's log cleaner does.
 //!
-//! A partition is cleaned in rounds. All replicas run the same rounds, each over its own bytes, and must end with the
-//! same records: what stays follows from the log and the [`round::Round`] alone. A round reads the part of the log that
-//! is cleaned for the first time and notes the newest offset of each key ([`key_map`]). Then it reads everything from
-//! the start, and a [`cleaner::Cleaner`] decides batch by batch what is left.
+//! A partition is compacted in rounds. All replicas run the same rounds on their own data and must
+//! retain the same records, so the result depends only on the log and the [`round::Round`]. A round
+//! first reads the dirty part of the log and records the latest offset of each key ([`key_map`]).
+//! It then reads the whole log, and a [`cleaner::Cleaner`] filters each batch.
 //!
-//! Entries of the Raft log are never rewritten. What is left of the oldest part of the log is a *prefix*, in a run of the store,
-//! with its final offsets and holes between them. Readers get the records before its end from there, and all others from the
-//! Raft log.
+//! Raft log entries are never rewritten. The compacted part of the log is a *prefix*, stored as a
+//! run in the store, with the original offsets and gaps between them. Reads before the end of the
+//! prefix are served from the prefix, and all other reads from the Raft log.
 //!
-//! 1. The leader [`order`]s a round by a command in the log, when there is enough that is new ([`dirt`]). The state machine stores
-//!    the round's input: where it ends, the time, the log start offset, and which batches have the last sequence numbers of
-//!    producers.
-//! 2. Every replica [`run`]s the round in the background at a bounded [`pace`], and writes the next prefix beside the one that is
-//!    read.
-//! 3. The leader asks the voters for the digest of what is left, and confirms the round in the log when a majority has the same.
-//!    A replica then replaces its prefix, and purges the entries behind it. One that differs copies that of another ([`peers`]).
+//! 1. When enough of the log is dirty ([`dirt`]), the leader starts a round with a command in the
+//!    log ([`order`]). The state machine stores the round's input: its end, the time, the log start
+//!    offset, and the batches that hold each producer's last sequence number.
+//! 2. Every replica [`run`]s the round in the background at a limited rate ([`pace`]), and writes
+//!    the next prefix beside the current one.
+//! 3. The leader requests the digest of the result from the voters, and confirms the round in the
+//!    log when a majority agrees. Each replica then replaces its prefix and purges the entries that
+//!    the prefix covers. A replica whose digest differs copies another's prefix ([`peers`]).
 //!
-//! Rounds are never mixed: a value from an older round would come back to life after a newer one has dropped its tombstone. So a
-//! replica that is too far behind copies a whole prefix from its leader before it starts from the leader's checkpoint, and gives up
-//! nothing of what it has until then, unless the copy needs that space ([`super::obsolete`]).
+//! The results of different rounds are never mixed: a value from an older round would reappear
+//! after a newer round has dropped its tombstone. A replica that is too far behind therefore copies
+//! a whole prefix from its leader before it installs the leader's checkpoint. It keeps its own data
+//! until then, unless the copy needs that space ([`super::obsolete`]).
 //!
 //! A round or a copy reserves its disk [`space`] first, and is postponed without it. An open round
 //! blocks purging, so the leader orders only rounds that fit on its own disk and on a majority.

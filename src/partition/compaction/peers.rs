@@ -135,7 +135,7 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
                     Response::Batches(pairs.collect())
                 }
                 Err(error) => {
-                    warn!(%error, "a compacted log can't be read for another replica");
+                    warn!(%error, "can't read a compacted log for another replica");
                     Response::Nothing
                 }
             }
@@ -200,7 +200,9 @@ pub(super) async fn prefix(
 ) -> Option<Prefix> {
     match ask(partitions, replica, broker, Question::Prefix).await? {
         Response::Prefix(bytes) => Prefix::decode(&bytes)
-            .inspect_err(|error| warn!(broker, %error, "a compacted log can't be described"))
+            .inspect_err(
+                |error| warn!(broker, %error, "can't decode a compacted log's description"),
+            )
             .ok(),
         _ => None,
     }

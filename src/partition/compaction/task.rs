@@ -200,7 +200,7 @@ fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
         RETRY_POSTPONED
     } else {
         let (topic, partition) = (&replica.topic, replica.index);
-        warn!(topic, partition, %error, "a log can't be cleaned now");
+        warn!(topic, partition, %error, "log compaction failed, retrying");
         RETRY
     };
     replica.compaction.pause_until(Instant::now() + delay);
@@ -260,7 +260,7 @@ async fn order(
         match replica.order_round(due, PROPOSE_TIMEOUT).await {
             Ok(()) => end_after(last_step::ORDERED),
             Err(error) => {
-                debug!(group = %replica.group(), %error, "a round is not ordered, trying again later");
+                debug!(group = %replica.group(), %error, "can't start compaction, retrying");
             }
         }
     }
@@ -280,7 +280,7 @@ async fn confirm_order(
     }
     let decision = replica.decide(order, registry.image());
     let confirmed = partitions.confirm(decision.given([Premise::Time(order.now_ms)]));
-    let postponed = |error: &_| debug!(group = %replica.group(), %error, "a round is postponed");
+    let postponed = |error: &_| debug!(group = %replica.group(), %error, "compaction is postponed");
     confirmed.await.inspect_err(postponed).ok()
 }
 
@@ -294,7 +294,7 @@ async fn run_next(
     let ran = partitions.run_blocking(move || run_stored(&cleaned, &pace, round));
     match ran.await {
         Ok(Some(next)) => {
-            debug!(group = %replica.group(), round, bytes = next.bytes, "cleaned a log");
+            debug!(group = %replica.group(), round, bytes = next.bytes, "compacted a log");
             replica.compaction.set_next(Some(Arc::new(next)));
             Ok(())
         }
@@ -365,7 +365,8 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
         if let Some(next) = own.filter(|_| digests.len() == status.voters.len()) {
             error!(
                 group = %replica.group(), topic = replica.topic, partition = replica.index, round, ?digests,
-                offset = next.end.base_offset.0, "no majority agrees on what is left of the log up to this offset"
+                offset = next.end.base_offset.0,
+                "no majority of the replicas agrees on the result of compaction"
             );
             sleep(RETRY).await;
         }
@@ -378,7 +379,7 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
     end_after(last_step::AGREED);
     let command = Command::ConfirmRound { round, digest };
     if let Err(error) = replica.group.propose(command, PROPOSE_TIMEOUT).await {
-        debug!(group = %replica.group(), %error, "a round is not confirmed, trying again later");
+        debug!(group = %replica.group(), %error, "can't confirm a compaction round, retrying");
     }
 }
 
@@ -393,8 +394,7 @@ async fn discard(partitions: &Arc<Partitions>, replica: &Arc<Partition>) -> Resu
         error!(
             group = %replica.group(), topic = replica.topic, partition = replica.index, round = differing.round,
             offset = differing.end.base_offset.0,
-            "what this replica has left of its log up to this offset differs from that of the others, \
-             and is replaced by a copy"
+            "this replica's compacted log differs from the majority's; replacing it with a copy"
         );
     }
     Ok(())

@@ -94,7 +94,7 @@ pub(crate) enum ReadError {
     NotInMemory,
     #[error(transparent)]
     Storage(#[from] StorageError),
-    #[error("a partition's index is damaged: {0}")]
+    #[error("the partition's index is corrupt: {0}")]
     Index(#[from] FormatError),
     /// The offset is before the log start offset or after the high watermark.
     #[error("offset {offset} is not within {start}..={end}")]

@@ -150,7 +150,7 @@ impl<R: RaftLog> PartitionLog<R> {
         write_durably(store, Write::Keys(pairs))
     }
 
-    /// Adds batches to a copy, if they are sound. Blocks.
+    /// Validates batches and appends them to a copy. Blocks.
     pub(crate) fn add_to_copy(&self, run: u64, records: Vec<RunRecord>) -> Result<(), ReadError> {
         let sound = records.iter().all(|record| {
             let mut batches = Batches::of(&record.bytes);
@@ -162,14 +162,14 @@ impl<R: RaftLog> PartitionLog<R> {
         });
         let ascend = records.is_sorted_by(|a, b| a.position < b.position);
         if !sound || !ascend {
-            let reason = "damaged batches in a copied log";
+            let reason = "corrupt or unordered batches in a copy of a compacted log";
             return Err(FormatError::Malformed(reason.to_owned()).into());
         }
         write_durably(self.raft.store(), Write::Run { run, records })
     }
 
-    /// Replaces the prefix, and forgets the rounds up to it. The former one is to be deleted with
-    /// [`PartitionLog::delete_prefix`] when nobody reads it any more. Blocks.
+    /// Replaces the prefix, and removes the rounds up to it. The caller deletes the old prefix with
+    /// [`PartitionLog::delete_prefix`] once it has no readers. Blocks.
     pub(crate) fn replace_prefix(&self, next: Arc<Prefix>) -> Result<(), ReadError> {
         let (from, to) = (keys::round_key(0), keys::round_key(next.round + 1));
         let rounds = self.raft.keys(&from, &to, usize::MAX)?;

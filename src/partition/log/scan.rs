@@ -133,7 +133,10 @@ impl<R: RaftLog> PartitionLog<R> {
             let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
                 return Err(ReadError::Missing { index: next.0 });
             };
-            assert_eq!(first.index, next.0, "a read starts at another entry");
+            assert_eq!(
+                first.index, next.0,
+                "a read must start at the requested entry"
+            );
             let read = next..RaftIndex(last.index).next();
             next = read.end;
             let dead = self.dead_batches(read.start, read.end, reach)?;

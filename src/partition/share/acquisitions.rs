@@ -367,7 +367,7 @@ impl Acquisitions {
             let are_due = (self.holds.within(span)).all(|(_, hold)| *hold == Hold::Committing);
             assert!(
                 are_due,
-                "a record was handed out before its state was committed"
+                "a record was acquired before its state was committed"
             );
             self.holds.clear(span);
         }

@@ -120,7 +120,7 @@ impl Commits {
             match self.group.propose(command, TIMEOUT).await {
                 Ok(proposed) => match proposed.reply {
                     Reply::Shared(outcomes) => return Ok(outcomes),
-                    _ => unreachable!("the reply to a change of shares has an outcome for each"),
+                    _ => unreachable!("a share command returns an outcome for each change"),
                 },
                 Err(ProposeError::Unknown) if self.group.ready_term() == Some(term) => {}
                 Err(_) => return Err(ShareError::NotLeader),

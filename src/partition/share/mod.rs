@@ -53,7 +53,7 @@ use crate::planted_bugs;
 /// Why a share group's request fails at a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ShareError {
-    #[error("this replica does not lead the partition")]
+    #[error("this replica is not the partition leader")]
     NotLeader,
     #[error("no quorum acknowledged the change in time")]
     TimedOut,
@@ -61,10 +61,10 @@ pub(crate) enum ShareError {
     NotDelivered,
     #[error("the member has not acquired the records")]
     NotAcquired,
-    /// The start offset was set anew, or the group was deleted.
-    #[error("the group has begun anew")]
+    /// The start offset was reset, or the group was deleted.
+    #[error("the share group's start offset was reset, or the group was deleted")]
     Outdated,
-    #[error("too many groups share the partition")]
+    #[error("the partition has too many share groups")]
     TooManyGroups,
 }
 
