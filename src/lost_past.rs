@@ -54,7 +54,7 @@ impl Loss {
         let records = format!("{records} of {count} partition{partitions} ({names})");
         let plural = if self.changes == 1 { "" } else { "s" };
         let changes = format!(
-            "{} change{plural} of the metadata, consumer groups and transactions",
+            "{} change{plural} to the metadata, consumer groups and transactions",
             self.changes
         );
         let lost = match (count, self.changes) {
@@ -66,8 +66,8 @@ impl Loss {
         let since = utc::text(self.since_ms);
         let least = if self.unknown == 0 { "" } else { "at least " };
         format!(
-            "the others go on without {least}{lost} that were committed here, the first at {since}: a disk was put back from an \
-             older copy; {}",
+            "the cluster has lost {least}{lost} committed on this broker, starting at {since}, \
+             because a disk was restored from an older backup; {}",
             ways_on(broker)
         )
     }
@@ -76,9 +76,11 @@ impl Loss {
 /// What can be done about it.
 fn ways_on(broker: u32) -> String {
     format!(
-        "this broker keeps its data and does not start until you decide: `drave recover set-aside` gives that up, and the \
-         others fill a new data directory; to bring it back, stop all brokers, and use `drave recover report` and \
-         `drave recover restore --prefer {broker}` (see \"Restore a cluster from copies\" in docs/MAINTENANCE.md)"
+        "this broker will not start until you choose which data to keep. To keep the running \
+         cluster's data, run `drave recover set-aside` on this broker. To keep this broker's data, \
+         stop all brokers and run `drave recover report` and \
+         `drave recover restore --prefer {broker}` (see \"Resolve diverged copies\" in \
+         docs/MAINTENANCE.md)"
     )
 }
 
@@ -92,7 +94,7 @@ pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> St
     // At once, in case the process is killed meanwhile.
     let id = directory.broker_id();
     let ways = ways_on(id);
-    let reason = format!("the others go on without data that was committed here; {ways}");
+    let reason = format!("the cluster has lost data committed on this broker; {ways}");
     let refused = require_decision(directory, reason).await;
     let store = broker.store.clone();
     // The image of the running broker ends where its leader has lost the past.
@@ -199,8 +201,8 @@ mod tests {
             unknown: 0,
         };
         let words = records.words(3);
-        let told = "without 620 records of 4 partitions (a-0, a-1, b-0, …) that were committed here, the first at \
-                    2026-12-17 18:00:00 UTC";
+        let told = "lost 620 records of 4 partitions (a-0, a-1, b-0, …) committed on this broker, \
+                    starting at 2026-12-17 18:00:00 UTC";
         assert!(words.contains(told), "{words}");
         let both = Loss {
             records: 1,
@@ -209,7 +211,7 @@ mod tests {
             since_ms: 0,
             unknown: 2,
         };
-        let told = "without at least 1 record of 1 partition (a-0) and 7 changes of the metadata";
+        let told = "lost at least 1 record of 1 partition (a-0) and 7 changes to the metadata";
         assert!(both.words(3).contains(told), "{}", both.words(3));
     }
 }

@@ -174,7 +174,7 @@ fn a_bug_that_nobody_planted_is_an_error() {
     assert_eq!(output.status.code(), Some(1));
     let told = String::from_utf8_lossy(&output.stderr);
     assert!(
-        told.contains("`none-such` is none of acknowledge-before-sync"),
+        told.contains("`none-such`, expected one of acknowledge-before-sync"),
         "{told}"
     );
 }

@@ -67,13 +67,13 @@ async function look(page, name) {
 }
 
 const VIEWS = {
-  overview: ['', 'Records not read'],
+  overview: ['', 'Consumer lag (records)'],
   topics: ['#/topics', 'payments'],
   topic: ['#/topics/payments', 'retention.ms'],
   records: ['#/topics/orders/records', 'found'],
   groups: ['#/groups', 'billing'],
-  group: ['#/groups/ledger', 'Age of the oldest'],
-  broker: ['#/brokers/2', 'at their defaults'],
+  group: ['#/groups/ledger', 'Consumer lag (time)'],
+  broker: ['#/brokers/2', 'Default configs'],
 };
 
 try {
@@ -92,7 +92,7 @@ try {
   const page = await open('light', 1280);
   // A search finds all four of them, shows them as text, and can be saved.
   await page.goto(`${site}#/topics/orders/records`);
-  await page.getByLabel('Value has').fill('onerror');
+  await page.getByLabel('Value contains').fill('onerror');
   await page.getByRole('button', { name: 'Search' }).click();
   await page.getByText('Searched 2,000 of 2,000, 4 found').waitFor();
   await page.locator('.records button').first().click();
@@ -135,24 +135,24 @@ try {
   await form('New topic', { Name: 'made-here', Partitions: '2' }, 'Create');
   await page.getByText('has 2 partitions').waitFor();
   await page.goto(`${site}#/topics/made-here/records`);
-  await form('Write a record', { 'Key, or nothing': 'k', Value: '<b>typed</b>' }, 'Write');
+  await form('Produce a record', { 'Key (optional)': 'k', Value: '<b>typed</b>' }, 'Produce');
   await page.getByText('offset 0').waitFor();
   await page.getByRole('button', { name: 'Search' }).click();
   await page.locator('.records').getByText('<b>typed</b>').waitFor();
   await look(page, 'written');
   await page.goto(`${site}#/topics/made-here`);
-  await form('Change a setting', { Setting: 'retention.ms', 'Value, or nothing for the default': '3600000' }, 'Set');
-  await page.getByText('retention.ms is 3600000.').waitFor();
+  await form('Alter a config', { Config: 'retention.ms', 'Value (empty for the default)': '3600000' }, 'Set');
+  await page.getByText('Set retention.ms to 3600000.').waitFor();
   await page.getByRole('cell', { name: '3600000' }).waitFor();
   await look(page, 'changed');
   // A refusal says why.
   expected = true;
-  await form('Add partitions', { 'Partitions that there are to be': '2' }, 'Add');
+  await form('Add partitions', { 'New partition count': '2' }, 'Add');
   await page.getByRole('alert').getByText('already has 2').waitFor();
   await look(page, 'refused');
   expected = false;
   const before = problems.length;
-  await form('Delete the topic', { 'Type made-here': 'made-here' }, 'Delete it and its records');
+  await form('Delete the topic', { 'Type made-here to confirm': 'made-here' }, 'Delete topic and records');
   await page.getByRole('heading', { name: 'Topics' }).waitFor();
   assert.equal(drave(['topic', 'list']).includes('made-here'), false);
   // The page may have asked for it once more meanwhile.
@@ -164,12 +164,12 @@ try {
   drave(['cluster', 'config', '--config', 'leader.replication.throttled.rate=500000']);
   const [{ replicas: [holder] }] = JSON.parse(drave(['topic', 'describe', 'archive', '--output', 'json'])).partitions;
   await page.goto(`${site}#/topics/archive`);
-  await form('Move a partition', { Partition: '0', 'Brokers, the leader first': String((holder % 3) + 1) }, 'Move');
+  await form('Reassign a partition', { Partition: '0', 'Brokers (preferred leader first)': String((holder % 3) + 1) }, 'Reassign');
   await page.getByRole('link', { name: 'the overview' }).click();
   await page.waitForFunction(() => document.querySelector('progress[aria-label=Copied]')?.position > 0.1, null, { timeout: 40_000 });
   await look(page, 'moving');
-  await form('Cancel the moves of a topic', {}, 'Cancel');
-  await page.getByRole('heading', { name: 'Moves' }).waitFor({ state: 'detached' });
+  await form("Cancel a topic's reassignments", {}, 'Cancel');
+  await page.getByRole('heading', { name: 'Reassignments' }).waitFor({ state: 'detached' });
   drave(['topic', 'delete', 'archive']);
 
   // A broker dies, which everybody sees, and comes back.
@@ -179,7 +179,7 @@ try {
   process.kill(processes.find((broker) => broker.node === 3).pid, 'SIGKILL');
   await page.locator('header .degraded, header .not_available').waitFor({ timeout: 20_000 });
   await page.getByText('broker 3 is down').waitFor({ timeout: 30_000 });
-  await page.getByText('Start broker 3 again;').waitFor({ timeout: 30_000 });
+  await page.getByText('Restart broker 3, and check').waitFor({ timeout: 30_000 });
   await look(page, 'broker-down');
   execFileSync(DRAVE, ['up', '--detach', '--nodes', '3', '--data', DATA, '--base-port', PORT], { stdio: 'ignore' });
   await page.locator('header .healthy').waitFor({ timeout: 30_000 });

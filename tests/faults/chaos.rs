@@ -20,7 +20,7 @@ fn each_record_is_processed_exactly_once_while_everybody_is_killed() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{printed}{errors}");
     assert!(
-        printed.contains("0 are missing, 0 repeated, 0 unknown"),
+        printed.contains("output: 0 missing, 0 duplicated, 0 unknown"),
         "{printed}"
     );
 }

@@ -46,7 +46,7 @@ fn a_broker_that_comes_gets_its_share_and_leaves_nothing_when_it_goes() {
     drave(&["cluster", "balance"], "");
     eventually("equal shares", || has("replicas", &[9, 9, 9, 9]));
     eventually("equal shares of leaders", || has("leads", &[3, 3, 3, 3]));
-    assert!(drave(&["cluster", "balance"], "").contains("nothing is moved"));
+    assert!(drave(&["cluster", "balance"], "").contains("no replicas moved"));
 
     let mut removing = Command::new(cluster::drave())
         .args(["cluster", "remove", "4", "--bootstrap", &bootstrap])

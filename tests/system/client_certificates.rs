@@ -156,7 +156,7 @@ fn a_client_may_do_what_acls_allow_to_its_certificate() {
     fails(certified.kcat(None, &["-L"]));
     let log = fs::read_to_string(certified.cluster.node(1).log()).unwrap();
     assert!(
-        log.contains("refusing a client for its certificate"),
+        log.contains("refusing a client: certificate authentication failed"),
         "{log}"
     );
 

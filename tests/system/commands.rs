@@ -430,7 +430,7 @@ fn topics_are_named_by_several_names_or_a_pattern() {
     let pattern = format!("{prefix}-*");
     stdout_of(&["topic", "create", &name(1), &name(2)], b"");
     let again = ["topic", "create", &name(2), &name(3), "--if-not-exists"];
-    assert!(stdout_of(&again, b"").contains("exists already"));
+    assert!(stdout_of(&again, b"").contains("already exists"));
     stdout_of(
         &["topic", "alter", &pattern, "--config", "retention.ms=5"],
         b"",

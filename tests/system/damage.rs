@@ -230,7 +230,7 @@ fn a_broker_with_a_damaged_store_is_rebuilt_from_the_others_by_itself() {
         );
         assert_ne!(directory_id(&data), before);
         let log = fs::read_to_string(cluster.node(3).log()).expect("a log");
-        assert_eq!(log.contains("starting anew"), kind == ".sst");
+        assert_eq!(log.contains("restarting the broker"), kind == ".sst");
         let kept = set_aside(&data);
         assert!(kept.iter().any(|kept| directory_id(kept) == before));
     }

@@ -26,7 +26,11 @@ impl Sentences {
             .find_map(|line| line.strip_prefix(&format!("{setup}: ")));
         let ask = || {
             let (mut said, code) = advice(arguments);
-            assert_eq!(code, Some(i32::from(said != "Nothing is wrong.")), "{said}");
+            assert_eq!(
+                code,
+                Some(i32::from(said != "No problems found.")),
+                "{said}"
+            );
             for (address, word) in &self.words {
                 said = said.replace(address, word);
             }
@@ -101,7 +105,7 @@ fn the_doctor_says_what_to_change() {
     let tls = ["--bootstrap", &*first, "--command-config", &with_tls];
     sentences.add("TLS to a port without", &tls);
     let (said, _) = advice(&["--bootstrap", "no.such.name.invalid:9092"]);
-    assert!(said.contains("is no address that is known here"), "{said}");
+    assert!(said.contains("cannot be resolved"), "{said}");
 
     // The commonest mistake: the address that clients are told leads elsewhere.
     let own = cluster.node(2).address();
@@ -189,7 +193,7 @@ fn a_bundle_says_how_the_cluster_is_and_names_nobody() {
     }
     assert!(metrics.contains("topic=\"salaries\"") && all.contains("salaries-0: GroupStatus"));
     assert!(!all.contains("much"), "records are nobody's business");
-    assert!(!all.contains("wants to authenticate"), "it only asks");
+    assert!(!all.contains("unexpected SASL handshake"), "it only asks");
     let (_, metrics, all) = read(&["--anonymize"]);
     assert!(metrics.contains("topic=\"topic-"), "{metrics}");
     assert!(
@@ -210,22 +214,22 @@ fn the_doctor_knows_tls_and_logins() {
     let ca = cluster.file("ca.pem").display().to_string();
     let login = "sasl.mechanism=SCRAM-SHA-512\nsasl.username=admin\nsasl.password=wrong\n";
     let (said, _) = advice(&bootstrap);
-    assert!(said.contains("speaks TLS"), "{said}");
+    assert!(said.contains("requires TLS"), "{said}");
     for (name, text, expected) in [
         (
             "1",
             format!("security.protocol=SSL\nssl.ca.location={ca}"),
-            "clients have to log in",
+            "requires authentication",
         ),
         (
             "2",
             "security.protocol=SSL".to_owned(),
-            "you don't trust who signed",
+            "signed by an untrusted ca",
         ),
         (
             "3",
             format!("security.protocol=SASL_SSL\nssl.ca.location={ca}\n{login}"),
-            "does not take this user and password",
+            "check the username and password",
         ),
     ] {
         let config = file(name, &text);

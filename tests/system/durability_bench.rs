@@ -185,7 +185,7 @@ fn neither_a_lossy_nor_a_slow_network_loses_a_record() {
         let median = during["p50_us"].as_u64().expect("writes");
         assert!(name != "slow-network" || median >= 60_000, "{during}");
         let notes = scenario["notes"].to_string();
-        let none_lost = notes.contains(" 0 were lost");
+        let none_lost = notes.contains(" 0 lost");
         assert_eq!(none_lost, name == "slow-network", "{notes}");
     }
 }

@@ -110,7 +110,7 @@ fn producers_wait_for_room_and_all_else_goes_on() {
     println!("{taken} batches were taken, then: {refusal}");
     assert!(
         refusal.starts_with("the disk of broker 1 has ")
-            && refusal.contains("its reserve of 15.0 MiB was used"),
+            && refusal.contains("its reserve of 15.0 MiB was reached"),
         "{refusal}"
     );
     let taken_bytes = taken as u64 * VALUE_BYTES as u64;

@@ -232,7 +232,7 @@ fn a_cluster_shrinks_to_two_brokers_and_takes_the_third_back() {
     };
     run(&["cluster", "drain", "3"]);
     let shown = run(&["cluster", "status"]);
-    assert!(shown.contains("broker 3 gets no replicas"), "{shown}");
+    assert!(shown.contains("broker 3 is cordoned"), "{shown}");
     let (error, message) = kafka.try_create("later", 3, -1, &[]);
     assert_eq!(error, code::NONE, "{message}");
     for shown in partitions(&kafka, "later").values() {

@@ -211,10 +211,10 @@ fn a_newcomers_first_session_works_and_the_next_start_takes_up_its_data() {
     assert!(printed.contains("is in use"), "{printed}");
 
     local.down();
-    assert!(fails(&drave(&["down", "--data", &local.data()], "")).contains("nothing runs"));
+    assert!(fails(&drave(&["down", "--data", &local.data()], "")).contains("no cluster is"));
     let printed = fails(&drave(&["up", "--data", &local.data(), "--nodes", "1"], ""));
     assert!(
-        printed.contains("a cluster of 3 nodes, not of 1"),
+        printed.contains("a cluster of 3 nodes, but --nodes is 1"),
         "{printed}"
     );
 
@@ -246,7 +246,7 @@ fn supervised(local: &Local) -> Child {
     // Until then, it gives up when a broker ends.
     wait_until("three brokers", || {
         let printed = std::fs::read_to_string(&printed).unwrap();
-        printed.contains("Ctrl-C stops it")
+        printed.contains("Press Ctrl-C to stop")
     });
     supervisor
 }
@@ -297,7 +297,7 @@ fn up_starts_the_brokers_that_have_died_and_leaves_the_others_alone() {
     let again = drave(&["up", "--data", &local.data()], "");
     succeeds(&again);
     let said = String::from_utf8_lossy(&again.stderr);
-    assert!(said.contains("without node 2"), "{said}");
+    assert!(said.contains("starting node 2"), "{said}");
     let now = local.pids();
     assert_eq!((now[0], now[2]), (before[0], before[2]));
     assert!(now[1] != before[1] && now.iter().all(|pid| is_alive(*pid)));

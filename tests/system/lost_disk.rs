@@ -226,7 +226,7 @@ fn an_old_disk_that_is_put_back_is_taken_up_as_it_is() {
         writer.check(&kafka, 0);
     }
     let log = fs::read_to_string(cluster.node(2).log()).expect("a log");
-    assert!(!log.contains("erasing"), "what it had was erased");
+    assert!(!log.contains("deleting replicas"), "its data was deleted");
 }
 
 #[test]

@@ -177,7 +177,10 @@ fn a_broker_that_can_not_start_says_why_in_one_line_and_touches_nothing() {
     );
 
     let printed = refused(&["--log", "verbose", "--data", data]);
-    assert!(printed.contains("`verbose` is no level"), "{printed}");
+    assert!(
+        printed.contains("`verbose` is not a log level"),
+        "{printed}"
+    );
 
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();

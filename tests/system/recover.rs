@@ -142,7 +142,7 @@ fn consumer_groups_begin_anew_when_every_disk_with_them_is_lost() {
     assert!(recovered.status.success(), "{}", text(&recovered));
     let told = text(&recovered);
     assert!(told.contains("coordinator group 16"), "{told}");
-    assert!(told.contains("begins anew"), "{told}");
+    assert!(told.contains("restarts empty"), "{told}");
     cluster.node_mut(1).start();
     let kafka = cluster.kafka();
     assert_eq!(committed(&kafka, "read", "readers").0, -1);

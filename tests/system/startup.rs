@@ -226,7 +226,7 @@ fn a_second_machine_with_the_id_of_a_broker_that_is_up_is_told_so() {
     args.pop();
     args.push(format!("--peers={}", peers.collect::<Vec<_>>().join(",")));
     let line = refused(&args);
-    assert!(line.contains("and known to broker 1: stop"), "{line:?}");
+    assert!(line.contains("according to broker 1: stop"), "{line:?}");
     let health = Kafka::new(&cluster.bootstrap()).metadata(&[]);
     assert_eq!(health.expect("an answer").brokers.len(), 3);
 }

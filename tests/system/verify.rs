@@ -130,7 +130,7 @@ fn a_leader_with_other_records_is_named_and_rebuilt_from_the_majority() {
     let expected = [(0, 9), (40, 59), (80, 89)].map(|(from, to)| json!([2, "different", from, to]));
     assert_eq!(differences(&verify(&cluster, &[], 3)), json!(expected));
     let (_, text, _) = run(&cluster, &[TOPIC]);
-    let line = "orders-0: offsets 40 to 59: broker 2 has other records than the majority";
+    let line = "orders-0: offsets 40 to 59: broker 2 has records that differ from the majority";
     assert!(text.contains(line), "{text}");
 
     let repaired = verify(&cluster, &[TOPIC, "--repair"], 0);

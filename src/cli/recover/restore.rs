@@ -26,7 +26,7 @@ use crate::metadata::state::names::summarize;
 /// Groups with losses that are listed.
 const LISTED_MAX: usize = 20;
 const INTERRUPTED: &str =
-    "`drave recover restore` was interrupted: take the reports of all brokers again, and repeat it";
+    "`drave recover restore` was interrupted: write new reports on all brokers and run it again";
 
 /// Arguments of `drave recover restore`.
 #[derive(Args)]

@@ -30,7 +30,7 @@ fn logged(cluster: &Cluster, words: &str) -> bool {
 }
 
 fn assert_agreed(cluster: &Cluster) {
-    for words in ["differs from that of the others", "no majority agrees"] {
+    for words in ["differs from the majority", "agrees on the result"] {
         assert!(!logged(cluster, words), "{words}");
     }
 }
@@ -111,7 +111,7 @@ fn a_replica_that_differs_from_the_others_is_named_and_rebuilt() {
     let line = eventually("the replica to be rebuilt", || {
         let log = fs::read_to_string(cluster.node(leader).log()).expect("a log");
         let mut lines = log.lines().map(str::to_owned);
-        lines.find(|line| line.contains("differs from that of the others"))
+        lines.find(|line| line.contains("differs from the majority"))
     });
     for word in ["ERROR", "group=g", "topic=\"accounts\"", "offset=4"] {
         assert!(line.contains(word), "{word}: {line}");

@@ -157,7 +157,7 @@ fn a_broker_keeps_what_the_others_have_forgotten() {
     assert!(!cluster.node_mut(1).wait().success());
     let log = fs::read_to_string(cluster.node(1).log()).expect("a log");
     assert!(
-        log.contains("error: data directory") && log.contains("the others go on without"),
+        log.contains("error: data directory") && log.contains("the cluster has lost"),
         "{log}"
     );
     // Broker 1 has all records, and goes on after `drave recover`.

@@ -164,7 +164,7 @@ fn a_broker_that_keeps_its_data_keeps_it_until_a_person_decides() {
     let lost = PARTITIONS as usize * EACH;
     for words in [
         "error: data directory",
-        &format!("the others go on without {lost} records of {PARTITIONS} partitions"),
+        &format!("the cluster has lost {lost} records of {PARTITIONS} partitions"),
         "drave recover set-aside",
         "drave recover restore",
     ] {
@@ -234,10 +234,7 @@ fn a_cluster_goes_on_from_the_copies_that_reach_furthest() {
     }
     put_back(&mut cluster, &[first, second, third]);
     let told = restore(&mut cluster);
-    assert!(
-        told.contains("What was written after that is lost"),
-        "{told}"
-    );
+    assert!(told.contains("All later writes are lost"), "{told}");
     // Only what came after the last snapshot is lost.
     records.forget_after(3 * EACH);
     assert_eq!(records.check(&kafka), [0; PARTITIONS as usize]);

@@ -128,7 +128,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
         [
             "cluster ID, controller none, voters 1,2,3",
             &format!("no controller for N s: {MISSING}."),
-            "What follows is what was known before.",
+            "The following information may be stale.",
             "1 topic, 6 partitions, 6 under-replicated, 6 WITHOUT LEADER.",
         ]
     );
@@ -172,7 +172,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
     // Outdated results are marked, and failed commands give the reason.
     for command in [&["topic", "list"][..], &["topic", "describe", "orders"]] {
         let printed = drave(&survivor, command, "");
-        let note = format!("note: this was known before: no controller for N s: {MISSING}");
+        let note = format!("note: this information may be stale: no controller for N s: {MISSING}");
         assert_eq!(golden(&printed.stderr), [note], "{printed:?}");
     }
     let groups = drave(&survivor, &["group", "list"], "");
@@ -299,11 +299,11 @@ fn half_a_topic_is_no_success_and_no_write_waits_for_ever() {
     for (process, expected) in [
         (
             producer,
-            "error: not delivered: gave up after 5 s: orders-0 has no leader: brokers 2, 3 are down (1 record written before)",
+            "error: not delivered: delivery timed out after 5 s: orders-0 has no leader: brokers 2, 3 are down (1 record written before the error)",
         ),
         (
             consumer,
-            "error: nothing came for 15 s, and orders-0 is not read to its end: orders-0 has no leader: brokers 2, 3 are down",
+            "error: no records received for 15 s before reaching the end of orders-0: orders-0 has no leader: brokers 2, 3 are down",
         ),
     ] {
         let output = process.wait_with_output().unwrap();
