@@ -31,7 +31,7 @@ impl HostPort {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
 
-    /// Returns why nobody can connect to the address, if so.
+    /// Returns the reason if the address cannot be connected to.
     pub fn fault(&self) -> Option<&'static str> {
         match (self.is_unspecified(), self.port) {
             (true, _) => Some("that is an address to listen on, not one to connect to"),

@@ -48,7 +48,7 @@ pub fn encode<T: Serialize>(version: u8, record: &T) -> Bytes {
     write(vec![version], record, standard())
 }
 
-/// Decodes what [`encode`] wrote under this version, and nothing more.
+/// Decodes a record that [`encode`] wrote with this version. Rejects trailing bytes.
 pub fn decode<'a, T: Deserialize<'a>>(version: u8, bytes: &'a [u8]) -> Result<T, FormatError> {
     read(body(version, bytes)?, standard())
 }
@@ -58,7 +58,7 @@ pub fn encode_fixed<T: Serialize>(version: u8, record: &T) -> Bytes {
     write(vec![version], record, FIXED)
 }
 
-/// Decodes what [`encode_fixed`] wrote under this version, and nothing more.
+/// Decodes a record that [`encode_fixed`] wrote with this version. Rejects trailing bytes.
 pub fn decode_fixed<'a, T: Deserialize<'a>>(
     version: u8,
     bytes: &'a [u8],

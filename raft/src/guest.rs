@@ -32,13 +32,13 @@ pub struct Guest {
     pub broker: u32,
     /// Id of its cluster, if known.
     pub cluster_id: Option<u128>,
-    /// Feature levels that its program supports.
+    /// Feature levels that the binary supports.
     pub levels: Levels,
-    /// What its connections are secured with; `None`: they are plaintext.
+    /// Secures the guest's connections; `None` means plaintext.
     pub security: Option<Arc<dyn Security>>,
 }
 
-/// Why a guest got no answer, in words.
+/// Describes why a guest's request failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct GuestError(String);

@@ -54,7 +54,7 @@ impl Arrival {
 }
 
 impl ReplicaId {
-    /// The replica that a group has on this node since the entry at `index` placed it there.
+    /// The id of the replica that the entry at `index` placed on this node.
     #[must_use]
     pub fn arrived_at(self, index: u64) -> ReplicaId {
         if planted_bugs::REUSE_REPLICA_ID.is_planted() {
@@ -76,8 +76,8 @@ impl ReplicaId {
         self.broker == node.broker && self.directory as u64 == node.directory as u64
     }
 
-    /// The replica in the place of this one when its broker is on the directory of `node`. On the
-    /// former directory again, it is the former replica.
+    /// The replica that replaces this one when its broker runs on the directory of `node`. If the
+    /// broker returns to its former directory, this is the former replica again.
     #[must_use]
     pub fn moved_to(self, node: ReplicaId) -> ReplicaId {
         match Arrival::of(self.directory) {
@@ -101,8 +101,8 @@ impl fmt::Display for ReplicaId {
     }
 }
 
-/// Feature levels that a node's program supports: the formats and commands that it reads, and that
-/// a cluster of such nodes may write. Their meaning is up to this crate's users.
+/// Feature levels that a node's binary supports: the formats and commands that it can read, and
+/// that a cluster of such nodes may write. The users of this crate define their meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
     /// Lowest level.

@@ -1,4 +1,4 @@
-//! A node whose disk has stalled goes on sending heartbeats.
+//! A node whose disk has stalled continues to send heartbeats.
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 

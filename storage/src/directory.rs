@@ -55,7 +55,8 @@ impl DataDirectory {
         }
     }
 
-    /// As [`DataDirectory::open_or_format`], also if no broker may run on it until a person has decided something.
+    /// Like [`DataDirectory::open_or_format`], but also opens a directory that is outdated or
+    /// awaits an operator's decision.
     pub fn open_stopped(path: &Path, broker_id: u32) -> Result<DataDirectory, StorageError> {
         let existed = path.exists();
         if existed {
@@ -101,8 +102,8 @@ impl DataDirectory {
         self.path.join(STORE)
     }
 
-    /// Refuses a directory that was part of a cluster and has lost its store: it would vote under
-    /// its old id without what it knew.
+    /// Rejects a directory that was part of a cluster and has lost its store. The broker would
+    /// otherwise vote under its old id without its earlier log and votes.
     pub fn check_store(&self) -> Result<(), StorageError> {
         if self.cluster_id().is_none() {
             return Ok(());
@@ -143,7 +144,7 @@ impl DataDirectory {
         self.identity().cluster_id.map(|id| id.as_u128())
     }
 
-    /// Binds it to a cluster, durably. Refused if it belongs to another one.
+    /// Durably binds the directory to a cluster. Fails if it belongs to another cluster.
     pub fn set_cluster_id(&self, cluster_id: u128) -> Result<(), StorageError> {
         let cluster_id = Uuid::from_u128(cluster_id);
         let bound = self.change(|identity| *identity.cluster_id.get_or_insert(cluster_id))?;
@@ -157,7 +158,7 @@ impl DataDirectory {
         }
     }
 
-    /// Makes it part of another cluster, durably, although it belongs to one. `left` is as in
+    /// Durably moves the directory to another cluster. `left` is as in
     /// [`DataDirectory::leave_behind`].
     pub fn change_cluster(&self, cluster_id: u128, left: Vec<String>) -> Result<(), StorageError> {
         self.change(|identity| {
@@ -181,14 +182,14 @@ impl DataDirectory {
         self.identity().incarnations.clone()
     }
 
-    /// Whether another broker's directory is at least as new as when it was last met.
+    /// Whether another broker's directory is at least as new as its last recorded incarnation.
     pub fn check_peer(&self, broker_id: u32, directory_id: u128, now: &Incarnations) -> bool {
         let known = self.identity().peer_incarnation(broker_id, directory_id);
         known.is_none_or(|known| now.may_include(known))
     }
 
-    /// As [`DataDirectory::check_peer`]; if so, stores its incarnation and address, durably.
-    /// Without an address, the known one is kept.
+    /// Like [`DataDirectory::check_peer`], and on success durably stores the peer's incarnation and
+    /// address. Without an address, the known one is kept.
     pub fn record_peer(
         &self,
         broker_id: u32,
@@ -207,8 +208,8 @@ impl DataDirectory {
         })
     }
 
-    /// Stores the incarnation and address with which another broker's directory has registered,
-    /// durably. This broker may never have met it.
+    /// Durably stores the incarnation and address with which another broker's directory has
+    /// registered. This broker may never have connected to it.
     pub fn record_registration(
         &self,
         broker_id: u32,
@@ -228,8 +229,9 @@ impl DataDirectory {
         })
     }
 
-    /// Forgets where the other brokers were, durably: at `addresses` are those of the cluster that this directory was
-    /// copied from. A broker that is met at one of them all the same belongs to this cluster.
+    /// Durably discards the peer addresses, because `addresses` belong to the cluster that this
+    /// directory was copied from. An address is used again if a broker of this cluster completes a
+    /// handshake with it.
     pub fn leave_behind(&self, addresses: Vec<String>) -> Result<(), StorageError> {
         self.change(|identity| identity.leave_behind(addresses))
     }
@@ -240,7 +242,7 @@ impl DataDirectory {
         identity.left_behind.iter().any(|left| left == address)
     }
 
-    /// Last known address of each other broker, the one met last at the end.
+    /// Last known address of each other broker, with the most recently seen broker last.
     pub fn peer_addresses(&self) -> Vec<(u32, String)> {
         let identity = self.identity();
         let met = identity.met.iter();
@@ -253,8 +255,8 @@ impl DataDirectory {
         self.change(|identity| identity.forget_address(broker_id))
     }
 
-    /// Marks this directory, durably, as older than what others know of it: it is refused from now
-    /// on. Returns the error that says so.
+    /// Durably marks this directory as outdated, so that it is rejected from now on. Returns the
+    /// error to report.
     pub fn mark_outdated(&self) -> StorageError {
         match self.change(|identity| identity.outdated = true) {
             Ok(()) => lost(&self.path, OUTDATED.to_owned()),
@@ -262,13 +264,13 @@ impl DataDirectory {
         }
     }
 
-    /// Has this directory refused for this reason, durably, until a person has decided.
+    /// Durably marks this directory as rejected for `reason`, until an operator decides.
     pub fn require_decision(&self, reason: &str) -> Result<(), StorageError> {
         self.change(|identity| identity.undecided = Some(reason.to_owned()))
     }
 
-    /// A person has decided to go on with this directory, durably, in the place of any with the incarnations `known` to
-    /// others.
+    /// Durably records the operator's decision to keep this directory. It supersedes any copy with
+    /// the incarnations that are `known` to other brokers.
     pub fn decide(&self, known: &[u64]) -> Result<(), StorageError> {
         self.change(|identity| {
             let own = std::mem::take(&mut identity.incarnations);
@@ -277,7 +279,7 @@ impl DataDirectory {
         })
     }
 
-    /// Directories of other brokers, each with the incarnation that was met last.
+    /// Directories of other brokers, each with its last seen incarnation.
     pub fn met(&self) -> Vec<(u32, u128, u64)> {
         let identity = self.identity();
         let met = identity.met.iter();

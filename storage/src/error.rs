@@ -4,7 +4,7 @@ use std::io;
 
 use crate::group_id::GroupId;
 
-/// Why a store, or something in it, is not usable.
+/// An error that makes a store, or a part of it, unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The disk or the database failed. The store is not usable afterwards.
@@ -23,12 +23,12 @@ pub enum StorageError {
         group: GroupId,
         /// Index of the entry.
         index: u64,
-        /// The damaged file, or the database directory if the file is unknown.
+        /// The corrupt file, or the database directory if the file is unknown.
         file: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// More than payloads of entries is damaged: nothing in the database can be trusted.
+    /// The corruption is not limited to entry payloads: nothing in the database can be trusted.
     #[error("the database in {path} is damaged: {reason}; {advice}", advice = StorageError::RECOVERY_ADVICE)]
     Damaged {
         /// Path of the database.
@@ -63,12 +63,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// What to do about a data directory that can't be used any more.
+    /// Recovery instructions for an unusable data directory.
     pub const RECOVERY_ADVICE: &str = "rename the data directory of this broker and start it again: \
                                the other replicas fill a new one (then delete the old one), unless most \
                                of them are lost too: then see `drave recover`";
 
-    /// Describes the damage if only [`StorageError::RECOVERY_ADVICE`] helps; else `None`.
+    /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
     pub fn unrecoverable_damage(&self) -> Option<String> {
         match self {
             StorageError::Damaged { path, reason } => {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Logs why the process ends, and aborts it.
+/// Logs the reason and aborts the process.
 pub fn abort(reason: &dyn Display) -> ! {
     tracing::error!(%reason, "the process ends");
     if !tracing::enabled!(tracing::Level::ERROR) {

@@ -33,8 +33,8 @@ pub struct EngineOptions {
     pub reserve_bytes: Option<u64>,
     /// Whether the store keeps a ballast file, which it deletes when the disk is full.
     pub keeps_ballast: bool,
-    /// Called when the database turns out to be damaged beyond payloads. Nothing that it returns
-    /// can be trusted then. By default the process ends.
+    /// Called when corruption is found outside of payloads, after which no read can be trusted. The
+    /// default aborts the process.
     pub on_damage: fn(&StorageError),
 }
 

@@ -53,7 +53,7 @@ pub mod last_step {
 
     /// A record is written to the journal, and not synced.
     pub const WRITTEN: PlantedBug = PlantedBug::named("end-after-write");
-    /// It is synced, and nobody knows.
+    /// The record is synced, but not yet applied or acknowledged.
     pub const SYNCED: PlantedBug = PlantedBug::named("end-after-sync");
     /// The database has its changes, in memory.
     pub const APPLIED: PlantedBug = PlantedBug::named("end-after-apply");

@@ -14,7 +14,7 @@ pub trait Unpoisoned {
     /// Guard of the lock.
     type Guard;
 
-    /// Returns the guard; ends the process if the lock is poisoned.
+    /// Returns the guard; aborts the process if the lock is poisoned.
     #[track_caller]
     fn unpoisoned(self) -> Self::Guard;
 }

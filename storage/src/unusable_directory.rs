@@ -15,7 +15,7 @@ use crate::files::sync_directory;
 use crate::identity::{IDENTITY, cluster_of, refused};
 use crate::layout::{ASIDE_PREFIX, STORE, is_kept, lock};
 
-/// An unusable data directory. It kept locked against other processes until this is dropped.
+/// An unusable data directory. It stays locked against other processes until this is dropped.
 #[derive(Debug)]
 pub struct UnusableDirectory {
     path: PathBuf,
@@ -48,7 +48,7 @@ impl UnusableDirectory {
         bytes_below(&self.path.join(STORE))
     }
 
-    /// Moves its contents away and leaves an empty directory, durably. Returns the new path.
+    /// Quarantines the contents and durably leaves an empty directory. Returns the new path.
     pub fn set_aside(self, time: u64) -> Result<PathBuf, StorageError> {
         let moved = self.move_beside(time).or_else(|beside| {
             tracing::info!(error = %beside, "the data directory can't be renamed, moving its files instead");

@@ -1,5 +1,5 @@
-//! Ends a process at each step of the store, again and again on the same directory. What it was told to be durable is there, and
-//! nothing that was never written.
+//! Kills a process at each step of the store, repeatedly on the same directory. Every write that
+//! was reported as durable survives, and the store returns nothing that was never written.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

@@ -1,5 +1,6 @@
-//! Damages every file of a store, one at a time, by a cut or a flipped bit. The store then opens with
-//! all data, can be repaired, or is refused as damaged, but never returns anything that was not written.
+//! Corrupts each file of a store in turn, by truncation or a bit flip. The store then opens with
+//! all data, can be repaired, or is rejected as corrupt. It never returns data that was not
+//! written.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

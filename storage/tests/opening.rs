@@ -1,4 +1,4 @@
-//! Starts on what other starts, other versions and other disks have left.
+//! Opens stores that earlier startups, other versions and other disks have left behind.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

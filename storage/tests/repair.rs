@@ -1,4 +1,4 @@
-//! Damaged payloads are detected, never served, and repaired with the same entries of another replica.
+//! Corrupt payloads are detected, never served, and repaired with another replica's entries.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

@@ -120,7 +120,7 @@ impl<'a> FieldsReader<'a> {
         Ok(field.expect("no version is lower"))
     }
 
-    /// Refuses what follows the last field.
+    /// Fails if bytes remain after the last field.
     pub fn finish(self) -> Result<(), FormatError> {
         match self.rest.len() {
             0 => Ok(()),

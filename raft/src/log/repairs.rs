@@ -1,10 +1,11 @@
-//! Repairs damaged log entries on this node's disk with those of other replicas.
+//! Repairs corrupt log entries on this node's disk with copies from other replicas.
 //!
-//! Whoever reads a damaged entry starts a repair, and waits for it or refuses its reader meanwhile. A task
-//! asks the live peers for the entry and those after it, and writes them again in place: by Raft's log
-//! matching, an entry of the same index and term is the same on every replica. A group has one such task,
-//! and one more for each entry that no peer has, which stays refused and holds up no other. The tasks belong to [`Repairs`], and
-//! end with their group or the node.
+//! A read of a corrupt entry starts a repair, and either waits for it or fails. A task requests the
+//! entry and its successors from the live peers, and rewrites them in place: by Raft's log matching
+//! property, entries with the same index and term are identical on every replica. A group has one
+//! such task, and one more for each entry that no peer has. Such an entry stays unreadable, but
+//! does not delay other repairs. The tasks belong to [`Repairs`], and stop with their group or the
+//! node.
 //!
 //! A replica is *blocked* while Raft itself waits for an entry that no peer has. It can neither serve
 //! nor replicate that entry, so it transfers its leadership and accepts no more entries.

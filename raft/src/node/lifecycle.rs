@@ -42,8 +42,8 @@ pub const COMMIT_NOTICE_WAIT: Duration = Duration::from_millis(50);
 pub struct GroupSpec {
     /// Id of the group.
     pub group: GroupId,
-    /// The replica on this node. Another one than before may find the log of its predecessor:
-    /// entries are the same on every replica, and no membership in them names the new one.
+    /// The replica on this node. A new replica may take over its predecessor's log, because entries
+    /// are identical on every replica and no membership in them names the new replica.
     pub replica: ReplicaId,
     /// Founding voters, the preferred leader first. They are written into the group's first entry,
     /// and stand for election in this order until [`crate::Replica::set_placement`] changes it.

@@ -62,12 +62,12 @@ pub struct NodeConfig {
     pub listener: TcpListener,
     /// A peer is down after this long without a sign of life; default 1,000 ms.
     pub peer_dead_after: Duration,
-    /// Known brokers, above which unconfigured ones are refused. Each takes up to three file
-    /// descriptors, in addition to those of [`crate::PEER_HANDSHAKES_MAX`] handshakes.
+    /// Number of known brokers above which unconfigured brokers are rejected. Each takes up to
+    /// three file descriptors, in addition to those of [`crate::PEER_HANDSHAKES_MAX`] handshakes.
     pub peers_max: usize,
-    /// Feature levels that this program supports.
+    /// Feature levels that this binary supports.
     pub levels: Levels,
-    /// What connections between brokers are secured with; `None`: all are plaintext.
+    /// Secures inter-broker connections; `None` means plaintext.
     pub security: Option<Arc<dyn Security>>,
 }
 
@@ -77,10 +77,10 @@ pub enum CallError {
     /// Not connected: the peer has not seen the request.
     #[error("broker {0} can't be reached")]
     Unreachable(u32),
-    /// The connection ended before the answer. The request may have been carried out.
+    /// The connection closed before the response. The request may have been executed.
     #[error("broker {0} was lost before it answered")]
     Lost(u32),
-    /// No answer in time. The request may have been carried out.
+    /// The request timed out. It may have been executed.
     #[error("broker {0} did not answer in time")]
     TimedOut(u32),
     /// The peer has no handler for the service.
@@ -203,7 +203,8 @@ impl RaftNode {
         self.inner.replica
     }
 
-    /// Whose log of the group this node has. One that can't be read counts as the replica's: to open it tells why.
+    /// Returns which replica owns this node's log of the group. An unreadable log counts as the
+    /// given replica's, so that opening it reports the error.
     pub async fn stored_log(&self, group: GroupId, replica: ReplicaId) -> StoredLog {
         let store = self.inner.store.clone();
         let found = blocking::run(store.never_blocks(), move || {
@@ -271,7 +272,7 @@ impl RaftNode {
         led.map(|group| group.id).collect()
     }
 
-    /// Groups whose logs have grown here in the last seconds, or of which more was committed.
+    /// Groups whose log or commit index has advanced on this node in the last few seconds.
     pub fn active_groups(&self) -> Selection {
         self.inner.activity.groups()
     }
@@ -367,8 +368,7 @@ impl RaftNode {
         self.inner.transport.cluster_id()
     }
 
-    /// Sets the cluster's feature level. Peers whose program does not support it are refused from
-    /// now on.
+    /// Sets the cluster's feature level. Peers that do not support it are rejected from now on.
     pub fn set_level(&self, level: u16) {
         self.inner.transport.set_level(level);
     }
@@ -379,8 +379,8 @@ impl RaftNode {
         self.inner.transport.set_cluster_id(cluster_id);
     }
 
-    /// Waits until it is certain that the other brokers reject this node, and returns why, with
-    /// their ids. Never returns once a peer was met.
+    /// Waits until it is certain that the other brokers reject this node, and returns the reason
+    /// and their ids. Never returns after a successful handshake with any peer.
     pub async fn rejected(&self) -> (Rejected, Vec<u32>) {
         while let Some(by) = self.inner.transport.rejected_by() {
             let others = self.peers().len() - 1;
@@ -407,8 +407,8 @@ impl RaftNode {
         std::future::pending().await
     }
 
-    /// Waits until the cluster turns out to know more incarnations of this data directory than the
-    /// directory itself: it was restored from a copy, or a copy of it is in use.
+    /// Waits until a peer reports an incarnation of this data directory that the directory does not
+    /// have. The directory was then restored from a backup, or a copy of it is in use.
     pub async fn outdated(&self) {
         let mut outdated = self.inner.transport.watch_outdated();
         if outdated.wait_for(|outdated| *outdated).await.is_err() {
@@ -416,20 +416,22 @@ impl RaftNode {
         }
     }
 
-    /// Follows what the leaders of groups here lack of what was committed here. It can only be that the disks of other
-    /// nodes were put back from copies. Nothing is taken from those leaders.
+    /// Watches for divergence: leaders that lack entries that this node has committed. This happens
+    /// only if other nodes' disks were restored from backups. No entries are accepted from those
+    /// leaders.
     pub fn watch_lost_pasts(&self) -> watch::Receiver<Vec<LostPast>> {
         self.inner.pasts.watch_lost()
     }
 
-    /// Compares what is committed here with what the leaders of these groups have, whether the groups are open here or not.
+    /// Compares this node's committed history of these groups with their leaders' logs, whether or
+    /// not the groups are open on this node.
     pub async fn compare_pasts(&self, groups: &[GroupId]) -> ComparedPasts {
         past_requests::compare(&self.inner, groups).await
     }
 
-    /// Stores the incarnations and peer addresses that nodes have registered. So an older copy of a
-    /// directory is also recognised where the original was never met, and nodes find each other
-    /// after all were down.
+    /// Stores the incarnations and peer addresses that nodes have registered. This node can then
+    /// detect a stale copy of a directory that it never connected to, and find its peers after a
+    /// full cluster restart.
     pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         self.inner.transport.note_registrations(nodes).await;
     }
@@ -464,7 +466,7 @@ impl RaftNode {
         assert!(before.is_none(), "service {service} has two handlers");
     }
 
-    /// Sets who has the side data of groups. Called before any of them is opened.
+    /// Sets the provider of the groups' side data. Call this before opening any group.
     pub fn set_side_data(&self, side_data: impl SideData) {
         let set = self.inner.side_data.set(Box::new(side_data));
         assert!(set.is_ok(), "the side data of a node is set twice");

@@ -29,7 +29,7 @@ use crate::replication::past::Pasts;
 use crate::transport::{PeerEvent, Transport};
 use crate::types::{Leadership, ReplicaId};
 
-/// Handler of a service: takes the caller and its request, and returns the answer.
+/// Handler of a service: takes the caller and its request, and returns the response.
 pub type Service =
     Arc<dyn Fn(ReplicaId, Bytes) -> Pin<Box<dyn Future<Output = Bytes> + Send>> + Send + Sync>;
 

@@ -1,7 +1,7 @@
-//! What the tasks of one replica share, and the shell around its leadership record.
+//! The state that a replica's tasks share, and the I/O shell around its leadership record.
 //!
-//! Events go to the record (`crate::replica::leadership`), which decides what to do. Actions that need no
-//! waiting are carried out here, the others by whoever reported the event.
+//! Events go to the record (`crate::replica::leadership`), which returns actions. This module
+//! executes the actions that need no waiting. The task that reported the event executes the rest.
 
 use std::any::TypeId;
 use std::sync::Arc;

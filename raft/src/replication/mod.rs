@@ -1,4 +1,4 @@
-//! What the replicas of a group tell each other.
+//! Replication: the messages between the replicas of a group, and their handling.
 
 mod admission;
 pub(crate) mod messages;

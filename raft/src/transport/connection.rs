@@ -34,14 +34,14 @@ impl Evicted {
     }
 }
 
-/// Replies to one request. Dropped without a reply, it tells the peer that the request is refused.
+/// Replies to one request. Dropping it without a reply rejects the request.
 pub struct ReplySender {
     /// Connection and request id; `None` once replied, and for notifications.
     to: Option<(Arc<Outbox>, u64)>,
 }
 
 impl ReplySender {
-    /// Queues the reply. Does nothing for a notification, or if the connection has ended.
+    /// Queues the reply. Does nothing for a notification, or if the connection is closed.
     pub fn send(mut self, message: Message) {
         let Some((outbox, id)) = self.to.take() else {
             return;

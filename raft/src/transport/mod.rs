@@ -69,7 +69,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 pub struct Message {
     /// Kind of the message, defined in `crate::replication::messages`.
     pub kind: u8,
-    /// Group that it concerns; 0: the node.
+    /// The group that the message is for, or 0 for the node itself.
     pub group: u64,
     /// Encoded header.
     pub header: Bytes,
@@ -88,7 +88,7 @@ pub struct TransportConfig {
     pub directory: Option<Arc<DataDirectory>>,
     /// Id of the cluster, once known.
     pub cluster_id: Option<u128>,
-    /// Configured brokers and their peer addresses. This node sends its own to the others.
+    /// Configured brokers and their peer addresses. This node sends its own address to its peers.
     pub peers: Vec<(u32, HostPort)>,
     /// A peer is down after this long without a sign of life.
     pub dead_after: Duration,
@@ -96,13 +96,13 @@ pub struct TransportConfig {
     pub heartbeat_every: Duration,
     /// Known brokers, above which unconfigured ones are refused.
     pub peers_max: usize,
-    /// Feature levels that this program supports.
+    /// Feature levels that this binary supports.
     pub levels: Levels,
-    /// What connections are secured with; `None`: all are plaintext.
+    /// Secures the connections; `None` means plaintext.
     pub security: Option<Arc<dyn Security>>,
 }
 
-/// Receives the requests of peers, and news of them. Its methods must not block.
+/// Receives requests from peers and changes of their status. Its methods must not block.
 pub trait Inbound: Send + Sync + 'static {
     /// Handles a request or notification. Called on the connection's reader task, in the order in
     /// which the peer sent.
@@ -242,8 +242,9 @@ impl Transport {
         reply(link.and_then(|link| link.request(message, None, timeout)))
     }
 
-    /// As [`Transport::request`], for what may be more than the link carries: resolves when the request is queued, for which
-    /// a large one that goes `in_turn` waits behind all such. The time that it takes to send does not count as part of `timeout`.
+    /// Like [`Transport::request`], for traffic that can exceed the link's bandwidth. Resolves when
+    /// the request is queued; a large request with `in_turn` first waits behind all others of that
+    /// kind. The transmission time does not count towards `timeout`.
     pub async fn request_bulk(
         &self,
         to: u32,
@@ -331,12 +332,13 @@ impl Transport {
         self.shared.outdated.subscribe()
     }
 
-    /// Stores the incarnations and addresses that the cluster knows of its nodes.
+    /// Stores the incarnations and addresses that the nodes have registered.
     pub async fn note_registrations(&self, nodes: Vec<(ReplicaId, u64, HostPort)>) {
         self.shared.note_registrations(nodes).await;
     }
 
-    /// Brokers that reject this node, and why; `None` once any peer was met, and if there is none.
+    /// Returns the brokers that reject this node, and the reason. Returns `None` if there are none,
+    /// or after a successful handshake with any peer.
     pub fn rejected_by(&self) -> Option<Vec<(u32, Rejected)>> {
         let peers = self.shared.peers.load();
         if peers.is_empty() || peers.values().any(|peer| peer.identity().is_some()) {
@@ -404,8 +406,8 @@ impl Transport {
         self.shared.publish();
     }
 
-    /// Forgets a broker that has left the cluster: it is neither dialed nor listed, until it
-    /// connects by itself. Returns `false` if it is still present.
+    /// Forgets a broker that has left the cluster: it is neither dialed nor listed until it
+    /// reconnects. Returns `false` if it is still present.
     pub fn forget(&self, broker: u32) -> bool {
         let change = lock(&self.shared.peers_change);
         let Some(peer) = self.shared.peer(broker) else {
@@ -442,7 +444,7 @@ impl Transport {
         }
     }
 
-    /// Gives queued frames a moment to be sent, then ends every task.
+    /// Waits briefly for queued frames to be sent, then stops every task.
     pub async fn shutdown(&self) {
         let give_up = Instant::now() + DRAIN_TIMEOUT;
         while Instant::now() < give_up

@@ -22,7 +22,8 @@ pub(crate) const MAGIC: [u8; 8] = *b"dravpeer";
 /// How long a refused dialer may take to read the answer and disconnect.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Secures the connections between brokers. What is wrong with the peer fails with [`io::ErrorKind::InvalidData`].
+/// Secures inter-broker connections. Errors that the peer causes have the kind
+/// [`io::ErrorKind::InvalidData`].
 pub trait Security: Send + Sync + 'static {
     /// The part of who has dialed.
     fn connect(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<Secured>>;
@@ -48,9 +49,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// A secured connection.
 pub struct Secured {
-    /// What the peer and this node say to each other.
+    /// The byte stream between the peer and this node.
     pub stream: Box<dyn Duplex>,
-    /// Whom the peer has proved to be.
+    /// The authenticated identities of the peer.
     pub proved: Vec<Proved>,
 }
 
@@ -141,7 +142,7 @@ impl Channel {
     }
 }
 
-/// Closes a connection whose dialer is still to read why it is refused.
+/// Closes a rejected connection so that the dialer can still read the reason.
 pub async fn hang_up(stream: &mut (impl Duplex + ?Sized)) -> io::Result<()> {
     stream.shutdown().await?;
     // Unread bytes would turn the close into a reset, which can overtake the answer.

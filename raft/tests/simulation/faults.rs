@@ -1,11 +1,10 @@
 //! The faults of a run, chosen by the seed.
 //!
-//! Held messages arrive late, as those of TCP do when the network is back.
-//! Dropped ones are gone, and the connection with them: such a cut lasts longer
-//! than a peer is waited for, because the simulated TCP never sends again. A
-//! crash leaves what was written, synced or not; a power cut only a part of it,
-//! and nobody is told that the connections have ended. A process that is paused
-//! goes on later as if nothing had happened.
+//! Held messages arrive late, as with TCP after a network outage. Dropped messages are lost
+//! together with their connection: the simulated TCP never retransmits, so such a partition lasts
+//! longer than the peer timeout. A crash preserves all writes, synced or not. A power cut preserves
+//! only some unsynced writes, and does not notify peers that the connections are closed. A paused
+//! process resumes later with its state intact.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

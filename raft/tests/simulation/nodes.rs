@@ -1,4 +1,4 @@
-//! The simulated nodes: disks, processes and network, and what faults change of them.
+//! The simulated nodes: their disks, processes and network, and the effects of faults on them.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};

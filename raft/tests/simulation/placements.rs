@@ -1,6 +1,8 @@
-//! Where groups are placed: what the metadata is to a cluster. A director moves them now and then, there and back.
+//! Group placements: a stand-in for the cluster metadata. A director occasionally reassigns groups,
+//! and reassigns them back.
 //!
-//! The same rules as in src/metadata/state/moves.rs, of which brokers only see an image that may be old.
+//! The rules are those of src/metadata/state/moves.rs. Brokers see only an image, which may be
+//! stale.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
