@@ -217,8 +217,8 @@ impl Driver {
         );
         assert!(
             parts.is_none() || self.policy.purge_behind.is_some(),
-            "{}: nobody who starts from the present state would get the log before it",
             "{}: a replica that starts from the present state would miss the log before it",
+            self.group
         );
         self.in_parts = parts.is_some();
         parts.map(checkpoint::stored_parts)
