@@ -34,8 +34,11 @@ impl HostPort {
     /// Returns the reason if the address cannot be connected to.
     pub fn fault(&self) -> Option<&'static str> {
         match (self.is_unspecified(), self.port) {
-            (true, _) => Some("that is an address to listen on, not one to connect to"),
-            (false, 0) => Some("port 0 can't be connected to"),
+            (true, _) => Some(
+                "a wildcard address cannot be connected to; use a host name or a specific IP \
+                 address",
+            ),
+            (false, 0) => Some("port 0 cannot be connected to; use the listener's actual port"),
             (false, _) => None,
         }
     }
@@ -59,11 +62,13 @@ impl FromStr for HostPort {
             return Err(format!("HOST:PORT is expected, without `{scheme}://`"));
         }
         let (host, port) = text.rsplit_once(':').ok_or("HOST:PORT is expected")?;
-        let port = port.parse().map_err(|_| format!("`{port}` is no port"))?;
+        let port = port
+            .parse()
+            .map_err(|_| format!("`{port}` is not a valid port"))?;
         let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
             Some(Some(host)) if host.parse::<Ipv6Addr>().is_ok() => host,
             None if host.contains(':') => {
-                return Err("an IPv6 address is written in brackets: [::1]:9092".to_owned());
+                return Err("an IPv6 address must be in brackets: [::1]:9092".to_owned());
             }
             None if is_host(host) => host,
             _ => return Err("HOST:PORT is expected".to_owned()),
@@ -134,7 +139,7 @@ mod tests {
         let refused = |text: &str| text.parse::<HostPort>().unwrap_err();
         assert!(refused("::1:9092").contains("brackets"));
         assert!(refused("localhost").contains("HOST:PORT"));
-        assert!(refused("host:70000").contains("no port"));
+        assert!(refused("host:70000").contains("not a valid port"));
         for text in [":9092", "[]:1", "[host]:1", "a b:1", "a@b:1", "[::1:9092"] {
             refused(text);
         }

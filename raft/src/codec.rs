@@ -69,7 +69,7 @@ pub fn decode_fixed<'a, T: Deserialize<'a>>(
 /// Version of a record, for those that exist in several.
 pub fn version_of(bytes: &[u8]) -> Result<u8, FormatError> {
     let version = bytes.first().copied();
-    version.ok_or_else(|| FormatError::Malformed("no bytes".to_owned()))
+    version.ok_or_else(|| FormatError::Malformed("the record is empty".to_owned()))
 }
 
 fn body(version: u8, bytes: &[u8]) -> Result<&[u8], FormatError> {
@@ -117,7 +117,9 @@ where
         (record, used) if used == bytes.len() => Ok(record),
         (_, used) => {
             let surplus = bytes.len() - used;
-            Err(FormatError::Malformed(format!("{surplus} bytes too many")))
+            Err(FormatError::Malformed(format!(
+                "{surplus} unexpected trailing bytes"
+            )))
         }
     }
 }

@@ -92,7 +92,7 @@ impl Guest {
                 }
                 _ => Err(GuestError("the peer refused the request".to_owned())),
             },
-            Err(_) => Err(GuestError("the peer did not answer in time".to_owned())),
+            Err(_) => Err(GuestError("the request to the peer timed out".to_owned())),
         }
     }
 

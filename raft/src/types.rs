@@ -39,7 +39,7 @@ impl Arrival {
     const INDEX_MAX: u64 = u64::MAX >> 16;
 
     fn at(index: u64) -> Arrival {
-        assert!(index <= Arrival::INDEX_MAX, "an index of over 48 bits");
+        assert!(index <= Arrival::INDEX_MAX, "the index exceeds 48 bits");
         Arrival(index << 16 | Arrival::VERSION)
     }
 
@@ -160,7 +160,7 @@ pub enum ProposeError {
         leadership: Option<Leadership>,
     },
     /// No quorum answered in time. The command may still be committed later.
-    #[error("no quorum answered in time, the outcome is unknown")]
+    #[error("timed out waiting for a quorum, the outcome is unknown")]
     Unknown,
     /// The group is closed on this node.
     #[error("the group is closed on this node")]

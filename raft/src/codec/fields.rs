@@ -117,14 +117,16 @@ impl<'a> FieldsReader<'a> {
     /// Reads a field that all versions have.
     pub fn first<T: Deserialize<'a>>(&mut self) -> Result<T, FormatError> {
         let field = self.field(0)?;
-        Ok(field.expect("no version is lower"))
+        Ok(field.expect("a field of version 0 is present in every version"))
     }
 
     /// Fails if bytes remain after the last field.
     pub fn finish(self) -> Result<(), FormatError> {
         match self.rest.len() {
             0 => Ok(()),
-            surplus => Err(FormatError::Malformed(format!("{surplus} bytes too many"))),
+            surplus => Err(FormatError::Malformed(format!(
+                "{surplus} unexpected trailing bytes"
+            ))),
         }
     }
 }

@@ -138,7 +138,10 @@ impl RaftEntry for LogEntry {
             return None;
         }
         // The entry's checksum was verified when it was read or received.
-        Some(decode_membership(&self.stored.payload).expect("membership entries are ours"))
+        Some(
+            decode_membership(&self.stored.payload)
+                .expect("a membership entry with a valid checksum can be decoded"),
+        )
     }
 }
 

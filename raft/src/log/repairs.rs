@@ -92,7 +92,9 @@ impl Lifecycle {
         let leaves = phase.wait_for(|phase| *phase != Phase::Opening);
         let opened = tokio::time::timeout(OPENING_TIMEOUT, leaves).await.is_ok();
         if !opened {
-            return io::Error::other("a damaged entry was not repaired in time to open the group");
+            return io::Error::other(
+                "timed out waiting for the repair of a corrupt entry while opening the group",
+            );
         }
         // The sender lives as long as `self`.
         phase.wait_for(|phase| *phase == Phase::Closed).await.ok();
@@ -302,7 +304,7 @@ impl Repairs {
     pub(crate) async fn answer(self: Arc<Self>, message: Message, reply: ReplySender) {
         let request = match messages::decode_entries_request(&message) {
             Ok(request) => request,
-            Err(reason) => return warn!(reason, "malformed request for entries refused"),
+            Err(reason) => return warn!(reason, "rejected a malformed repair request"),
         };
         let Ok(_permit) = self.answers.try_acquire() else {
             return;
@@ -316,7 +318,7 @@ impl Repairs {
             Ok(Ok(entries)) => reply.send(messages::encode_entries(message.group, &entries)),
             // It is damaged here too. The third replica may have it.
             Ok(Err(damage)) => self.start(&damage),
-            Err(error) => debug!(%error, "no entries sent, the node is stopping"),
+            Err(error) => debug!(%error, "repair request dropped, the node is stopping"),
         }
     }
 
@@ -370,17 +372,24 @@ impl Task {
                 reported = Some(Instant::now());
                 match obstacle {
                     Obstacle::NoPeerHasIt => {
-                        warn!(%group, index = next, "no live replica has the damaged entry, trying again; see \"Corrupt records\" in docs/MAINTENANCE.md");
+                        warn!(
+                            %group, index = next,
+                            "no live replica has a valid copy of the corrupt entry, retrying; see \
+                             \"Corrupt records\" in docs/MAINTENANCE.md"
+                        );
                     }
                     Obstacle::DiskFull => {
-                        warn!(%group, index = next, "no room on the disk to repair a damaged entry, trying again");
+                        warn!(
+                            %group, index = next,
+                            "not enough disk space to repair a corrupt entry, retrying"
+                        );
                     }
                 }
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
-        info!(%group, from = self.first, before = next, "damaged entries are repaired");
+        info!(%group, from = self.first, before = next, "repaired corrupt entries");
     }
 
     async fn report_damage(&self) {
@@ -394,7 +403,8 @@ impl Task {
             index,
             file = file.map_or_else(|| self.file.clone(), |file| file.display().to_string()),
             reason = self.reason,
-            "a damaged entry: the group is not served from this disk until it is repaired from another replica"
+            "found a corrupt entry; this broker cannot serve it until it is repaired from another \
+             replica"
         );
     }
 
@@ -430,7 +440,10 @@ impl Task {
             let mut entries = match self.request(peer.broker, index, to).await {
                 Ok(entries) => entries,
                 Err(reason) => {
-                    debug!(%group, index, broker = peer.broker, reason, "no entries for a repair");
+                    debug!(
+                        %group, index, broker = peer.broker, reason,
+                        "failed to fetch entries for a repair"
+                    );
                     continue;
                 }
             };
@@ -445,7 +458,10 @@ impl Task {
             if self.write(entries).await.is_ok() && self.damaged_at(index).await.is_none() {
                 return Ok(last + 1);
             }
-            warn!(%group, index, broker = peer.broker, "a damaged entry is still damaged after it was written again");
+            warn!(
+                %group, index, broker = peer.broker,
+                "entry is still corrupt after a repair attempt"
+            );
         }
         Err(Obstacle::NoPeerHasIt)
     }

@@ -307,11 +307,7 @@ impl RaftLogStorage<Types> for LogStorage {
         {
             let stored = self.head().vote;
             let is_older = stored.is_some_and(|stored| stored.leader_id.term > vote.leader_id.term);
-            assert!(
-                !is_older,
-                "{}: the vote goes back to an earlier term",
-                self.group
-            );
+            assert!(!is_older, "{}: the vote's term decreased", self.group);
         }
         let (done, synced) = oneshot::channel();
         let write = Write::Vote(messages::encode_vote(vote));
@@ -357,7 +353,7 @@ impl RaftLogStorage<Types> for LogStorage {
             let is_older = head.last.map(|(_, term)| term) > last.map(|(_, term)| term);
             assert!(
                 !is_older,
-                "{}: an append goes back to an earlier term",
+                "{}: an append has a lower term than the last entry",
                 self.group
             );
             (head.lineage).append(entries.iter().map(|entry| (entry.index, entry.term)));
@@ -381,8 +377,9 @@ impl RaftLogStorage<Types> for LogStorage {
                 let (group, committed_end) = (self.group, head.committed_end);
                 error!(
                     %group, from = end, to = committed_end,
-                    "the others go on without records that were committed here: one of them runs on an older copy of \
-                     its disk. This broker keeps its data, and ends"
+                    "the leader lacks entries that this replica has committed, because another \
+                     broker runs on an outdated copy of its disk; this broker keeps its data and \
+                     exits"
                 );
                 return Err(io::Error::other("the leader lacks committed entries"));
             }
@@ -398,11 +395,7 @@ impl RaftLogStorage<Types> for LogStorage {
         let terms = {
             let mut head = self.head();
             let goes_back = head.purged.is_some_and(|(purged, _)| purged > index);
-            assert!(
-                !goes_back,
-                "{}: the log is purged up to an earlier entry than before",
-                self.group
-            );
+            assert!(!goes_back, "{}: the purge index decreased", self.group);
             head.purged = Some((index, term));
             if head.last.is_none_or(|(last, _)| last <= index) {
                 head.last = Some((index, term));

@@ -69,7 +69,7 @@ impl Progress {
         let before = self.applied_next.swap(next, Ordering::Release);
         assert!(
             before <= next,
-            "the applied index goes back from {before} to {next}"
+            "the applied index decreased from {before} to {next}"
         );
     }
 }
@@ -181,8 +181,8 @@ impl Driver {
     fn unknown_command(&self, index: u64, reason: &FormatError) -> io::Error {
         error!(
             group = %self.group, index, %reason,
-            "an entry can't be applied by this version of drave, stopping: \
-             start the version that the cluster has been upgraded to"
+            "this version of drave cannot apply a log entry, stopping; run the version that the \
+             cluster has been upgraded to"
         );
         io::Error::other(format!("entry {index}: {reason}"))
     }
@@ -212,12 +212,14 @@ impl Driver {
         let parts = self.machine.take_parts();
         assert!(
             parts.is_some() || !self.in_parts,
-            "{}: a state in parts becomes a whole one, and its parts would stay behind",
+            "{}: a state that is stored in parts switched to whole checkpoints, which would orphan \
+             its parts",
             self.group
         );
         assert!(
             parts.is_none() || self.policy.purge_behind.is_some(),
-            "{}: a replica that starts from the present state would miss the log before it",
+            "{}: a state that is stored in parts requires `purge_behind`, because a replica that \
+             starts from the current state would miss the earlier log",
             self.group
         );
         self.in_parts = parts.is_some();
@@ -266,7 +268,7 @@ impl Driver {
             Some(_) => self.checkpoint(None),
             None => self.whole_checkpoint(),
         };
-        let checkpoint = checkpoint.expect("something is applied");
+        let checkpoint = checkpoint.expect("at least one entry has been applied");
         let keys = parts.unwrap_or_default();
         let values = keys.iter().filter_map(|(_, value)| value.as_ref());
         let bytes = checkpoint.bytes.len() + values.map(Bytes::len).sum::<usize>();
@@ -286,7 +288,7 @@ impl Driver {
         let boundary = self.progress.checkpoints.boundary();
         assert!(
             boundary <= Some(index),
-            "{}: the purge boundary passes what is applied",
+            "{}: the purge boundary is beyond the applied index",
             self.group
         );
         if retained && let (Some(_), Some(index)) = (purge_behind, boundary) {
@@ -295,7 +297,7 @@ impl Driver {
                 index,
             };
             if self.purge_due.try_send(due).is_err() {
-                debug!(group = %self.group, "purge queue is full: the next checkpoint asks again");
+                debug!(group = %self.group, "purge queue is full, retrying at the next checkpoint");
             }
         }
         Ok(())
@@ -398,7 +400,9 @@ impl RaftStateMachine<Types> for Driver {
                 Ok(Some(stored)) => Some(Ok(stored)),
                 // The whole state replaces the log, unless the log is the data.
                 Ok(None) if self.policy.purge_behind.is_some() => self.whole_checkpoint().map(Ok),
-                Ok(None) => Some(Err(io::Error::other("the boundary's checkpoint is gone"))),
+                Ok(None) => Some(Err(io::Error::other(
+                    "the checkpoint at the purge boundary is missing",
+                ))),
                 Err(error) => Some(Err(error)),
             },
         };
@@ -411,17 +415,17 @@ impl RaftStateMachine<Types> for Driver {
         snapshot: Bytes,
     ) -> io::Result<()> {
         let Some(last) = meta.last_log_id else {
-            return Err(io::Error::other("a snapshot without a last entry"));
+            return Err(io::Error::other("the snapshot has no last log id"));
         };
         assert!(
             self.applied < Some(last),
-            "{}: a snapshot takes the state back",
+            "{}: the snapshot is not newer than the applied state",
             self.group
         );
         let record = checkpoint::decode(&snapshot).map_err(io::Error::other)?;
         let state = record
             .state
-            .ok_or_else(|| io::Error::other("a snapshot without its state"))?;
+            .ok_or_else(|| io::Error::other("the snapshot contains no state"))?;
         let index = last.index();
         let restored = self.machine.restore(index, state);
         restored.map_err(io::Error::other)?;

@@ -52,7 +52,11 @@ pub(crate) fn replay(
         machine.take_keys();
         machine.applied_batch();
     }
-    assert_eq!(next, index + 1, "entries after the checkpoint are replayed");
+    assert_eq!(
+        next,
+        index + 1,
+        "the replay did not end at the requested index"
+    );
     Ok(Checkpoint {
         index,
         term,

@@ -82,9 +82,9 @@ impl Clock {
             match (was_wrong, is_wrong(*ahead_ms)) {
                 (false, true) => warn!(
                     broker,
-                    ahead_ms, "a broker's clock differs from what most brokers say"
+                    ahead_ms, "a broker's clock is skewed from the majority of brokers"
                 ),
-                (true, false) => info!(broker, "the broker's clock is right again"),
+                (true, false) => info!(broker, "a broker's clock is no longer skewed"),
                 _ => {}
             }
         }
@@ -102,7 +102,10 @@ fn is_wrong(ahead_ms: i64) -> bool {
 
 /// Wall clock of this node, in µs since 1970.
 pub(crate) fn wall_clock_us() -> i64 {
-    #[expect(clippy::disallowed_methods, reason = "what the clock is made from")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the cluster clock is derived from the wall clock"
+    )]
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     i64::try_from(since.unwrap_or_default().as_micros()).unwrap_or(i64::MAX)
 }

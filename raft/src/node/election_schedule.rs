@@ -46,7 +46,7 @@ impl Schedule {
         assert_eq!(
             self.queue.len(),
             self.due_at.len(),
-            "{group} has two checks"
+            "{group} has two scheduled leader checks"
         );
     }
 

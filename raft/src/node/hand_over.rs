@@ -41,13 +41,16 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
         // log is on disk, and would refuse to lead, again and again: it is given an entry to write.
         let written = timeout(ATTEMPT, group.write_blank()).await;
         if !matches!(written, Ok(true)) {
-            debug!(group = %group.id, "no entry could be written before handing over");
+            debug!(
+                group = %group.id,
+                "failed to write a blank entry before the leadership transfer"
+            );
         }
     }
     while let Some(attempt) = actions.into_iter().find(is_attempt) {
         let deadline = Instant::now() + ATTEMPT;
         if let Action::TransferTo(successor) = attempt {
-            debug!(group = %group.id, to = %successor, "handing over");
+            debug!(group = %group.id, to = %successor, "transferring leadership");
             group.raft.transfer_to(successor).await;
         } else if group.raft.is_only_voter().await {
             // The other voters were removed after `to` was chosen, so no successor will appear.
@@ -128,7 +131,7 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
         match due.len() {
             0 => {}
             groups if is_full => info!(groups, "transferring leadership away from a full disk"),
-            groups => info!(groups, "handing leadership back to preferred replicas"),
+            groups => info!(groups, "transferring leadership to preferred replicas"),
         }
         for (successor, group) in due {
             tokio::spawn(hand_over(node.clone(), group, successor));

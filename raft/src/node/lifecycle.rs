@@ -155,7 +155,7 @@ async fn open(
         Ok::<_, String>(Some((stored, log, driver, is_new, floor)))
     });
     let opened = match opened.await {
-        Ok(opened) => opened.map_err(|reason| anyhow!("{id} can't be opened: {reason}")),
+        Ok(opened) => opened.map_err(|reason| anyhow!("cannot open {id}: {reason}")),
         Err(error) => Err(error.into()),
     };
     let opened = opened.inspect_err(|_| inner.repairs.close(id))?;
@@ -256,7 +256,7 @@ pub(crate) async fn close_group(inner: &NodeInner, group: GroupId, data: DataAft
         Ok(())
     });
     if let Err(error) = erased.await.flatten() {
-        warn!(%group, %error, "a replica can't be erased");
+        warn!(%group, %error, "failed to erase a replica");
     }
 }
 
@@ -268,7 +268,7 @@ pub(crate) async fn stop(node: &NodeInner, group: &ReplicaInner) {
         .with_state_machine(|driver: &mut Driver| Box::pin(driver.store_last_checkpoint()));
     let checkpoint = checkpoint.await.map_err(std::io::Error::other).flatten();
     if let Err(error) = checkpoint {
-        debug!(group = %group.id, %error, "no checkpoint stored before the stop");
+        debug!(group = %group.id, %error, "failed to store a checkpoint at shutdown");
     }
     if let Err(error) = group.raft.core.shutdown().await {
         warn!(group = %group.id, %error, "group did not stop cleanly");

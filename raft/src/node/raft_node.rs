@@ -78,13 +78,13 @@ pub enum CallError {
     #[error("broker {0} can't be reached")]
     Unreachable(u32),
     /// The connection closed before the response. The request may have been executed.
-    #[error("broker {0} was lost before it answered")]
+    #[error("the connection to broker {0} was lost before it responded")]
     Lost(u32),
     /// The request timed out. It may have been executed.
-    #[error("broker {0} did not answer in time")]
+    #[error("the request to broker {0} timed out")]
     TimedOut(u32),
     /// The peer has no handler for the service.
-    #[error("broker {0} does not know service {1}")]
+    #[error("broker {0} does not support service {1}")]
     UnknownService(u32, u8),
 }
 
@@ -227,7 +227,9 @@ impl RaftNode {
         let machine = Box::new(Erased(machine));
         let with = OpenWith::Any;
         let opened = lifecycle::open_group(&self.inner, spec, with, machine_type, machine);
-        let opened = opened.await?.expect("any log will do");
+        let opened = opened
+            .await?
+            .expect("`OpenWith::Any` always opens the group");
         Ok(Group::of(opened))
     }
 
@@ -572,7 +574,7 @@ impl RaftNode {
         }
         let all = async { while transfers.join_next().await.is_some() {} };
         if tokio::time::timeout(HAND_OVER_TIMEOUT, all).await.is_err() {
-            warn!("some leaderships could not be handed over in time");
+            warn!("some leadership transfers timed out");
         }
     }
 }

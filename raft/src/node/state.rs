@@ -172,7 +172,7 @@ impl NodeInner {
             warn!(
                 broker,
                 groups = without_quorum,
-                "groups led here can't reach a quorum any more"
+                "groups led by this broker have lost their quorum"
             );
         }
     }

@@ -76,7 +76,7 @@ impl<M: StateMachine> Group<M> {
             }
         }
         let (tag, payload) = command.encode();
-        assert!(tag >= COMMAND_TAG_MIN, "tag {tag} belongs to Raft");
+        assert!(tag >= COMMAND_TAG_MIN, "tag {tag} is reserved for Raft");
         if payload.len() > COMMAND_BYTES_MAX {
             // No later entry could be committed behind it.
             return Err(ProposeError::TooLarge);

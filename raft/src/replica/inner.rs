@@ -139,7 +139,7 @@ impl ReplicaInner {
             Action::CheckNotBefore(until) => self.elections.postpone(self.id, until),
             Action::EndElection => self.elections.campaign_ended(self.id),
             Action::Campaign { refusals_max } => {
-                debug!(group = %self.id, "standing for election");
+                debug!(group = %self.id, "starting an election");
                 // An only voter has won at once, and takes no place among the campaigns.
                 if let Some(refusals_max) = refusals_max {
                     self.elections.campaign_started(self.id, refusals_max);
@@ -194,7 +194,7 @@ impl ReplicaInner {
                 // replica neither serves the group nor lets anybody else do so.
                 let group = self.id;
                 abort(&format_args!(
-                    "the Raft of group {group} has failed: {failure:?}"
+                    "the Raft instance of group {group} failed: {failure:?}"
                 ));
             }
         }
@@ -243,7 +243,7 @@ impl ReplicaInner {
         self.leadership.expire_quorum();
         let asked = timeout(LEASE, self.confirm_quorum()).await;
         if !matches!(asked, Ok(Ok(()))) {
-            debug!(group = %self.id, "no quorum confirms that this replica still leads");
+            debug!(group = %self.id, "failed to confirm leadership with a quorum");
         }
         self.step(Event::QuorumAsked);
     }

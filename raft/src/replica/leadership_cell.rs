@@ -51,7 +51,7 @@ impl LeadershipCell {
 
     /// Copies the term from the record, whose lock the caller holds.
     pub(crate) fn set_ready_term(&self, term: Option<u64>) {
-        assert!(term != Some(0), "nobody leads term 0");
+        assert!(term != Some(0), "term 0 has no leader");
         self.ready_term.store(term.unwrap_or(0), Ordering::Release);
     }
 

@@ -55,7 +55,7 @@ impl<R: 'static> Future for PendingProposal<R> {
                 Ok(Proposed {
                     index: response.log_id.index(),
                     term: response.log_id.committed_leader_id().term,
-                    reply: *reply.expect("a machine answers with its own replies"),
+                    reply: *reply.expect("the reply has the state machine's reply type"),
                 })
             }
             Ok(Err(ClientWriteError::ForwardToLeader(forward))) => {

@@ -183,7 +183,7 @@ fn join_entries(
         });
         let length = head.payload_bytes as usize;
         if length > rest.len() {
-            return Err(format!("entry {} is cut short", head.index));
+            return Err(format!("entry {} is truncated", head.index));
         }
         let payload = rest.split_to(length);
         if crc32c::crc32c(&payload) != head.checksum {
@@ -279,7 +279,7 @@ pub(crate) fn decode_entries_request(message: &Message) -> Result<EntriesHeader,
     let header: EntriesHeader = decode_message(&message.header)?;
     match header.version {
         ENTRIES_VERSION => Ok(header),
-        version => Err(format!("request for entries in version {version}")),
+        version => Err(format!("unsupported repair request version {version}")),
     }
 }
 
@@ -302,7 +302,10 @@ pub(crate) fn encode_entries(group: u64, entries: &[Entry]) -> Message {
 pub(crate) fn decode_entries(message: &Message, from: u64) -> Result<Vec<Entry>, String> {
     let reply: EntriesReply = decode_message(&message.header)?;
     if reply.version != ENTRIES_VERSION {
-        return Err(format!("entries in version {}", reply.version));
+        return Err(format!(
+            "unsupported repair response version {}",
+            reply.version
+        ));
     }
     let before = from.checked_sub(1).map(|index| IdRecord { term: 0, index });
     join_entries(reply.entries, &message.payload, before)

@@ -73,7 +73,10 @@ fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
         end,
     };
     if group.past.set_lost(lost) {
-        error!(group = %group.id, %leader, from, to = end, "the leader lacks entries that were committed here");
+        error!(
+            group = %group.id, %leader, from, to = end,
+            "the leader lacks entries that this replica has committed"
+        );
     }
 }
 
@@ -101,7 +104,10 @@ async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Print>) ->
         return match codec::decode::<Vec<Option<Past>>>(VERSION, &answer) {
             Ok(mut pasts) => pasts.pop().flatten().map_or(Answer::None, Answer::Past),
             Err(reason) => {
-                warn!(group = %group.id, %leader, %reason, "unreadable answer about the past of a group");
+                warn!(
+                    group = %group.id, %leader, %reason,
+                    "malformed response to a committed history request"
+                );
                 Answer::None
             }
         };
@@ -173,7 +179,7 @@ pub(crate) fn service(node: Weak<NodeInner>) -> Service {
         Box::pin(async move {
             let questions = codec::decode::<Vec<Question>>(VERSION, &questions);
             let questions = questions.unwrap_or_else(|reason| {
-                debug!(%from, %reason, "unreadable questions about the past of groups");
+                debug!(%from, %reason, "malformed committed history request");
                 Vec::new()
             });
             let mut pasts = Vec::with_capacity(questions.len().min(QUESTIONS_MAX));

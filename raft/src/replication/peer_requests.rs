@@ -395,7 +395,7 @@ impl Inbound for Receiver {
 
 fn on_leaderships(node: &NodeInner, from: ReplicaId, message: &Message) {
     let Ok(leaderships) = codec::decode_message::<messages::Leaderships>(&message.header) else {
-        return warn!(%from, "unreadable leaderships ignored");
+        return warn!(%from, "malformed leadership announcement ignored");
     };
     node.learn_leaderships(from, &leaderships);
 }

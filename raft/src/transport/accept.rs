@@ -61,7 +61,7 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener) {
             Err(error) => {
                 let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
                 if should_log(&logged, unknown, error.to_string()) {
-                    warn!(%error, "peer connection can't be accepted");
+                    warn!(%error, "failed to accept a peer connection");
                 }
                 sleep(Duration::from_millis(100)).await;
                 continue;
@@ -136,7 +136,7 @@ async fn admit(
     let broker = hello.identity.replica.broker;
     if shared.peer(broker).is_none() && shared.peers.load().len() >= shared.config.peers_max {
         if should_log(logged, address, "too many brokers".to_owned()) {
-            warn!(%address, broker, "peer is refused, too many brokers are known");
+            warn!(%address, broker, "rejected a peer, the limit on known brokers is reached");
         }
         return;
     }
@@ -180,12 +180,12 @@ fn log_fault(logged: &Logged, address: SocketAddr, hello: Option<Hello>, error: 
     match (hello, error) {
         (Some(hello), HandshakeError::RefusedHere(refusal)) => {
             let (peer, version) = (hello.identity.replica, hello.version);
-            warn!(%address, %peer, version, reason = ?refusal, "peer is refused");
+            warn!(%address, %peer, version, reason = ?refusal, "rejected a peer");
         }
         (_, HandshakeError::Magic) => {
-            warn!(%address, "connection is not from a drave peer that speaks plaintext");
+            warn!(%address, "rejected a connection that does not use the plaintext peer protocol");
         }
-        (_, HandshakeError::Insecure(_)) => warn!(%address, %error, "peer is refused"),
-        _ => debug!(%address, %error, "no peer connection came of an accepted one"),
+        (_, HandshakeError::Insecure(_)) => warn!(%address, %error, "rejected a peer"),
+        _ => debug!(%address, %error, "handshake failed on an incoming peer connection"),
     }
 }

@@ -53,7 +53,7 @@ impl ReplySender {
             message,
         };
         if outbox.push(frame, control) == Err(TransportError::Full) {
-            warn!("reply is larger than what may be queued for the peer, request refused");
+            warn!("reply exceeds the limit of the peer's send queue, request refused");
             refuse(&outbox, id);
         }
     }
@@ -314,7 +314,7 @@ fn take_heartbeat(
 
 fn log_end(identity: Identity, end: Result<(), WireError>) {
     match end {
-        Ok(()) => tracing::debug!(peer = %identity.replica, "peer connection ended"),
+        Ok(()) => tracing::debug!(peer = %identity.replica, "peer connection closed"),
         Err(WireError::Io(error)) => {
             tracing::debug!(peer = %identity.replica, %error, "peer connection failed");
         }

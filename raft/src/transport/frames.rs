@@ -78,7 +78,7 @@ pub(crate) struct Heartbeat {
 /// Why the bytes of a peer are refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("frame of {0} bytes is shorter than its head")]
+    #[error("frame of {0} bytes is shorter than the fixed frame header")]
     TooShort(usize),
     #[error("frame of {0} bytes is longer than {FRAME_BYTES_MAX}")]
     TooLong(usize),
@@ -86,13 +86,13 @@ pub(crate) enum WireError {
     UnknownType(u8),
     #[error("reserved bits are set")]
     Reserved,
-    #[error("header of {header} bytes in a frame of {frame}")]
+    #[error("header of {header} bytes does not fit in a frame of {frame} bytes")]
     Header { header: usize, frame: usize },
-    #[error("heartbeat of {0} bytes")]
+    #[error("heartbeat has an invalid length of {0} bytes")]
     Heartbeat(usize),
-    #[error("frame type {0:?} is not for this side")]
+    #[error("frame type {0:?} is not valid in this direction")]
     WrongSide(FrameType),
-    #[error("heartbeat of incarnation {said}, but the handshake said {expected}")]
+    #[error("heartbeat has incarnation {said}, but the handshake had {expected}")]
     Incarnation { said: u64, expected: u64 },
     #[error("{0}")]
     Io(#[from] std::io::Error),

@@ -75,7 +75,7 @@ pub(crate) struct Hello {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[repr(u32)]
 pub(crate) enum HandshakeRefusal {
-    #[error("the protocol version is not spoken there")]
+    #[error("unsupported peer protocol version")]
     UnknownVersion = 1,
     #[error("the peer belongs to another cluster")]
     OtherCluster = 2,
@@ -83,13 +83,13 @@ pub(crate) enum HandshakeRefusal {
     WrongBroker = 3,
     #[error("the peer has the same broker id")]
     OwnId = 4,
-    #[error("another process with this broker id is connected already")]
+    #[error("another process with this broker id is already connected")]
     Duplicate = 5,
-    #[error("the data directory is older than the one that the peer has met")]
+    #[error("the data directory is older than the last one seen for that broker")]
     Outdated = 6,
     #[error("another process runs on the same data directory")]
     InUse = 7,
-    #[error("the program does not support the cluster's feature level")]
+    #[error("the drave version does not support the cluster's feature level")]
     OldProgram = 8,
     #[error("the certificate is for another broker or cluster")]
     Certificate = 9,
@@ -101,7 +101,7 @@ pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(std::io::Error),
     /// One side refuses the other's certificate, or speaks plaintext.
-    #[error("no TLS: {0}")]
+    #[error("TLS handshake failed: {0}")]
     Insecure(std::io::Error),
     #[error("not a drave peer: wrong magic")]
     Magic,
@@ -113,9 +113,9 @@ pub(crate) enum HandshakeError {
     RefusedWith(u32),
     #[error("{0}")]
     RefusedHere(HandshakeRefusal),
-    #[error("no handshake in time")]
+    #[error("the handshake timed out")]
     TimedOut,
-    #[error("too many connections are in their handshake")]
+    #[error("too many handshakes are in progress")]
     Evicted,
 }
 

@@ -64,7 +64,7 @@ impl Shared {
         });
         match noted.await {
             Ok(noted) => warn_unless_kept(noted),
-            Err(error) => warn!(%error, "what is known of other nodes can't be kept"),
+            Err(error) => warn!(%error, "failed to store peer incarnations and addresses"),
         }
     }
 
@@ -116,6 +116,6 @@ impl Shared {
 
 fn warn_unless_kept(outcome: Result<(), StorageError>) {
     if let Err(error) = outcome {
-        warn!(%error, "what is known of other nodes can't be kept");
+        warn!(%error, "failed to store peer incarnations and addresses");
     }
 }

@@ -41,7 +41,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if late > STALL_MIN {
             warn!(
                 late_ms = late.as_millis() as u64,
-                "this node was stalled, peers get more time"
+                "this node was stalled, extending the heartbeat timeout of its peers"
             );
             patient_until = shared.now_ms() + shared.config.dead_after.as_millis() as u64 / 2;
         }

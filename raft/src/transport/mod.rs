@@ -150,13 +150,13 @@ pub enum TransportError {
     #[error("the connection to the peer was lost")]
     Lost,
     /// No reply in time. The peer may have seen the request.
-    #[error("the peer did not answer in time")]
+    #[error("the request to the peer timed out")]
     TimedOut,
     /// The peer dropped the request without a reply.
     #[error("the peer dropped the request")]
     Refused,
     /// Too many bytes are queued for the peer, or the message is too large.
-    #[error("too many bytes wait for the peer")]
+    #[error("the send queue for the peer is full")]
     Full,
 }
 
@@ -195,10 +195,13 @@ impl Transport {
         sync_age_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
         inbound: Arc<dyn Inbound>,
     ) -> anyhow::Result<Arc<Transport>> {
-        anyhow::ensure!(!config.dead_after.is_zero(), "the time-out for peers is 0");
+        anyhow::ensure!(
+            !config.dead_after.is_zero(),
+            "the peer timeout must be greater than 0"
+        );
         anyhow::ensure!(
             !config.heartbeat_every.is_zero(),
-            "the heartbeat interval is 0"
+            "the heartbeat interval must be greater than 0"
         );
         let shared = Arc::new(Shared {
             cluster_id: Mutex::new(config.cluster_id),

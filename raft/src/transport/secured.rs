@@ -93,7 +93,8 @@ impl Channel {
             Err(error) if !is_closed(&error) => Err(error),
             Err(_) if security.is_optional() => Ok(Channel::Plain(dial_tcp(address).await?)),
             Err(error) => {
-                let why = "closed at the beginning of TLS, which the peer may not speak";
+                let why = "the peer closed the connection during the TLS handshake; check that it has \
+                     TLS enabled";
                 Err(io::Error::new(error.kind(), why))
             }
         }
@@ -114,7 +115,7 @@ impl Channel {
         if security.is_optional() {
             return Ok(Channel::Plain(stream));
         }
-        let why = "the peer speaks plaintext";
+        let why = "the peer uses plaintext, but TLS is required";
         Err(io::Error::new(io::ErrorKind::InvalidData, why))
     }
 

@@ -98,7 +98,7 @@ impl Record {
         let leads = view.raft.leader == Some(self.replica);
         assert_eq!(
             leads, view.raft.leads,
-            "the view contradicts itself on who leads"
+            "the view's `leader` and `leads` are inconsistent"
         );
         // The event may concern a leader that is not published yet.
         let mut actions = self.publish(view, now);
