@@ -23,7 +23,9 @@ pub(crate) fn blob_bytes(db: &DB) -> u64 {
 /// Returns why a live payload can't be read, if there is such a one. If RocksDB met it while moving
 /// payloads, it would stop taking writes.
 fn unreadable_payload(db: &DB) -> Option<String> {
-    let log = db.cf_handle(keys::LOG).expect("opened with it");
+    let log = db
+        .cf_handle(keys::LOG)
+        .expect("the database was opened with this column family");
     let mut options = ReadOptions::default();
     options.fill_cache(false);
     options.set_readahead_size(READ_AHEAD_BYTES);
@@ -48,7 +50,8 @@ pub(crate) fn collect(db: &DB, free_bytes: u64) -> Result<(), Error> {
     if let Some(reason) = unreadable_payload(db) {
         tracing::warn!(
             reason,
-            "a payload can't be read, the space of dropped groups is reclaimed after its repair"
+            "a payload is unreadable; the space of deleted groups is not reclaimed until it is \
+             repaired"
         );
         return Ok(());
     }

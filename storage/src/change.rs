@@ -117,8 +117,12 @@ pub(crate) struct Families<'a> {
 impl<'a> Families<'a> {
     pub(crate) fn of(db: &'a DB) -> Families<'a> {
         Families {
-            log: db.cf_handle(keys::LOG).expect("opened with it"),
-            state: db.cf_handle(keys::STATE).expect("opened with it"),
+            log: db
+                .cf_handle(keys::LOG)
+                .expect("the database was opened with this column family"),
+            state: db
+                .cf_handle(keys::STATE)
+                .expect("the database was opened with this column family"),
             runs: db.cf_handle(keys::RUNS),
         }
     }
@@ -175,7 +179,10 @@ impl<'a> Families<'a> {
             }
             Write::Keys(pairs) => self.add_own(batch, group, pairs),
             Write::Run { run, records } => {
-                let runs = self.runs.as_ref().expect("created before the first run");
+                let runs = self
+                    .runs
+                    .as_ref()
+                    .expect("the column family is created before the first run");
                 for record in records {
                     let key = keys::run_record(group, *run, record.position);
                     batch.put_cf(runs, key, &record.bytes);

@@ -63,7 +63,7 @@ impl Committer {
                 Err(StorageError::Io { doing, source }) => fatal(doing, &source),
                 Err(error) => {
                     on_damage(&error);
-                    fatal("changing the database", &error)
+                    fatal("updating the database", &error)
                 }
             }
         }
@@ -132,7 +132,7 @@ impl Committer {
         let (index, size) = (&shared.index, synced.size);
         let failed = |doing| move |error| failure(index.db.path(), doing, error);
         (index.apply(synced.batch, &synced.contents, self.journal.end()))
-            .map_err(failed("changing the database"))?;
+            .map_err(failed("updating the database"))?;
         last_step::APPLIED.end_here();
         // If files of the database change, then with the last item.
         if let Some(change) = &self.items[size.count - 1].change {
@@ -235,7 +235,7 @@ fn cause(path: &Path, error: String) -> String {
     });
     drop(std::fs::remove_file(&probe));
     match written {
-        Ok(()) => format!("{error} (the disk takes writes again)"),
+        Ok(()) => format!("{error} (a later test write to the disk succeeded)"),
         Err(reason) => format!("{}: {reason}", path.display()),
     }
 }

@@ -27,9 +27,11 @@ use crate::layout::{STORE, is_kept, lock};
 use crate::poison::Unpoisoned;
 
 /// Why a directory is refused whose newer incarnations are known to other brokers.
-const OUTDATED: &str = "is older than what the other brokers know of it: it was put back from a copy, or is from before the \
-                        cluster was restored (`drave recover report` shows what it has), or a copy of it runs \
-                        elsewhere (for a copy of the whole cluster beside it, see `drave recover new-cluster`)";
+const OUTDATED: &str = "\
+    is older than the state that other brokers have seen: it was restored from a backup or \
+    snapshot, or predates a restore of the cluster (`drave recover report` shows its contents), \
+    or a copy of it is running elsewhere (to clone a whole cluster, see `drave recover \
+    new-cluster`)";
 
 /// An opened data directory, locked until this is dropped.
 #[derive(Debug)]
@@ -109,12 +111,7 @@ impl DataDirectory {
             return Ok(());
         }
         let store = self.store_path();
-        let unreadable = |error| {
-            refused(
-                &self.path,
-                format!("has a store that can't be read: {error}"),
-            )
-        };
+        let unreadable = |error| refused(&self.path, format!("cannot read the store: {error}"));
         if !engine::exists(&store).map_err(unreadable)? {
             let reason = format!(
                 "has lost its store; if all of its file systems are mounted, {}",
@@ -123,7 +120,7 @@ impl DataDirectory {
             return Err(refused(&self.path, reason));
         }
         if !engine::has_watermark(&store).map_err(unreadable)? {
-            let reason = "has lost its record of what was synced, so nobody can say whether anything is missing";
+            let reason = "has lost its watermark file, so data loss cannot be ruled out";
             return Err(lost(&self.path, reason.to_owned()));
         }
         Ok(())
@@ -331,7 +328,8 @@ fn refuse_foreign(path: &Path) -> Result<(), StorageError> {
         Some(name) if !ours => Err(refused(
             path,
             format!(
-                "is not a data directory and is not empty (it holds {}); give an empty or a new one",
+                "is not a data directory and is not empty (it contains {}); specify an empty or \
+                 new directory",
                 name.display()
             ),
         )),
@@ -378,7 +376,7 @@ mod tests {
                 Some(bytes) => fs::write(&synced, bytes).unwrap(),
             }
             let refused = directory.check_store().expect_err("it can't tell");
-            assert!(refused.to_string().contains("what was synced"), "{refused}");
+            assert!(refused.to_string().contains("watermark file"), "{refused}");
         }
         fs::write(&synced, kept).unwrap();
         directory.check_store().expect("it has all");
@@ -522,7 +520,7 @@ mod tests {
         assert!(restored.mark_outdated().to_string().contains("older"));
         drop(restored);
         let again = reason(DataDirectory::open_or_format(copy.path(), 3));
-        assert!(again.contains("put back from a copy"), "{again}");
+        assert!(again.contains("restored from a backup"), "{again}");
     }
 
     #[test]

@@ -128,14 +128,14 @@ impl Parts {
             sizes.ballast_bytes,
             options.keeps_ballast,
         );
-        let ballast = Arc::new(ballast.map_err(io("measuring the disk"))?);
+        let ballast = Arc::new(ballast.map_err(io("measuring disk space"))?);
         let watermark_path = path.join(WATERMARK);
         let watermark = watermark::read(&watermark_path).map_err(|error| {
             if !watermark::is_damage(&error) {
-                return io("reading the record of what was synced")(error);
+                return io("reading the watermark")(error);
             }
             lost(format!(
-                "can't read its record of what was synced, {} ({error}), so nobody can say whether anything is missing",
+                "has an unreadable watermark file {} ({error}), so data loss cannot be ruled out",
                 watermark_path.display()
             ))
         })?;
@@ -147,7 +147,7 @@ impl Parts {
             })?;
         }
         let synced = watermark.map(|known| known.synced);
-        let free = device.space().map_err(io("measuring the disk"))?.free;
+        let free = device.space().map_err(io("measuring disk space"))?.free;
         let compacts = free >= sizes.compaction_bytes(opening::table_bytes(&database));
         let (db, families) = opening::open(&database, synced, options, &sizes, compacts)?;
         run_table::delete_leftovers(&database).map_err(io("deleting unfinished tables"))?;
@@ -162,17 +162,18 @@ impl Parts {
         });
         let (index, end) = recovered.map_err(|refusal| match refusal {
             Refusal::Newer(found) => refused(format!(
-                "its format is version {found}, this program writes version {}; use the program that wrote it",
+                "has format version {found}, but this binary writes version {}; run the version of \
+                 drave that wrote it",
                 keys::FORMAT_VERSION
             )),
-            Refusal::Lost(reason) => lost(format!("can't be trusted: {reason}")),
+            Refusal::Lost(reason) => lost(format!("is corrupt or incomplete: {reason}")),
             Refusal::Failed(error) => error,
         })?;
         let housekeeper = Housekeeper::new(watermark_path, end);
         // Every start creates a new manifest.
         (housekeeper.write_watermark(&index.db)).map_err(io("writing the watermark"))?;
         let ends = log_ends::read(&index.db, end)
-            .map_err(|error| io_error(&database, "reading where logs end", error))?;
+            .map_err(|error| io_error(&database, "reading the log end positions", error))?;
         let segments = index.segments.clone();
         let journal = Journal::new(segments, ballast.clone(), end, sizes.segment_bytes);
         let shared = Arc::new(Shared {
@@ -191,7 +192,7 @@ impl Parts {
             housekeeper,
         });
         shared.restore_ballast();
-        shared.measure_space().map_err(io("measuring the disk"))?;
+        shared.measure_space().map_err(io("measuring disk space"))?;
         Ok(Parts {
             reclaimer: Reclaimer::new(compacts),
             committer: Committer::new(journal, options.tail_cache_bytes),
@@ -223,7 +224,7 @@ impl Engine {
         let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
         fs::create_dir_all(path).map_err(io("creating the store's directory"))?;
         let device = Arc::new(FileSystem(path.to_owned()));
-        let disk_bytes = match device.space().map_err(io("measuring the disk"))?.total {
+        let disk_bytes = match device.space().map_err(io("measuring disk space"))?.total {
             0 => UNKNOWN_DISK_BYTES,
             total => total.max(SIZED_DISK_BYTES_MIN),
         };
@@ -268,7 +269,11 @@ impl Drop for Engine {
         let shared = self.shared.clone();
         let closing = thread::Builder::new().name("store-close".into());
         if let Err(error) = closing.spawn(move || threads.close(&shared)) {
-            tracing::warn!(%error, "the next start has the journal to replay and takes longer");
+            tracing::warn!(
+                %error,
+                "failed to close the store cleanly; the next startup may take longer to replay the \
+                 journal"
+            );
         }
     }
 }
@@ -297,11 +302,15 @@ pub(crate) fn finish(shared: &Shared) {
     let ends = shared.log_ends();
     let stored = log_ends::write(&index.db, index.end(), &ends).and_then(|()| index.flush());
     if let Err(error) = stored {
-        tracing::warn!(%error, "the next start has the journal to replay and takes longer");
+        tracing::warn!(
+            %error,
+            "failed to close the store cleanly; the next startup may take longer to replay the \
+             journal"
+        );
     }
     if let Err(error) = shared.housekeeper.write_watermark(&index.db) {
         // The next start only checks against an older one.
-        tracing::warn!(%error, "can't write the watermark at close");
+        tracing::warn!(%error, "failed to write the watermark at shutdown");
     }
 }
 
@@ -366,7 +375,7 @@ impl LogStore for Engine {
         let (sender, receiver) = mpsc::sync_channel(1);
         let completion: Completion = Box::new(move |result| {
             if sender.send(result).is_err() {
-                tracing::debug!("nobody waits for this flush any more");
+                tracing::debug!("the caller is no longer waiting for the flush");
             }
         });
         self.shared.writer.reserve(0);

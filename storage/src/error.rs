@@ -17,7 +17,7 @@ pub enum StorageError {
     },
     /// The payload of an entry can't be read, or differs from what was written. The rest of the log
     /// is sound; [`crate::Write::Repair`] replaces the payload.
-    #[error("{group} entry {index} is damaged in {file}: {reason}")]
+    #[error("{group} entry {index} is corrupt in {file}: {reason}")]
     Corrupt {
         /// The group whose log it is in.
         group: GroupId,
@@ -29,7 +29,10 @@ pub enum StorageError {
         reason: String,
     },
     /// The corruption is not limited to entry payloads: nothing in the database can be trusted.
-    #[error("the database in {path} is damaged: {reason}; {advice}", advice = StorageError::RECOVERY_ADVICE)]
+    #[error(
+        "the database in {path} is corrupt: {reason}; {advice}",
+        advice = StorageError::RECOVERY_ADVICE
+    )]
     Damaged {
         /// Path of the database.
         path: String,
@@ -64,15 +67,16 @@ pub enum StorageError {
 
 impl StorageError {
     /// Recovery instructions for an unusable data directory.
-    pub const RECOVERY_ADVICE: &str = "rename the data directory of this broker and start it again: \
-                               the other replicas fill a new one (then delete the old one), unless most \
-                               of them are lost too: then see `drave recover`";
+    pub const RECOVERY_ADVICE: &str = "\
+        rename the data directory and restart the broker to replicate its data from the other \
+        brokers, then delete the old directory; if a majority of the replicas is lost, see \
+        `drave recover` instead";
 
     /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
     pub fn unrecoverable_damage(&self) -> Option<String> {
         match self {
             StorageError::Damaged { path, reason } => {
-                Some(format!("the database in {path} is damaged: {reason}"))
+                Some(format!("the database in {path} is corrupt: {reason}"))
             }
             StorageError::Lost { path, reason } => Some(format!("data directory {path} {reason}")),
             _ => None,

@@ -6,10 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Logs the reason and aborts the process.
 pub fn abort(reason: &dyn Display) -> ! {
-    tracing::error!(%reason, "the process ends");
+    tracing::error!(%reason, "fatal error, aborting");
     if !tracing::enabled!(tracing::Level::ERROR) {
         // Not by `eprintln!`, which tests keep to themselves until they end.
-        drop(writeln!(std::io::stderr(), "the process ends: {reason}"));
+        drop(writeln!(
+            std::io::stderr(),
+            "fatal error, aborting: {reason}"
+        ));
     }
     std::process::abort()
 }
@@ -30,7 +33,7 @@ pub(crate) struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            fatal("running a storage thread", &"it panicked");
+            fatal("running a storage thread", &"the thread panicked");
         }
     }
 }

@@ -127,7 +127,10 @@ impl GroupState {
         if index < first {
             return effects;
         }
-        assert!(index < u64::MAX - 1, "{group}: purge beyond every log");
+        assert!(
+            index < u64::MAX - 1,
+            "{group}: purge index exceeds the maximum"
+        );
         if let Some(own_term) = self.term_at(index) {
             assert_eq!(own_term, term, "{group}: purge of an entry of another term");
         }

@@ -68,7 +68,7 @@ impl Housekeeper {
     pub(crate) fn write_watermark(&self, db: &DB) -> io::Result<()> {
         let mut watermark = self.watermark.lock().unpoisoned();
         let position = self.lock().synced;
-        assert!(position >= watermark.0, "the watermark never goes back");
+        assert!(position >= watermark.0, "the watermark must not decrease");
         let manifest = match manifest::sync(db.path(), watermark.1) {
             Ok(manifest) => manifest,
             // RocksDB is replacing it right now: the next watermark has the new one.

@@ -59,7 +59,10 @@ pub(crate) struct PeerDirectory {
     pub(crate) address: Option<String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes the field by reference"
+)]
 fn is_false(value: &bool) -> bool {
     !value
 }
@@ -92,7 +95,7 @@ impl Identity {
         let damaged = |reason: String| {
             lost(
                 path,
-                format!("can't be told from others: {IDENTITY} is damaged ({reason})"),
+                format!("cannot be identified: {IDENTITY} is corrupt ({reason})"),
             )
         };
         let unreadable = |error: serde_json::Error| damaged(error.to_string());
@@ -101,7 +104,8 @@ impl Identity {
             return Err(refused(
                 path,
                 format!(
-                    "was written in format {format_version}, this program knows up to {NEWEST_VERSION}; use the newer program"
+                    "was written in format {format_version}, but this binary supports formats up \
+                     to {NEWEST_VERSION}; run a newer version of drave"
                 ),
             ));
         }
@@ -240,7 +244,8 @@ pub(crate) fn cluster_of(path: &Path, broker_id: u32) -> Result<Option<u128>, St
             String::from_utf8_lossy(&bytes).contains(&claim)
         }),
     };
-    let reason = || format!("does not say that it belongs to broker {broker_id}");
+    let reason =
+        || format!("{IDENTITY} does not identify it as the directory of broker {broker_id}");
     is_own
         .then_some(None)
         .ok_or_else(|| refused(path, reason()))

@@ -37,7 +37,8 @@ pub(crate) struct Index {
 
 /// A column family that every database has.
 pub(crate) fn family<'a>(db: &'a DB, name: &str) -> ColumnFamilyRef<'a> {
-    db.cf_handle(name).expect("opened with it")
+    db.cf_handle(name)
+        .expect("the database was opened with this column family")
 }
 
 impl Index {
@@ -163,7 +164,10 @@ impl Index {
     pub(crate) fn free(&self, numbers: &[u32]) -> Result<(), Error> {
         let mut batch = WriteBatch::default();
         for number in numbers {
-            assert!(*number < self.flushed_segment(), "a startup reads it");
+            assert!(
+                *number < self.flushed_segment(),
+                "the segment is still needed for replay at startup"
+            );
             batch.delete(keys::segment(*number));
         }
         write(&self.db, batch)?;

@@ -91,14 +91,14 @@ pub(crate) fn database(options: &EngineOptions, sizes: &Sizes) -> Options {
     db.get_options_from_string(format!(
         "allow_fallocate=false;env=quiet-files;avoid_flush_during_shutdown={is_stepped}"
     ))
-    .expect("an environment of drave-rocksdb")
+    .expect("drave-rocksdb registers the quiet-files environment")
 }
 
 /// Has an earlier version's write-ahead logs checked. Each records where the previous one ended: if one lost its end and others
 /// follow it, recovery stops there too.
 pub(crate) fn verify_write_ahead_logs(db: &mut Options) {
     *db = (db.get_options_from_string("track_and_verify_wals=true"))
-        .expect("an option of RocksDB 10 and later");
+        .expect("RocksDB 10 and later support track_and_verify_wals");
 }
 
 /// Options of the column families, which share a block cache.

@@ -107,7 +107,7 @@ impl PlantedBug {
                 rustix::process::getpid(),
                 rustix::process::Signal::KILL,
             );
-            assert!(killed.is_err(), "the signal ends the process");
+            assert!(killed.is_err(), "the signal kills the process");
         }
     }
 

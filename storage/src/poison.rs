@@ -27,7 +27,7 @@ impl<G> Unpoisoned for LockResult<G> {
         let at = Location::caller();
         self.unwrap_or_else(|_| {
             abort(&format_args!(
-                "a panic left this state half changed, which is needed at {at}"
+                "the lock acquired at {at} was poisoned by a panic"
             ))
         })
     }

@@ -250,7 +250,9 @@ impl<'a> Reader<'a> {
             let checked = match payload {
                 Stored::Database(payload) => check(&header, &payload).map(|_| payload),
                 Stored::Journal(place) => {
-                    let read = payloads.next().expect("there is one for each place");
+                    let read = payloads
+                        .next()
+                        .expect("one payload was read for each journal location");
                     self.verified(&header, place, read)
                 }
             };

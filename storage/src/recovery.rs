@@ -73,7 +73,11 @@ pub(crate) fn recover(
     if end != flushed
         && let Err(error) = index.flush()
     {
-        tracing::warn!(%error, "the next start has the same to replay, and more");
+        tracing::warn!(
+            %error,
+            "failed to flush the index after recovery; the next startup will replay these records \
+             again"
+        );
     }
     Ok((index, end))
 }
@@ -170,10 +174,10 @@ fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
 
 /// Reads what the database knows of the journal, and up to where that is.
 fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), StorageError> {
-    let failed = |error| io_error(db.path(), "reading what is in the journal", error);
+    let failed = |error| io_error(db.path(), "reading the journal metadata", error);
     let unreadable = || StorageError::Damaged {
         path: db.path().display().to_string(),
-        reason: "what it has of the journal can't be decoded".to_owned(),
+        reason: "the journal metadata cannot be decoded".to_owned(),
     };
     let position = db.get(keys::JOURNAL_KEY).map_err(failed)?;
     let position = position.and_then(|bytes| bytes.try_into().ok());

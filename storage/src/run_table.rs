@@ -74,7 +74,9 @@ impl RunTable {
 
     /// Moves the table into the database.
     pub(crate) fn add_to(&self, db: &DB) -> Result<(), rocksdb::Error> {
-        let runs = db.cf_handle(keys::RUNS).expect("created before its tables");
+        let runs = db
+            .cf_handle(keys::RUNS)
+            .expect("the column family is created before its tables");
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         db.ingest_external_file_cf_opts(&runs, &options, vec![&self.0])

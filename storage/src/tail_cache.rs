@@ -41,7 +41,10 @@ impl Tail {
 
     /// Fills the cache of a group that was just opened with its whole log, which ends at byte position `end`.
     pub(crate) fn load(&mut self, entries: Vec<Entry>, end: u64) {
-        assert!(self.slots.is_empty(), "a log is loaded into a tail in use");
+        assert!(
+            self.slots.is_empty(),
+            "a log was loaded into a tail cache that is in use"
+        );
         let bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         let mut position = end - bytes as u64;
         for entry in entries {

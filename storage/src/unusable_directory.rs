@@ -54,7 +54,7 @@ impl UnusableDirectory {
             tracing::info!(error = %beside, "the data directory can't be renamed, moving its files instead");
             self.move_inside(time)
         });
-        moved.map_err(|error| refused(&self.path, format!("can't be set aside: {error}")))
+        moved.map_err(|error| refused(&self.path, format!("cannot be quarantined: {error}")))
     }
 
     fn move_beside(&self, time: u64) -> io::Result<PathBuf> {

@@ -58,7 +58,7 @@ impl Shared {
         }
         if !self
             .has_space_to_flush()
-            .map_err(io("measuring the disk"))?
+            .map_err(io("measuring disk space"))?
         {
             return Ok(false);
         }
@@ -115,7 +115,10 @@ pub(crate) fn run(shared: &Shared) {
             && shared.has_space_to_flush().unwrap_or(false)
             && let Err(error) = index.flush()
         {
-            tracing::warn!(%error, "the next start has more to replay");
+            tracing::warn!(
+                %error,
+                "failed to flush the idle index; the next startup will replay more of the journal"
+            );
         }
         let next = round(shared, &mut collector).unwrap_or_else(|error| {
             // The journal keeps all data. If the error matters, the committer will get it too.
@@ -141,7 +144,7 @@ enum Next {
 
 fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageError> {
     let index = &shared.index;
-    let measure = || shared.measure_space().map_err(io("measuring the disk"));
+    let measure = || shared.measure_space().map_err(io("measuring disk space"));
     let pressure = measure()?;
     let (estimating, pause) = match pressure {
         Pressure::None => (ESTIMATING, PAUSE),

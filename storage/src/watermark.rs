@@ -136,7 +136,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Watermark>> {
         None if records.contains(&[0; RECORD_BYTES]) => Ok(None),
         None => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            "both copies are damaged",
+            "both copies are corrupt",
         )),
     }
 }

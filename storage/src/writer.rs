@@ -133,8 +133,11 @@ impl Writer {
 
     fn push_item(&self, item: Item) -> u64 {
         let mut queue = self.queue.lock().unpoisoned();
-        assert!(!queue.closing, "nothing is submitted to a closed store");
-        assert!(queue.bytes >= item.bytes, "every push has its reservation");
+        assert!(!queue.closing, "a write was submitted to a closed store");
+        assert!(
+            queue.bytes >= item.bytes,
+            "a write was queued without a reservation"
+        );
         queue.tickets += 1;
         queue.items.push_back(item);
         let (ticket, writer_sleeps) = (queue.tickets, std::mem::take(&mut queue.writer_sleeps));
@@ -234,7 +237,10 @@ impl Writer {
     /// Returns reserved bytes to the queue.
     pub(crate) fn release(&self, bytes: usize) {
         let mut queue = self.queue.lock().unpoisoned();
-        assert!(queue.bytes >= bytes, "what was reserved is released");
+        assert!(
+            queue.bytes >= bytes,
+            "more bytes were released than reserved"
+        );
         queue.bytes -= bytes;
         if queue.awaiting_space > 0 {
             self.queue_space.notify_all();

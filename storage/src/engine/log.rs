@@ -164,7 +164,10 @@ impl Log for EngineLog {
         match extent {
             Ok((start, end)) => end.saturating_sub(start),
             Err(error) => {
-                tracing::debug!(group = %self.group.id, %error, "can't tell the size of a log");
+                tracing::debug!(
+                    group = %self.group.id, %error,
+                    "failed to determine the size of a log"
+                );
                 0
             }
         }

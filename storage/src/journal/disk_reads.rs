@@ -77,7 +77,7 @@ impl DiskReads {
             // Waits for the last of them. Whoever reads them all learns of an error.
             let loaded = rustix::io::pread(file, &mut [0], from + piece - 1);
             if let Err(error) = advised.and(loaded) {
-                tracing::trace!(%error, "can't load a piece of a file");
+                tracing::trace!(%error, "failed to prefetch a file range");
             }
         }
     }

@@ -153,7 +153,10 @@ impl Journal {
 
     /// Writes a record behind the last one, with its changes to the database.
     pub(crate) fn write(&mut self, record: &Record<'_>, changes: &[u8]) -> io::Result<()> {
-        let segment = self.current.as_ref().expect("the record began in it");
+        let segment = self
+            .current
+            .as_ref()
+            .expect("a segment was opened when the record began");
         assert_eq!(record.start(), self.end, "records are written in order");
         let (header, contents) = record.frame(segment.seed, changes)?;
         let parts = || {
@@ -164,7 +167,7 @@ impl Journal {
         };
         let bytes: usize = parts().map(<[u8]>::len).sum();
         let end = u32::try_from(self.end.offset as usize + bytes)
-            .map_err(|_| io::Error::other("a record has more than 4 GiB"))?;
+            .map_err(|_| io::Error::other("the journal record exceeds 4 GiB"))?;
         segment.allocate(end, self.segment_bytes)?;
         // Whole pages, or the system reads from the disk what a former use of the file has left in the last one.
         let page_end = u64::from(end).next_multiple_of(PAGE_BYTES as u64);

@@ -19,7 +19,10 @@ impl Segments {
             Some(payload) => Ok(Bytes::from(payload)),
             None => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
-                format!("{} ends before it", segment.path.display()),
+                format!(
+                    "{} is truncated before the end of the payload",
+                    segment.path.display()
+                ),
             )),
         }
     }

@@ -109,7 +109,7 @@ impl<'a> Record<'a> {
         let lengths = [self.payload_bytes, contents.len(), changes.len()];
         for (bytes, length) in header[4..].chunks_mut(4).zip(lengths) {
             let length = u32::try_from(length)
-                .map_err(|_| io::Error::other("a record has more than 4 GiB"))?;
+                .map_err(|_| io::Error::other("the journal record exceeds 4 GiB"))?;
             bytes.copy_from_slice(&length.to_be_bytes());
         }
         let checksum = checksum(seed, self.start.offset, &header, &[&contents, changes]);
@@ -139,7 +139,10 @@ pub(super) fn read(segment: &Segment, offset: u32) -> io::Result<Option<ReadReco
     let Some(header) = segment.read(offset, HEADER_BYTES)? else {
         return Ok(None);
     };
-    let header: [u8; HEADER_BYTES] = header.as_slice().try_into().expect("as many were read");
+    let header: [u8; HEADER_BYTES] = header
+        .as_slice()
+        .try_into()
+        .expect("exactly HEADER_BYTES were read");
     let (numbers, _) = header.as_chunks::<4>();
     let [sum, payload_bytes, content_bytes, change_bytes] =
         [0, 1, 2, 3].map(|at| u32::from_be_bytes(numbers[at]));

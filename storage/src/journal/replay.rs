@@ -120,7 +120,7 @@ fn read_last(
 fn ended(segment: &Segment, end: Position, later: u32) -> io::Result<Replayed> {
     match record::search(segment, later)? {
         Some(sound) if !CORRUPTION_AS_TORN.is_planted() => Ok(Replayed::Damaged(format!(
-            "the record at byte {} of {} is corrupt, and a sound record follows at byte {sound}",
+            "the record at byte {} of {} is corrupt, and a valid record follows at byte {sound}",
             end.offset,
             segment.path.display()
         ))),

@@ -188,7 +188,7 @@ impl Segments {
             Pressure::Tight | Pressure::Critical => Ok(()),
         };
         if let Err(error) = deleted.and(self.device.remove(&path)) {
-            tracing::warn!(path = %path.display(), %error, "can't delete a file of the journal");
+            tracing::warn!(path = %path.display(), %error, "failed to delete a journal file");
         }
         true
     }
