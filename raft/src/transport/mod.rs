@@ -156,7 +156,7 @@ pub enum TransportError {
     #[error("the peer dropped the request")]
     Refused,
     /// Too many bytes are queued for the peer, or the message is too large.
-    #[error("the send queue for the peer is full")]
+    #[error("the send queue for the peer is full, or the message is too large")]
     Full,
 }
 

@@ -93,8 +93,8 @@ impl Channel {
             Err(error) if !is_closed(&error) => Err(error),
             Err(_) if security.is_optional() => Ok(Channel::Plain(dial_tcp(address).await?)),
             Err(error) => {
-                let why = "the peer closed the connection during the TLS handshake; check that it has \
-                     TLS enabled";
+                let why = "the peer closed the connection during the TLS handshake; \
+                           check that it has TLS enabled";
                 Err(io::Error::new(error.kind(), why))
             }
         }
