@@ -442,8 +442,8 @@ mod tests {
             .replace("\"format_version\": 4", "\"format_version\": 9, \"new\": 1");
         for (text, expected) in [
             (newer.as_str(), "format 9"),
-            ("", "damaged"),
-            ("{\"format_version\": 1}", "damaged"),
+            ("", "corrupt"),
+            ("{\"format_version\": 1}", "corrupt"),
         ] {
             fs::write(path.join(IDENTITY), text).unwrap();
             let found = reason(DataDirectory::open_or_format(path, 1));
