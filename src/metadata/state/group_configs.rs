@@ -49,7 +49,7 @@ pub(crate) const STREAMS_TAGS: &str = "streams.rack.aware.assignment.tags";
 /// The isolation level that leaves out what was aborted.
 pub(crate) const READ_COMMITTED: &str = "read_committed";
 
-/// Where a config has its default from.
+/// The source of a config's default value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupDefault {
     /// A setting of the broker. The values are numbers.
@@ -72,91 +72,102 @@ pub(crate) const GROUP_CONFIGS: &[GroupConfig] = &[
     GroupConfig {
         name: HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.consumer.heartbeat.interval.ms"),
-        doc: "How often the group's members are told to send heartbeats.",
+        doc: "Heartbeat interval for the members of the consumer group.",
     },
     GroupConfig {
         name: SESSION_TIMEOUT_MS,
         default: GroupDefault::Setting("group.consumer.session.timeout.ms"),
-        doc: "A member of the group that is silent for this long is removed.",
+        doc: "Session timeout: a member of the consumer group that sends no heartbeat for this \
+            long is removed.",
     },
     GroupConfig {
         name: DEAD_LETTER_COPIES,
         default: GroupDefault::Switch(false),
-        doc: "Whether records in the dead-letter queue have key and value of the original; else they only say which one it was.",
+        doc: "Whether dead-letter records include the key and value of the original record. If \
+            false, they only identify the original.",
     },
     GroupConfig {
         name: DEAD_LETTER_TOPIC,
         default: GroupDefault::Text(""),
-        doc: "Topic for records that the share group can't process: its dead-letter queue. Empty: they are dropped.",
+        doc: "Dead-letter queue topic for records that the share group can't process. If empty, \
+            such records are dropped.",
     },
     GroupConfig {
         name: SHARE_OFFSET_RESET,
         default: GroupDefault::Text("latest"),
-        doc: "Where a share group begins: earliest, latest, or by_duration: and how long ago, as ISO 8601 has it.",
+        doc: "Initial offset of the share group: earliest, latest, or by_duration: followed by an \
+            ISO 8601 duration.",
     },
     GroupConfig {
         name: SHARE_DELIVERIES_MAX,
         default: GroupDefault::Setting("group.share.delivery.count.limit"),
-        doc: "How often a record is delivered to the share group at most.",
+        doc: "Maximum number of delivery attempts for a record in the share group.",
     },
     GroupConfig {
         name: SHARE_HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.share.heartbeat.interval.ms"),
-        doc: "How often the share group's members are told to send heartbeats.",
+        doc: "Heartbeat interval for the members of the share group.",
     },
     GroupConfig {
         name: SHARE_ISOLATION_LEVEL,
         default: GroupDefault::Text("read_uncommitted"),
-        doc: "Whether the share group gets records of open and aborted transactions: read_uncommitted or read_committed.",
+        doc: "Isolation level of the share group: read_uncommitted delivers records of open and \
+            aborted transactions, and read_committed does not.",
     },
     GroupConfig {
         name: SHARE_LOCKS_MAX,
         default: GroupDefault::Setting("group.share.partition.max.record.locks"),
-        doc: "Records of a partition that the share group's members may have acquired at the same time.",
+        doc: "Maximum number of records per partition that the share group's members can have \
+            acquired at the same time.",
     },
     GroupConfig {
         name: SHARE_LOCK_MS,
         default: GroupDefault::Setting("group.share.record.lock.duration.ms"),
-        doc: "How long a member of the share group has a record to itself.",
+        doc: "Duration of a share group member's acquisition lock on a record.",
     },
     GroupConfig {
         name: SHARE_SESSION_TIMEOUT_MS,
         default: GroupDefault::Setting("group.share.session.timeout.ms"),
-        doc: "A member of the share group that is silent for this long is removed.",
+        doc: "Session timeout: a member of the share group that sends no heartbeat for this long \
+            is removed.",
     },
     GroupConfig {
         name: STREAMS_HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.streams.heartbeat.interval.ms"),
-        doc: "How often the streams group's members are told to send heartbeats.",
+        doc: "Heartbeat interval for the members of the streams group.",
     },
     GroupConfig {
         name: STREAMS_INITIAL_DELAY_MS,
         default: GroupDefault::Setting("group.streams.initial.rebalance.delay.ms"),
-        doc: "How long the streams group waits for more members before it assigns tasks, when it was empty.",
+        doc: "How long a previously empty streams group waits for more members before it assigns \
+            tasks.",
     },
     GroupConfig {
         name: STREAMS_STANDBYS,
         default: GroupDefault::Setting("group.streams.num.standby.replicas"),
-        doc: "Copies of the state of each task of the streams group, on other instances than the one that has the task.",
+        doc: "Number of standby replicas of each stateful task. They run on other instances than \
+            the active task.",
     },
     GroupConfig {
         name: STREAMS_TAGS,
         default: GroupDefault::Text(""),
-        doc: "Names of client tags, separated by commas, in whose values the copies of a task's state shall differ.",
+        doc: "Comma-separated client tags for rack-aware assignment. A task and its standby \
+            replicas are spread over different values of these tags.",
     },
     GroupConfig {
         name: STREAMS_SESSION_TIMEOUT_MS,
         default: GroupDefault::Setting("group.streams.session.timeout.ms"),
-        doc: "A member of the streams group that is silent for this long is removed.",
+        doc: "Session timeout: a member of the streams group that sends no heartbeat for this \
+            long is removed.",
     },
     GroupConfig {
         name: STREAMS_OFFSET_INTERVAL_MS,
         default: GroupDefault::Setting("group.streams.task.offset.interval.ms"),
-        doc: "How often the streams group's members are told to say how far they have the state of tasks.",
+        doc: "Interval at which the members of the streams group report their task offsets.",
     },
 ];
 
-/// The text that is set for a group.
+/// Returns the value that is set for a group's config.
 pub(crate) fn text<'a>(image: &'a Image, group: &str, name: &str) -> Option<&'a str> {
     let configs = image.group_configs.get(group)?;
     configs.get(name).map(String::as_str)
@@ -173,13 +184,13 @@ pub(crate) fn is_on(image: &Image, group: &str, name: &str) -> bool {
     text(image, group, name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-/// Refuses a config that brokers of the cluster's feature level don't know.
+/// Rejects a config that the cluster's feature level does not support.
 pub(crate) fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
     let is_too_new = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPIES].contains(&name);
     if is_too_new && level < DEAD_LETTERS {
         let message = format!(
-            "Group config {name} can't be set before the upgrade of the cluster is finished: \
-                 see `drave cluster upgrade`"
+            "Group config {name} can't be set until the upgrade is finalized: see `drave cluster \
+             upgrade`"
         );
         Err(Refusal::new(ResponseError::InvalidConfig, message))
     } else {
@@ -196,28 +207,28 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), Refusal> {
     let (is_valid, rule) = match name {
         SHARE_OFFSET_RESET => (
             OffsetReset::parse(value).is_some(),
-            "it is earliest, latest, or by_duration: and a duration such as PT1H",
+            "must be earliest, latest, or by_duration: followed by a duration such as PT1H",
         ),
         SHARE_ISOLATION_LEVEL => (
             [READ_COMMITTED, "read_uncommitted"].contains(&value),
-            "it is read_committed or read_uncommitted",
+            "must be read_committed or read_uncommitted",
         ),
         STREAMS_TAGS => (true, ""),
         DEAD_LETTER_TOPIC => (
             !value.starts_with("__"),
-            "the name of the topic must not start with __",
+            "the topic name must not start with __",
         ),
         DEAD_LETTER_COPIES => (
             ["true", "false"].contains(&value.to_ascii_lowercase().as_str()),
-            "it is true or false",
+            "must be true or false",
         ),
         STREAMS_STANDBYS | STREAMS_INITIAL_DELAY_MS => (
             value.parse::<i32>().is_ok_and(|number| number >= 0),
-            "it is a number from 0 on",
+            "must be an integer of at least 0",
         ),
         _ => (
             value.parse::<i32>().is_ok_and(|number| number >= 1),
-            "it is a number from 1 on",
+            "must be an integer of at least 1",
         ),
     };
     if is_valid {

@@ -58,8 +58,8 @@ pub fn check_broker_config(name: &str, value: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses a config of the internal topic that acts on the records of others: its partitions are coordinators, which keep their
-/// state by other rules. `now` are its configs.
+/// Rejects a config of the internal topic that would act on records. The topic's partitions are
+/// coordinators, which retain their state by other rules. `now` holds its current configs.
 pub(crate) fn check_internal(
     now: &BTreeMap<String, String>,
     name: &str,
@@ -75,7 +75,8 @@ pub(crate) fn check_internal(
         Ok(())
     } else {
         Err(invalid(format!(
-            "Configuration {name} can't be '{value}': the topic stands for coordinators, which have no records"
+            "Configuration {name} can't be '{value}': this internal topic represents the group \
+             coordinators and stores no records"
         )))
     }
 }
@@ -91,7 +92,7 @@ pub fn check_together(
         return Ok(());
     }
     let [min, max] = lags.map(|name| {
-        let row = topic_config(name).expect("a config of the table");
+        let row = topic_config(name).expect("the config is in the table");
         let defaults = broker_values(row, image, config).into_iter();
         let values = own.get(name).cloned().into_iter();
         let mut values = values.chain(defaults.map(|(_, value, _)| value));
@@ -99,7 +100,7 @@ pub fn check_together(
     });
     if min > max {
         Err(invalid(format!(
-            "{} is {}, which is more than {}, {}",
+            "{} ({}) must not be greater than {} ({})",
             lags[0],
             min.unwrap_or_default(),
             lags[1],
@@ -110,7 +111,8 @@ pub fn check_together(
     }
 }
 
-/// Refuses a value that brokers of the cluster's feature level don't know. `name` is that of a topic or broker config.
+/// Rejects a value that the cluster's feature level does not support. `name` is a topic or broker
+/// config.
 pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), Refusal> {
     let compacts = ["cleanup.policy", "log.cleanup.policy"].contains(&name)
         && split(value).any(|word| word == COMPACT);
@@ -118,8 +120,8 @@ pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), R
         (compacts && level < COMPACTION) || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS);
     if is_too_new {
         Err(invalid(format!(
-            "Configuration {name} can't be '{value}' before the upgrade of the cluster is finished: \
-             see `drave cluster upgrade`"
+            "Configuration {name} can't be '{value}' until the upgrade is finalized: see `drave \
+             cluster upgrade`"
         )))
     } else {
         Ok(())
@@ -132,7 +134,8 @@ pub fn not_dynamic(name: &str) -> Refusal {
         Refusal::new(
             ResponseError::InvalidRequest,
             format!(
-                "Cannot update {name} dynamically: it is read from the broker's configuration at start"
+                "Cannot update {name} dynamically: it is read from the broker's configuration at \
+                 startup"
             ),
         )
     } else {
@@ -230,7 +233,7 @@ fn setting(row: &TopicConfig) -> Option<&'static Setting> {
         .find(|setting| setting.key == row.broker_name)
 }
 
-/// The configuration of this broker with what was altered while it runs.
+/// This broker's configuration with the dynamic configs applied.
 pub fn config_in_force(image: &Image, config: &Config) -> Config {
     let mut in_force = config.clone();
     for row in &*BROKER_CONFIGS {

@@ -74,7 +74,7 @@ impl TopicSettings {
     /// Resolves each config: topic, then broker, then all brokers, then configuration, then default.
     pub fn of(topic: &Topic, image: &Image, config: &Config) -> Self {
         let text = |name: &str| {
-            let row = topic_config(name).expect("a config of the table");
+            let row = topic_config(name).expect("the config is in the table");
             let values = topic_values(row, Some(topic), image, config);
             values
                 .into_iter()

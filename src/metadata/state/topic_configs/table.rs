@@ -86,7 +86,7 @@ impl Kind {
             }
             Kind::Words(words) => {
                 let known = split(value).all(|word| words.contains(&word));
-                (!known).then(|| format!("must be some of {}", words.join(", ")))
+                (!known).then(|| format!("must be one or more of {}", words.join(", ")))
             }
         }
     }
@@ -120,9 +120,9 @@ pub struct TopicConfig {
     pub doc: &'static str,
 }
 
-const NO_FILES: &str = "a partition's log is entries in the broker's one store, not files";
+const NO_FILES: &str = "partition logs are kept in one store per broker, not in segment files";
 const ALWAYS_SYNCED: &str = "every acknowledged record is synced to disk on a majority";
-const NO_TIERS: &str = "there is no remote storage";
+const NO_TIERS: &str = "tiered storage is not supported";
 
 const fn row(
     name: &'static str,
@@ -159,87 +159,110 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
     use Support::*;
     &[
         row("cleanup.policy", "log.cleanup.policy", Words(&["compact", "delete"]), "delete", Acts,
-            "What happens to old records. delete: they go by retention.ms and retention.bytes; compact: of those with the same key, the newest stays."),
+            "Cleanup policy for old records. delete removes them according to retention.ms and \
+             retention.bytes; compact keeps the latest record for each key."),
         row("compression.gzip.level", "compression.gzip.level", IntOr(-1, 1, 9), "-1",
-            Acts, "Level at which compression.type=gzip compresses, from 1 to 9; -1: that of gzip itself, 6."),
+            Acts,
+            "Compression level for compression.type=gzip, from 1 to 9. -1 selects gzip's default, \
+             6."),
         row("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9",
-            Acts, "Level at which compression.type=lz4 compresses; 9 is the fastest, as in Kafka."),
+            Acts, "Compression level for compression.type=lz4. As in Kafka, 9 is the fastest."),
         row("compression.type", "compression.type",
             Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer",
             Acts,
-            "Compression of stored batches: those sent in another one are compressed again; producer: as they were sent."),
+            "Compression codec of stored batches. The broker recompresses batches that use \
+             another codec; producer keeps the producer's codec."),
         row("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3",
-            Acts, "Level at which compression.type=zstd compresses."),
+            Acts, "Compression level for compression.type=zstd."),
         row("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, i64::MAX),
-            "86400000", Acts, "How long a record without a value, which deletes its key, stays in a compacted log."),
+            "86400000", Acts,
+            "How long a compacted log retains tombstones (records with a null value)."),
         row(DEAD_LETTERS_ENABLE, DEAD_LETTERS_ENABLE, Boolean, "false", Acts,
-            "Whether share groups may write records here that they can't process: their errors.deadletterqueue.topic.name."),
+            "Whether share groups may use this topic as their dead-letter queue \
+             (errors.deadletterqueue.topic.name)."),
         row("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, i64::MAX), "60000",
-            NoMeaning(NO_FILES), "How long a deleted file stays."),
+            NoMeaning(NO_FILES), "Delay before a deleted segment file is removed."),
         row("flush.messages", "log.flush.interval.messages", Long(1, i64::MAX), LONG_MAX,
-            NoMeaning(ALWAYS_SYNCED), "Records after which the log is synced."),
+            NoMeaning(ALWAYS_SYNCED), "Number of records after which the log is synced to disk."),
         row("flush.ms", "log.flush.interval.ms", Long(0, i64::MAX), LONG_MAX,
-            NoMeaning(ALWAYS_SYNCED), "Time after which the log is synced."),
+            NoMeaning(ALWAYS_SYNCED), "Time after which the log is synced to disk."),
         row("follower.replication.throttled.replicas", "follower.replication.throttled.replicas",
             Replicas, "", Acts,
-            "New replicas that get no more than follower.replication.throttled.rate until they have caught up, as PARTITION:BROKER; *: all."),
+            "New replicas that are throttled to follower.replication.throttled.rate until they \
+             have caught up. A list of PARTITION:BROKER, or * for all."),
         row("index.interval.bytes", "log.index.interval.bytes", Int(0, i64::MAX), "4096",
             NoMeaning(NO_FILES), "Bytes between entries of the offset index."),
         row("leader.replication.throttled.replicas", "leader.replication.throttled.replicas",
             Replicas, "", Acts,
-            "Leaders that give new replicas no more than leader.replication.throttled.rate, as PARTITION:BROKER; *: all."),
+            "Leaders that throttle replication to new replicas to \
+             leader.replication.throttled.rate. A list of PARTITION:BROKER, or * for all."),
         row("local.retention.bytes", "log.local.retention.bytes", Long(-2, i64::MAX), "-2",
-            NoMeaning(NO_TIERS), "Bytes kept locally once they are in remote storage."),
+            NoMeaning(NO_TIERS),
+            "Bytes retained locally after they are copied to remote storage."),
         row("local.retention.ms", "log.local.retention.ms", Long(-2, i64::MAX), "-2",
-            NoMeaning(NO_TIERS), "How long records stay local once they are in remote storage."),
+            NoMeaning(NO_TIERS),
+            "How long records are retained locally after they are copied to remote storage."),
         row("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, i64::MAX),
-            LONG_MAX, Acts, "How long a record may stay uncompacted, however few there are."),
+            LONG_MAX, Acts,
+            "Maximum time that a record remains uncompacted, regardless of the dirty ratio."),
         row("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, 2_147_483_639),
-            "2147483639", Acts, "Largest record accepted in a compressed batch, as it is when unpacked."),
+            "2147483639", Acts, "Maximum decompressed size of a record in a compressed batch."),
         row("max.message.bytes", "message.max.bytes", Int(0, FETCH_BYTES_MAX as i64), "1048588",
-            Acts, "Largest record batch accepted, as it was sent (compressed) and as compression.type has it stored."),
+            Acts,
+            "Maximum size of a record batch after compression, both as sent and as stored with \
+             compression.type."),
         row("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms",
             Long(0, i64::MAX), "3600000", Acts,
-            "How far a record's time may lie after the broker's; not for LogAppendTime."),
+            "How far a record's timestamp may be ahead of the broker's clock. Ignored with \
+             LogAppendTime."),
         row("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms",
             Long(0, i64::MAX), LONG_MAX, Acts,
-            "How far a record's time may lie before the broker's; not for LogAppendTime."),
+            "How far a record's timestamp may be behind the broker's clock. Ignored with \
+             LogAppendTime."),
         row("message.timestamp.type", "log.message.timestamp.type",
             Word(&["CreateTime", "LogAppendTime"]), "CreateTime", Acts,
-            "Whether records keep the producer's time or get the broker's."),
+            "Whether records keep the producer's timestamp (CreateTime) or get the broker's \
+             (LogAppendTime)."),
         row("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double(0.0, 1.0),
-            "0.5", Acts, "Share of a log that has to be uncompacted before it is compacted."),
+            "0.5", Acts,
+            "Minimum uncompacted fraction of a log (the dirty ratio) that triggers compaction."),
         row("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, i64::MAX), "0",
-            Acts, "How long a record stays uncompacted at least."),
+            Acts, "Minimum time that a record remains uncompacted."),
         row("min.insync.replicas", "min.insync.replicas", Int(1, i64::MAX), "1", Acts,
-            "Replicas that have a record on disk before acks=all is answered and readers see it; a majority always has."),
+            "Minimum number of replicas that must have a record on disk before an acks=all write \
+             is acknowledged and consumers can read it. A majority is always required."),
         row("preallocate", "log.preallocate", Boolean, "false", NoMeaning(NO_FILES),
-            "Whether files are allocated ahead."),
+            "Whether segment files are preallocated."),
         row("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, i64::MAX), "-1",
-            NoMeaning(NO_TIERS), "Newer bytes with which records are due to be copied to remote storage."),
+            NoMeaning(NO_TIERS),
+            "Bytes of newer data after which records are copied to remote storage."),
         row("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, i64::MAX), "0",
-            NoMeaning(NO_TIERS), "Age with which records are due to be copied to remote storage."),
+            NoMeaning(NO_TIERS), "Age at which records are copied to remote storage."),
         row("remote.log.copy.disable", "remote.log.copy.disable", Boolean, "false",
-            OnlyDefault(NO_TIERS), "Whether nothing more is copied to remote storage."),
+            OnlyDefault(NO_TIERS), "Whether copying to remote storage is disabled."),
         row("remote.log.delete.on.disable", "remote.log.delete.on.disable", Boolean, "false",
-            OnlyDefault(NO_TIERS), "Whether remote data goes when remote storage is disabled."),
+            OnlyDefault(NO_TIERS),
+            "Whether remote data is deleted when remote storage is disabled."),
         row("remote.storage.enable", "remote.storage.enable", Boolean, "false",
-            OnlyDefault(NO_TIERS), "Whether old records go to remote storage."),
+            OnlyDefault(NO_TIERS), "Whether old records are moved to remote storage."),
         row("retention.bytes", "log.retention.bytes", Long(-1, i64::MAX), "-1", Acts,
-            "Bytes a partition keeps, -1: no bound."),
+            "Maximum size of a partition before old records are deleted. -1 means no limit."),
         row("retention.ms", "log.retention.ms", Long(-1, i64::MAX), "604800000", Acts,
-            "How long records are kept, -1: forever."),
+            "How long records are retained. -1 means no limit."),
         row("segment.bytes", "log.segment.bytes", Int(14, i64::MAX), "1073741824", Acts,
-            "New bytes with which a compacted log is due to be cleaned, however recent they are; 16 MiB are always enough."),
+            "Amount of new data that makes a compacted log eligible for compaction, regardless of \
+             its age. Values above 16 MiB act as 16 MiB."),
         row("segment.index.bytes", "log.index.size.max.bytes", Int(4, i64::MAX), "10485760",
             NoMeaning(NO_FILES), "Size of an index file."),
         row("segment.jitter.ms", "log.roll.jitter.ms", Long(0, i64::MAX), "0",
-            NoMeaning(NO_FILES), "Spread of the time after which a new file is begun."),
+            NoMeaning(NO_FILES),
+            "Maximum random jitter of the time at which a new segment is rolled."),
         row("segment.ms", "log.roll.ms", Long(1, i64::MAX), "604800000", Acts,
-            "Age of the oldest new record with which a compacted log is due to be cleaned, however few there are; 10 minutes are always enough."),
+            "Age of the oldest new record that makes a compacted log eligible for compaction, \
+             regardless of the amount of new data. Values above 10 minutes act as 10 minutes."),
         row("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false",
-            OnlyDefault("a replica that lacks acknowledged records never leads"),
-            "Whether a replica that lacks acknowledged records may lead."),
+            OnlyDefault("a replica that lacks acknowledged records is never elected leader"),
+            "Whether a replica that lacks acknowledged records may be elected leader."),
     ]
 };
 
@@ -282,15 +305,21 @@ const ONLY_ALTERED: &[TopicConfig] = {
     use Support::{Acts, NoMeaning};
     &[
         row("", VOTERS_FOLLOW, Boolean, "true", Acts,
-            "Whether brokers become voters of the metadata by themselves: three, from five brokers on five."),
+            "Whether the controller selects the metadata voters automatically: 3 voters for 3 or \
+             4 brokers, and 5 voters for 5 or more."),
         row("", CORDONED, Words(&["", "*"]), "", Acts,
-            "*: the broker gets no new replicas, and keeps those that it has. It has one data directory, so there is nothing in between."),
+            "Set to * to cordon the broker: it keeps its replicas but gets no new ones. A broker \
+             has one data directory, so it can't be cordoned in part."),
         row("", FILL, Boolean, "false", Acts,
-            "true: the broker is new or lost its replicas, and waits for its share. false, if set explicitly: an operator has emptied it, and the balancer leaves it empty."),
+            "If true, the broker is new or has lost its replicas, and the balancer moves replicas \
+             to it. If explicitly false, an operator has emptied the broker, and the balancer \
+             leaves it empty."),
         row("", "follower.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
-            "Bytes per second that this broker gets for throttled replicas that catch up."),
+            "Maximum bytes per second that this broker receives for throttled replicas that are \
+             catching up."),
         row("", "leader.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
-            "Bytes per second that this broker sends to throttled replicas that catch up."),
+            "Maximum bytes per second that this broker sends to throttled replicas that are \
+             catching up."),
         row("", "replica.alter.log.dirs.io.max.bytes.per.second", Long(0, i64::MAX), LONG_MAX,
             NoMeaning("a broker has one data directory"), "Bytes per second that are moved between data directories."),
     ]

@@ -101,7 +101,7 @@ fn no_record_has_to_be_cleaned_before_it_may_be() {
     assert_eq!(refusal.code, ResponseError::InvalidConfig.code());
     assert_eq!(
         refusal.message,
-        "min.compaction.lag.ms is 100, which is more than max.compaction.lag.ms, 99"
+        "min.compaction.lag.ms (100) must not be greater than max.compaction.lag.ms (99)"
     );
     let default = ("log.cleaner.min.compaction.lag.ms", "500");
     let all = BTreeMap::from([(default.0.to_owned(), default.1.to_owned())]);
