@@ -226,7 +226,7 @@ impl Balancer<'_> {
             because = %trigger,
             partitions = changes.len(),
             bytes,
-            "evening out the brokers; drave cluster balance --pause stops it"
+            "rebalancing the brokers; `drave cluster balance --pause` pauses the balancer"
         );
         let outcome = carry_out(cluster, changes, |running| {
             self.may_continue(trigger, running)
@@ -236,7 +236,7 @@ impl Balancer<'_> {
             is_done = outcome == Outcome::Done,
             ?outcome,
             partitions = changes.len(),
-            "evening out the brokers has ended"
+            "rebalancing has ended"
         );
         Ok(outcome)
     }

@@ -74,7 +74,7 @@ pub(crate) enum SubmitError {
     #[error("the metadata group has no reachable leader")]
     NoController,
     /// The change may have been made, or may still be.
-    #[error("the change was not confirmed in time, its outcome is unknown")]
+    #[error("the change was not confirmed in time; its outcome is unknown")]
     Unknown,
 }
 

@@ -97,7 +97,7 @@ impl Partition {
 pub(crate) enum FactorError {
     #[error("Replication factor: {factor} larger than available brokers: {brokers}.")]
     TooFewBrokers { factor: usize, brokers: usize },
-    #[error("Replication factor: {factor} needs {needed} brokers that are up: {up}.")]
+    #[error("Replication factor: {factor} needs {needed} live brokers, but the cluster has {up}.")]
     NoMajority {
         factor: usize,
         needed: usize,

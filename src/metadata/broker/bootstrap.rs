@@ -63,14 +63,15 @@ impl PeerRequest for AskFounder {
 
     fn decode(bytes: &Bytes) -> Result<AskFounder, FormatError> {
         let (ids, []) = bytes.as_chunks() else {
-            return Err(FormatError::Malformed("half an id".to_owned()));
+            return Err(FormatError::Malformed("truncated broker id".to_owned()));
         };
         let founders = ids.iter().map(|id| u32::from_be_bytes(*id)).collect();
         Ok(AskFounder { founders })
     }
 }
 
-/// Initial voters of the metadata group: all of up to two brokers, three of up to four, five of more.
+/// Returns the initial voters of the metadata group: all brokers if there are up to 2, 3 of up to 4
+/// brokers, and 5 of more.
 pub(crate) fn founder_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
     let ids: BTreeSet<u32> = peers.into_iter().collect();
     let count = match ids.len() {
@@ -107,7 +108,7 @@ pub(in crate::metadata) async fn open(
         if let Some(published) = sender {
             let first_voters = wait_for_founders(&metadata, &voters).await;
             if let Err(error) = open_with(&metadata, first_voters, published).await {
-                error!(%error, "the metadata group can't be opened");
+                error!(%error, "cannot open the metadata group");
             }
         }
     })
@@ -178,7 +179,7 @@ async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<Replica
                 Ok(FounderStatus::NotEmpty) => {
                     info!(
                         broker,
-                        "the cluster exists already, waiting for its leader to add this broker"
+                        "the cluster already exists; waiting for the controller to add this broker"
                     );
                     return Vec::new();
                 }
@@ -192,14 +193,18 @@ async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<Replica
             }
         }
         if replicas.len() == founders.len() {
-            info!(?founders, "all founders are connected, forming the cluster");
+            info!(
+                ?founders,
+                "all initial voters are connected; bootstrapping the cluster"
+            );
             return replicas;
         }
         if !disagreeing.is_empty() && disagreeing != warned {
             warn!(
                 brokers = ?disagreeing,
                 ?founders,
-                "peers names other founders on these brokers than here: the cluster is not formed until all agree"
+                "these brokers have different initial voters in their peers setting; the cluster \
+                 cannot bootstrap until all agree"
             );
             warned = disagreeing;
         }
@@ -224,7 +229,7 @@ pub(in crate::metadata) async fn announce_cluster(
     metadata.raft.set_cluster_id(cluster_id.as_u128());
     match blocking::run(never_blocks, move || persist(cluster_id)).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => error!(%error, "the cluster id can't be stored"),
+        Ok(Err(error)) => error!(%error, "cannot store the cluster id"),
         Err(error) => error!(%error, "the task that stores the cluster id failed"),
     }
 }

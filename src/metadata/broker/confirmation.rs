@@ -54,7 +54,7 @@ pub(crate) enum Unconfirmed {
     NoController,
     #[error("the metadata has changed since the decision")]
     Changed,
-    #[error("this replica no longer leads the term in which it decided")]
+    #[error("this replica has lost leadership since the decision")]
     NotLeader,
     #[error("the other brokers do not confirm this broker's clock")]
     Clock,
@@ -68,7 +68,7 @@ struct Present {
 }
 
 impl Premise {
-    /// The replica leads the term that it leads now.
+    /// The premise that the replica still leads in its current term.
     pub(crate) fn leader(replica: &Replica) -> Premise {
         Premise::Leader(replica.clone(), replica.ready_term())
     }

@@ -48,7 +48,7 @@ impl Missing {
     fn sentence(&self) -> String {
         match self {
             Missing::Founders { founders, absent } => format!(
-                "the cluster is formed once {} are there together, and {} can't be reached",
+                "bootstrapping the cluster requires {}, but {} can't be reached",
                 name_brokers(founders),
                 name_brokers(absent)
             ),
@@ -59,12 +59,14 @@ impl Missing {
                 name_brokers(voters)
             ),
             Missing::Disks { lost } => format!(
-                "{} lost their disks, and with them the majority that elects one: see `drave recover`",
+                "{} lost their disks, so no majority of voters can elect a controller: see `drave \
+                 recover`",
                 name_brokers(lost)
             ),
             Missing::Election { voters } => {
                 format!(
-                    "{} have not elected one yet, or the one that they have can't connect to this broker's peer address",
+                    "{} have not elected a controller yet, or the controller can't connect to \
+                     this broker's peer address",
                     name_brokers(voters)
                 )
             }
@@ -137,7 +139,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
             let lasted = since.take().map_or(Duration::ZERO, |since| since.elapsed());
             if logged.take().is_some() {
                 let (controller, seconds) = (metadata.controller(), lasted.as_secs());
-                info!(controller, seconds, "a controller is elected again");
+                info!(controller, seconds, "a controller is available again");
             }
             continue;
         };
@@ -181,7 +183,7 @@ mod tests {
         };
         assert_eq!(
             founders.sentence(),
-            "the cluster is formed once brokers 1, 2, 3 are there together, and broker 3 can't be reached"
+            "bootstrapping the cluster requires brokers 1, 2, 3, but broker 3 can't be reached"
         );
     }
 }

@@ -232,7 +232,10 @@ impl Reconciler {
         }
         let groups = self.queue.len() + self.moves.len();
         if !self.start_logged && groups > 0 {
-            info!(groups, "changing the members of groups as they are placed");
+            info!(
+                groups,
+                "changing the members of groups to match their placement"
+            );
             self.start_logged = true;
         }
         self.log_completion();
@@ -247,8 +250,9 @@ impl Reconciler {
         error!(
             groups = self.lost.len(),
             ?examples,
-            "groups without a leader: a majority of their replicas lost their disks; \
-             start their brokers with the old disks, or let a survivor go on by `drave recover`"
+            "groups have no leader because a majority of their replicas lost their disks; restart \
+             those brokers with the old disks, or run `drave recover` to continue from a \
+             surviving replica"
         );
     }
 
@@ -277,7 +281,10 @@ impl Reconciler {
             };
             let is_outdated = Arc::new(AtomicBool::new(false));
             let before = self.busy.insert(id, Arc::clone(&is_outdated));
-            assert!(before.is_none(), "a group has one turn at a time");
+            assert!(
+                before.is_none(),
+                "a group has two concurrent membership changes"
+            );
             let turn = Turn {
                 metadata: Arc::clone(&self.metadata),
                 group,
@@ -316,7 +323,7 @@ impl Reconciler {
             self.start_logged = false;
             let groups = std::mem::take(&mut self.completed);
             if groups > 0 {
-                info!(groups, "groups have the members that are placed");
+                info!(groups, "the members of groups match their placement");
             }
         }
     }

@@ -62,7 +62,7 @@ impl PeerRequest for Request {
     const SERVICE: Service = Service::Redundancy;
 
     fn refuse(error: Option<FormatError>) -> Response {
-        let stopping = "the broker asked is stopping".to_owned();
+        let stopping = "the broker that received the request is shutting down".to_owned();
         Response::Refused(error.map_or(stopping, String::from))
     }
 }
@@ -92,10 +92,10 @@ async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
     caught_up.map_err(|_| "there is no controller".to_owned())?;
     let image = metadata.image();
     if !image.brokers.contains_key(&broker) {
-        return Err("it is not registered in the cluster".to_owned());
+        return Err("the broker is not registered in the cluster".to_owned());
     }
     if is_running(&metadata.raft, broker) {
-        return Err("it is still running, or a copy of it is".to_owned());
+        return Err("another process with this broker id is still running".to_owned());
     }
     let mut needed: BTreeSet<u64> = placed_on(metadata, broker).collect();
     let mut responses = JoinSet::new();
@@ -116,13 +116,15 @@ async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
     let Some(first) = needed.first() else {
         info!(
             broker,
-            "the other brokers have all data of this one, it may discard its disk"
+            "the other brokers have all of that broker's data; allowing it to discard its data \
+             directory"
         );
         return Ok(());
     };
     let (count, first) = (needed.len(), image.describe(GroupId(*first)));
     Err(format!(
-        "without it, {count} of its groups have no live majority with all records, {first} among them"
+        "without this broker, {count} of its groups have no live majority with all records, \
+         including {first}"
     ))
 }
 
@@ -208,8 +210,8 @@ fn has_majority_without(
     status.voters.iter().filter(holds).count() * 2 > status.voters.len()
 }
 
-/// Asks the other brokers for consent to discard this broker's data, before it runs. Returns until when the
-/// consent is valid, or the reason of the refusal.
+/// Requests the other brokers' consent to discard this broker's data, before the broker starts.
+/// Returns the time at which the consent expires, or the reason for the refusal.
 pub(crate) async fn request_discard(
     guest: Guest,
     others: &[(u32, HostPort)],
@@ -230,7 +232,7 @@ pub(crate) async fn request_discard(
                 Ok(Ok(Response::Granted)) => return Ok(called_at + CONSENT_LASTS),
                 Ok(Ok(Response::Refused(why))) => (refused, reason) = (true, why),
                 Ok(Ok(Response::Groups(_)) | Err(_)) => {
-                    reason = format!("broker {} runs another version", peer.0);
+                    reason = format!("broker {} runs a different version", peer.0);
                 }
                 // A refusal explains more than a failed call.
                 Err(error) if !refused => {

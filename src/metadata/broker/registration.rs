@@ -112,8 +112,8 @@ fn compare_peers(metadata: &Metadata, image: &Image, logged: &mut Option<Differe
             ?missing,
             ?unknown,
             ?moved,
-            "peers in the configuration differs from the cluster's brokers, which changes nothing \
-             until this broker has an empty disk"
+            "the peers setting differs from the cluster's brokers; this has no effect unless this \
+             broker starts with an empty disk"
         );
     }
     *logged = Some(difference);
@@ -180,11 +180,11 @@ async fn register(metadata: &Metadata, image: &Image) -> bool {
             true
         }
         Ok(reply) => {
-            warn!(broker, ?reply, "registration refused, trying again");
+            warn!(broker, ?reply, "broker registration was rejected; retrying");
             false
         }
         Err(error) => {
-            warn!(broker, %error, "not registered yet, trying again");
+            warn!(broker, %error, "broker registration failed; retrying");
             false
         }
     }

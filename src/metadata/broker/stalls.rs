@@ -100,7 +100,10 @@ impl StallDetector {
             }
         }
         for broker in before.keys().filter(|it| !stalled.contains_key(it)) {
-            info!(broker, "no more stalled replicas in the groups led here");
+            info!(
+                broker,
+                "no more stalled replicas in the groups that this broker leads"
+            );
         }
         metadata.stalls.0.store(Arc::new(stalled));
     }

@@ -68,7 +68,7 @@ pub(super) struct Turn {
 }
 
 impl Turn {
-    /// Goes on until the members are as placed, nothing more can be done, or the turn is over.
+    /// Runs until the members match the placement, no progress is possible, or the turn ends.
     pub(super) async fn run(&self) -> TurnEnd {
         let Ok(tenure) = self.group.tenure() else {
             return TurnEnd::Blocked;
@@ -80,7 +80,7 @@ impl Turn {
         match self.metadata.confirm(decision).await {
             Ok(target) => self.change_members(&tenure, &target).await,
             Err(error) => {
-                debug!(group = %self.group.id(), %error, "a change of members is postponed");
+                debug!(group = %self.group.id(), %error, "postponed a membership change");
                 TurnEnd::Retry
             }
         }
@@ -132,7 +132,7 @@ impl Turn {
                 Step::RemoveLearners(old) => tenure.remove_learners(old, CHANGE_TIMEOUT).await,
             };
             if let Err(error) = done {
-                warn!(group = %group.id(), %error, "can't change a group's members, trying again");
+                warn!(group = %group.id(), %error, "cannot change a group's members; retrying");
                 sleep(RETRY).await;
                 return TurnEnd::Retry;
             }
@@ -163,7 +163,7 @@ impl Turn {
             // It was replaced by another one, or the partition is gone.
             Ok(_) => TurnEnd::Blocked,
             Err(error) => {
-                warn!(group = %self.group.id(), %error, "can't end a move, trying again");
+                warn!(group = %self.group.id(), %error, "cannot complete a reassignment; retrying");
                 TurnEnd::Retry
             }
         }

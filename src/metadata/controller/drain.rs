@@ -15,8 +15,8 @@ use crate::placement::{Load, NoTarget, Partition, Planner, Reassignment, majorit
 /// Reports by broker id, with the sizes of replicas.
 type Reports = BTreeMap<u32, DiskReport>;
 
-/// Moves every replica of a broker to another one, or nothing. A coordinator group shrinks with
-/// the cluster: it loses a replica if no other broker is free.
+/// Plans the reassignment of all replicas of a broker, or fails as a whole. A coordinator group
+/// shrinks with the cluster: it loses a replica if no other broker is available.
 pub(super) fn plan_drain(
     image: &Image,
     reports: &Reports,
@@ -42,8 +42,8 @@ pub(super) fn plan_drain(
         let (up, all) = (count_up(&voters), voters.len());
         if up < majority(all) {
             return refuse(format!(
-                "{} can't be moved while only {up} of its {all} replicas are up: start the \
-                 others, delete the topic, or see drave recover",
+                "{} can't be reassigned while only {up} of its {all} replicas are up: start the \
+                 other brokers, delete the topic, or see `drave recover`",
                 name(placed)
             ));
         }
@@ -59,8 +59,8 @@ pub(super) fn plan_drain(
             }
             NoTarget::NoBroker => {
                 return refuse(format!(
-                    "every other broker that is up has a replica of {}: start one more broker, or \
-                     give the topic fewer replicas",
+                    "every other live broker already has a replica of {}: add a broker, or reduce \
+                     the topic's replication factor",
                     name(placed)
                 ));
             }
@@ -78,8 +78,8 @@ pub(super) fn plan_drain(
     for ((place, placed), partition) in hosted.into_iter().zip(partitions) {
         if count_up(&partition.replicas) < majority(partition.replicas.len()) {
             return refuse(format!(
-                "without broker {broker} no majority of the replicas of {} would be up: start \
-                 those that are down, or one more broker",
+                "without broker {broker}, no majority of the replicas of {} would be up: start \
+                 the brokers that are down, or add a broker",
                 name(placed)
             ));
         }

@@ -66,8 +66,10 @@ async fn submit(metadata: &Metadata, command: Command) {
             );
         }
         Command::FenceBroker { broker, .. } => warn!(broker, "fencing a dead broker"),
-        Command::UnfenceBroker { broker, .. } => info!(broker, "unfencing a broker that is back"),
-        Command::RemoveEndedTokens { .. } => info!("removing delegation tokens that have ended"),
+        Command::UnfenceBroker { broker, .. } => {
+            info!(broker, "unfencing a broker that has returned")
+        }
+        Command::RemoveEndedTokens { .. } => info!("removing expired delegation tokens"),
         Command::RaiseFeatureLevel(level) => {
             info!(level = level.0, "setting the feature level");
         }
@@ -78,10 +80,10 @@ async fn submit(metadata: &Metadata, command: Command) {
     }
     match metadata.submit(command).await {
         Ok(Reply::Refused(refusal)) => {
-            warn!(%refusal, "the controller's change was refused, it is decided anew")
+            warn!(%refusal, "the controller's metadata change was rejected; re-evaluating")
         }
         Ok(_) => {}
-        Err(error) => warn!(%error, "the controller's change was not confirmed"),
+        Err(error) => warn!(%error, "the controller's metadata change was not confirmed"),
     }
 }
 

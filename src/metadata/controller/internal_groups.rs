@@ -99,7 +99,7 @@ async fn follow_with_coordinators(
     let moves = plan(&metadata.image());
     info!(
         groups = moves.len(),
-        "placing coordinator groups on more brokers"
+        "adding replicas to coordinator groups"
     );
     let moved = move_replicas(metadata, group, moves, CHANGE_TIMEOUT).await;
     let refusal = match moved {
@@ -114,7 +114,7 @@ async fn follow_with_coordinators(
         _ => None,
     };
     if let Some(refusal) = refusal {
-        warn!(%refusal, "coordinator groups can't be placed on more brokers, trying again");
+        warn!(%refusal, "cannot add replicas to coordinator groups; retrying");
     }
 }
 
@@ -151,7 +151,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
     let Some(new) = new.map(replica).collect::<Option<Vec<ReplicaId>>>() else {
         return; // They are learning.
     };
-    info!(voters = ?wanted, "changing the voters of the metadata as the cluster has changed");
+    info!(voters = ?wanted, "changing the metadata voters to match the cluster");
     let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
     let all = status.voters.iter().copied().chain(new).collect();
     let mut changed = tenure.change_voters(all, CHANGE_TIMEOUT).await;
@@ -161,7 +161,7 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
         }
     }
     if let Err(error) = changed {
-        warn!(%error, "can't change the voters of the metadata group, trying again");
+        warn!(%error, "cannot change the metadata voters; retrying");
     }
 }
 

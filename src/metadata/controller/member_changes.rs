@@ -56,7 +56,10 @@ pub(in crate::metadata) async fn change(
     if catch_up(metadata, group, timeout).await.is_none() {
         return Response::NotLeader;
     }
-    info!(?change, "changing the cluster's members for an operator");
+    info!(
+        ?change,
+        "changing the cluster's members at an operator's request"
+    );
     let chooses = match &change {
         MemberChange::AddVoter { .. } => true,
         MemberChange::RemoveVoter { broker, .. } => !metadata.image().is_cordoned(*broker),
@@ -123,7 +126,7 @@ impl Members<'_> {
         if voters.contains(&replica) {
             return refuse(
                 ResponseError::DuplicateVoter,
-                format!("broker {broker} votes already"),
+                format!("broker {broker} is already a voter"),
             );
         }
         let tenure = self.group.tenure()?;
@@ -156,7 +159,7 @@ impl Members<'_> {
             }
             return refuse(
                 ResponseError::VoterNotFound,
-                format!("broker {broker} does not vote"),
+                format!("broker {broker} is not a voter"),
             );
         };
         voters.retain(|other| *other != voter);
@@ -166,7 +169,8 @@ impl Members<'_> {
             return refuse(
                 ResponseError::PolicyViolation,
                 format!(
-                    "broker {broker} must remain a voter: without it {fault}; start a voter that is down, or have another broker vote: drave cluster add-voter"
+                    "broker {broker} must remain a voter: without it {fault}; start a voter that \
+                     is down, or add a voter with `drave cluster add-voter`"
                 ),
             );
         }
@@ -200,7 +204,7 @@ impl Members<'_> {
         if known.is_none() && !votes && replicas_of(&status.learners).is_empty() {
             return refuse(
                 ResponseError::BrokerIdNotRegistered,
-                format!("the cluster knows no broker {broker}"),
+                format!("broker {broker} is not registered"),
             );
         }
         // A broker that only other brokers reach is up too.
@@ -273,9 +277,9 @@ pub(in crate::metadata) fn voters(status: &GroupStatus) -> Vec<ReplicaId> {
 fn majority_fault(voters: &[ReplicaId], is_alive: impl Fn(ReplicaId) -> bool) -> Option<String> {
     let alive = voters.iter().filter(|voter| is_alive(**voter)).count();
     match voters.len() {
-        0 => Some("nobody votes".to_owned()),
+        0 => Some("no voters remain".to_owned()),
         count if alive <= count / 2 => Some(format!(
-            "only {alive} of {count} voters are up, which is no majority"
+            "only {alive} of {count} voters are up, which is not a majority"
         )),
         _ => None,
     }
@@ -302,8 +306,8 @@ mod tests {
         assert_eq!(fault(&[1, 2], &[1, 2]), None);
         assert_eq!(fault(&[1, 2, 3], &[1, 2]), None);
         let lost = fault(&[1, 2], &[1]).expect("one of two is no majority");
-        assert_eq!(lost, "only 1 of 2 voters are up, which is no majority");
+        assert_eq!(lost, "only 1 of 2 voters are up, which is not a majority");
         assert!(fault(&[1, 2, 3, 4], &[1, 2]).is_some());
-        assert_eq!(fault(&[], &[]).expect("nobody"), "nobody votes");
+        assert_eq!(fault(&[], &[]).expect("nobody"), "no voters remain");
     }
 }

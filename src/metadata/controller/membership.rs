@@ -40,7 +40,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
         if let Some(voters) = new_voters(&peers, &status) {
             info!(?voters, "replacing a voter of the metadata group");
             if let Err(error) = tenure.change_voters(voters, CHANGE_TIMEOUT).await {
-                warn!(%error, "can't change the voters of the metadata group, trying again");
+                warn!(%error, "cannot change the metadata voters; retrying");
             }
             continue;
         }
@@ -48,7 +48,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
         if !learners.is_empty() {
             info!(?learners, "adding learners to the metadata group");
             if let Err(error) = tenure.add_learners(learners, CHANGE_TIMEOUT).await {
-                warn!(%error, "can't add learners to the metadata group, trying again");
+                warn!(%error, "cannot add learners to the metadata group; retrying");
             }
         }
         let replaced = replaced_learners(&peers, &status);
@@ -58,7 +58,7 @@ pub(in crate::metadata) async fn run(metadata: Arc<Metadata>) {
                 "removing learners on replaced disks from the metadata group"
             );
             if let Err(error) = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await {
-                warn!(%error, "can't remove learners from the metadata group, trying again");
+                warn!(%error, "cannot remove learners from the metadata group; retrying");
             }
         }
     }

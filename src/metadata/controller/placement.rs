@@ -74,12 +74,12 @@ pub(crate) fn assign(
         let distinct: BTreeSet<u32> = brokers.iter().copied().collect();
         if brokers.is_empty() || distinct.len() != brokers.len() {
             return Err(refuse(format!(
-                "partition {index}: the assignment is empty or names a broker twice"
+                "partition {index}: the replica assignment is empty or contains a duplicate broker"
             )));
         }
         if brokers.len() != replication_factor {
             return Err(refuse(format!(
-                "partition {index} has {} replicas, partition 0 has {replication_factor}",
+                "partition {index} has {} replicas, but partition 0 has {replication_factor}",
                 brokers.len()
             )));
         }

@@ -198,9 +198,7 @@ pub(crate) fn plan_partitions(
         return Err(Refusal::new(ResponseError::InvalidPartitions, message));
     }
     if topic.is_internal() {
-        return Err(not_writable(
-            "it has a partition for each, and gets no others",
-        ));
+        return Err(not_writable("its partition count can't be changed"));
     }
     let added = total - existing;
     check_count(added)?;
@@ -216,12 +214,15 @@ pub(crate) fn plan_partitions(
             };
             if brokers.len() != added {
                 return refuse(format!(
-                    "{added} partition(s) are added, but {} are assigned to brokers",
+                    "the request adds {added} partition(s), but has {} replica assignment(s)",
                     brokers.len()
                 ));
             }
             if brokers.iter().any(|brokers| brokers.len() != factor) {
-                return refuse(format!("partitions of this topic have {factor} replicas"));
+                return refuse(format!(
+                    "each new partition must have {factor} replicas, the topic's replication \
+                     factor"
+                ));
             }
             placement::assign(image, brokers)?
         }
@@ -287,7 +288,8 @@ pub(crate) fn plan_move(image: &Image, moved: RequestedMove) -> Result<Placement
     if image.feature_level < ARRIVALS && replicas.iter().any(is_new) {
         return Err(Refusal::new(
             ResponseError::UnsupportedVersion,
-            "Replicas can be moved to other brokers once the upgrade is finished: see drave cluster upgrade.",
+            "Replicas can't be reassigned to other brokers until the upgrade is finalized: see \
+             `drave cluster upgrade`.",
         ));
     }
     Ok(PlacementChange {
@@ -296,7 +298,7 @@ pub(crate) fn plan_move(image: &Image, moved: RequestedMove) -> Result<Placement
     })
 }
 
-/// Checks `partitions_max`. Any client can create topics by just naming them, so this bounds their number.
+/// Enforces `partitions_max`. Any client can auto-create topics, so their number needs a limit.
 pub(crate) fn check_total(
     existing: usize,
     added: usize,
@@ -306,14 +308,16 @@ pub(crate) fn check_total(
         return Err(Refusal::new(
             ResponseError::PolicyViolation,
             format!(
-                "The cluster has {existing} partitions, and partitions_max is {partitions_max}."
+                "The request would exceed the partition limit: the cluster has {existing} \
+                 partitions, and partitions_max is {partitions_max}."
             ),
         ));
     }
     Ok(())
 }
 
-/// Refuses partitions of a topic beyond what its tenant may have. `planned` are others of the same request.
+/// Enforces the partition limit of a topic's tenant. `planned` are the other topics of the same
+/// request.
 pub(crate) fn check_tenant(
     image: &Image,
     topic: &str,
@@ -328,7 +332,10 @@ pub(crate) fn check_tenant(
         None => Ok(()),
         Some((tenant, existing, most)) => Err(Refusal::new(
             ResponseError::PolicyViolation,
-            format!("The tenant {tenant} has {existing} partitions, and may have {most}."),
+            format!(
+                "The request would exceed the partition limit: tenant {tenant} has {existing} \
+                 partitions, and its limit is {most}."
+            ),
         )),
     }
 }

@@ -253,11 +253,12 @@ pub(in crate::metadata) async fn move_replicas(
     let reply = |index, reply| Response::Reply { index, reply };
     let refuse = |error, why: String| reply(0, Reply::Refused(Refusal::new(error, why)));
     if image.feature_level < MOVES {
-        let why = "Moves of replicas need feature level 5: see drave cluster upgrade.";
+        let why = "Partition reassignment requires feature level 5: see `drave cluster upgrade`.";
         return refuse(ResponseError::UnsupportedVersion, why.to_owned());
     }
     if moves.len() > PARTITIONS_PER_COMMAND_MAX {
-        let why = format!("At most {PARTITIONS_PER_COMMAND_MAX} partitions can be moved at once.");
+        let why =
+            format!("At most {PARTITIONS_PER_COMMAND_MAX} partitions can be reassigned at once.");
         return refuse(ResponseError::PolicyViolation, why);
     }
     let mut accepted = Vec::new();

@@ -40,11 +40,14 @@ fn check(image: &Image, peers: &[PeerStatus], level: FeatureLevel) -> Result<(),
     };
     if level < image.feature_level {
         let FeatureLevel(now) = image.feature_level;
-        return invalid(format!("The cluster is on {now}, and can't go back."));
+        return invalid(format!(
+            "The cluster is at feature level {now} and can't be downgraded."
+        ));
     }
     match highest(image, peers) {
         Err(broker) => invalid(format!(
-            "Broker {broker} is not up, so that the levels it supports are unknown: start it, or remove it by `drave cluster forget-broker`."
+            "Broker {broker} is not up, so its supported feature levels are unknown: start it, or \
+             remove it with `drave cluster forget-broker`."
         )),
         Ok(FeatureLevel(highest)) if level.0 > highest => invalid(format!(
             "Only levels up to {highest} are supported by every broker."
@@ -69,7 +72,7 @@ pub(in crate::metadata) async fn raise(
         Ok(()) if !validate_only => {
             info!(
                 level = level.0,
-                "raising the cluster's feature level for an operator"
+                "raising the cluster's feature level at an operator's request"
             );
             let raise = Command::RaiseFeatureLevel(level);
             return propose_and_wait(metadata, group, raise, timeout).await;

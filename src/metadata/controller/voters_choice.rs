@@ -52,11 +52,14 @@ pub(in crate::metadata) async fn note_choice(
         changes: vec![(VOTERS_FOLLOW.to_owned(), value)],
         replace_all: false,
     };
-    info!(follows, "whether the voters follow the cluster");
+    info!(
+        follows,
+        "switching automatic selection of metadata voters on or off"
+    );
     if !matches!(
         propose(group, note, CHANGE_TIMEOUT).await,
         Response::Reply { .. }
     ) {
-        warn!("can't note that an operator has chosen the voters");
+        warn!("cannot record whether metadata voters are selected automatically");
     }
 }

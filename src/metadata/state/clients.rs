@@ -21,7 +21,7 @@ pub(crate) const ROLE: &str = "role";
 /// All of them.
 pub(crate) const TYPES: [&str; 4] = [USER, CLIENT_ID, IP, ROLE];
 
-/// Whom configs are for: names by entity type, `None` for all that have none of their own.
+/// A quota or credential entity: a name for each entity type. `None` is the default entity.
 pub(crate) type Entity = BTreeMap<String, Option<String>>;
 /// Quotas of an entity by name.
 pub(crate) type Quotas = BTreeMap<&'static str, f64>;
@@ -29,7 +29,7 @@ pub(crate) type Quotas = BTreeMap<&'static str, f64>;
 pub(crate) type Credentials = BTreeMap<String, String>;
 type Configs = BTreeMap<String, String>;
 
-/// What the cluster knows of its clients.
+/// The client quotas and SCRAM credentials of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Clients {
     pub(crate) quotas: OrdMap<Entity, Quotas>,
@@ -61,10 +61,10 @@ const QUOTAS: &[Quota] = &[
     quota("request_percentage", false, None),
 ];
 
-/// Says what is wrong with whom quotas are for.
+/// Validates a quota entity.
 pub(crate) fn check_entity(entity: &Entity) -> Result<(), String> {
     if let Some(other) = (entity.keys()).find(|kind| !TYPES.contains(&kind.as_str())) {
-        return Err(format!("There is no entity type {other}."));
+        return Err(format!("Unknown entity type {other}."));
     }
     let mut names = entity.values().flatten();
     if entity.is_empty() || names.any(String::is_empty) {
@@ -79,7 +79,7 @@ pub(crate) fn check_entity(entity: &Entity) -> Result<(), String> {
     }
 }
 
-/// An IP address as it is written here; `None` if it is none.
+/// Returns the canonical form of an IP address; `None` if `name` is not an address.
 pub(crate) fn address(name: &str) -> Option<String> {
     let address: IpAddr = name.parse().ok()?;
     Some(address.to_canonical().to_string())
@@ -91,11 +91,13 @@ pub(crate) fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(),
     if let Some(Some(name)) = entity.get(IP)
         && address(name).is_none()
     {
-        return Err(format!("{name} is no IP address."));
+        return Err(format!("{name} is not a valid IP address."));
     }
     let mut quotas = QUOTAS.iter();
     let Some(quota) = quotas.find(|quota| quota.name == name && quota.of_ip == of_ip) else {
-        return Err(format!("The entity has no quota {name}."));
+        return Err(format!(
+            "Quota {name} is not supported for this entity type."
+        ));
     };
     let is_valid = match quota.whole_max {
         Some(max) => value <= max && value.fract() == 0.0,
@@ -104,7 +106,7 @@ pub(crate) fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(),
     if is_valid && value > 0.0 {
         Ok(())
     } else {
-        Err(format!("{name} can't be {value}."))
+        Err(format!("Invalid value {value} for quota {name}."))
     }
 }
 
@@ -113,9 +115,9 @@ pub(crate) fn user(name: &str) -> Entity {
     [(USER.to_owned(), Some(name.to_owned()))].into()
 }
 
-/// The entity's name among the configs of brokers.
+/// The entity's key in the dynamic broker configs.
 pub(crate) fn key(entity: &Entity) -> String {
-    serde_json::to_string(entity).expect("text can be written as JSON")
+    serde_json::to_string(entity).expect("an entity serializes to JSON")
 }
 
 /// The entity of a name among the configs of brokers, unless it is a broker's.
@@ -130,7 +132,8 @@ fn user_of(entity: &Entity) -> Option<&String> {
 }
 
 impl Clients {
-    /// Whether an entity may have something: it has already, or few others do.
+    /// Whether configs can be stored for an entity: it already has some, or the limit on entities
+    /// is not reached.
     pub(crate) fn has_room_for(&self, entity: &Entity) -> bool {
         self.quotas.len() + self.users.len() < CLIENT_ENTITIES_MAX
             || !self.configs_of(entity).is_empty()

@@ -178,7 +178,7 @@ impl Refusal {
     pub fn unexpected(reply: &Reply) -> Self {
         Self::new(
             ResponseError::UnknownServerError,
-            format!("unexpected reply of the controller: {reply:?}"),
+            format!("unexpected response from the controller: {reply:?}"),
         )
     }
 }

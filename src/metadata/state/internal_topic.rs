@@ -75,7 +75,7 @@ impl Topic {
         self.id == OFFSETS_TOPIC_ID
     }
 
-    /// The group that stands for a partition.
+    /// The place of the group that backs a partition.
     pub(crate) fn place(&self, index: u32) -> Place {
         if self.is_internal() {
             Place::Coordinator(index)
@@ -87,8 +87,8 @@ impl Topic {
         }
     }
 
-    /// Owner of its configs in a command. Those of the internal topic are kept among the configs of brokers, under a name that
-    /// no broker has, so that every feature level has them.
+    /// The topic's config resource in a command. The internal topic's configs are stored as broker
+    /// configs under a name that no broker has, so they work at every feature level.
     pub(crate) fn config_resource(&self) -> ConfigResource {
         if self.is_internal() {
             ConfigResource::Broker(self.name.clone())
@@ -98,11 +98,14 @@ impl Topic {
     }
 }
 
-/// The refusal for whoever would write, delete or enlarge the topic, with Kafka's error code for it.
+/// The error, with Kafka's code, for a request that writes to the topic, deletes it or adds
+/// partitions to it.
 pub(crate) fn not_writable(what: &str) -> Refusal {
     Refusal::new(
         ResponseError::InvalidTopicException,
-        format!("{OFFSETS_TOPIC} stands for the coordinators of groups: {what}."),
+        format!(
+            "{OFFSETS_TOPIC} is an internal topic that represents the group coordinators: {what}."
+        ),
     )
 }
 

@@ -54,7 +54,7 @@ impl MetadataMachine {
         }
     }
 
-    /// Has its images say which brokers are at such addresses.
+    /// Sets the predicate on addresses by which published images mark brokers as left behind.
     pub(crate) fn leaving_behind(
         self,
         is_left_behind: impl Fn(&HostPort) -> bool + Send + Sync + 'static,
@@ -177,7 +177,7 @@ impl MetadataMachine {
         {
             return refuse(
                 ResponseError::StaleBrokerEpoch,
-                format!("a later process of broker {broker} has registered"),
+                format!("a newer process of broker {broker} has registered"),
             );
         }
         let before = self.image().brokers.insert(broker, Arc::new(registration));
@@ -229,7 +229,10 @@ impl MetadataMachine {
         if level < image.feature_level {
             return refuse(
                 ResponseError::InvalidUpdateVersion,
-                format!("the cluster is already on level {}", image.feature_level.0),
+                format!(
+                    "the cluster is already at feature level {}",
+                    image.feature_level.0
+                ),
             );
         }
         image.feature_level = level;
@@ -265,13 +268,16 @@ impl MetadataMachine {
             );
         }
         if topic.id.is_nil() || self.state.image.topic_names.contains_key(&topic.id) {
-            return refuse(ResponseError::InvalidRequest, "the topic id is taken");
+            return refuse(
+                ResponseError::InvalidRequest,
+                "the topic id is already in use",
+            );
         }
         check_placements(&topic.placements)?;
         if topic.placements.is_empty() {
             return refuse(
                 ResponseError::InvalidPartitions,
-                "a topic has at least one partition",
+                "a topic must have at least one partition",
             );
         }
         let partitions = self.place_partitions(topic.placements);
@@ -434,7 +440,7 @@ impl MetadataMachine {
         if !self.state.image.coordinators.is_empty() || replicas.is_empty() {
             return refuse(
                 ResponseError::InvalidRequest,
-                "coordinators are placed once",
+                "coordinator groups must be created exactly once, with at least one group",
             );
         }
         self.image().coordinators = Arc::new(self.placements(COORDINATOR_GROUP_MIN, replicas));
@@ -461,7 +467,7 @@ impl MetadataMachine {
         let before = self.published.send_replace(Arc::new(image));
         assert!(
             before.applied_index <= self.state.image.applied_index,
-            "the metadata image goes back"
+            "the index of the metadata image decreased"
         );
     }
 }
@@ -490,7 +496,8 @@ fn check_placements(placements: &[Vec<ReplicaId>]) -> Result<(), Refusal> {
         if replicas.is_empty() || brokers.len() != replicas.len() {
             return refuse(
                 ResponseError::InvalidReplicaAssignment,
-                "a partition needs replicas on different brokers",
+                "a partition needs at least one replica, and its replicas must be on different \
+                 brokers",
             );
         }
     }
@@ -511,7 +518,7 @@ impl StateMachine for MetadataMachine {
         let image = self.image();
         assert!(
             entry.index >= image.applied_index,
-            "the applied index of the metadata group goes back"
+            "the applied index of the metadata group decreased"
         );
         image.applied_index = entry.index;
     }

@@ -101,7 +101,7 @@ impl Placement {
             None => Ok(()), // A repeated request.
             Some(_) => Err(Refusal::new(
                 ResponseError::InvalidRequest,
-                "the replicas were moved again",
+                "the reassignment was superseded by a newer one",
             )),
         }
     }
@@ -154,7 +154,8 @@ impl Image {
                 if to.is_empty() || distinct.len() != to.len() {
                     return Err(Refusal::new(
                         ResponseError::InvalidReplicaAssignment,
-                        "a partition needs replicas on different brokers",
+                        "a partition needs at least one replica, and its replicas must be on \
+                         different brokers",
                     ));
                 }
                 // Every broker has to compute the same, also one with the program of an earlier level.

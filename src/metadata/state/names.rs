@@ -28,7 +28,8 @@ pub(crate) fn topic_name_fault(name: &str) -> Option<String> {
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
         return Some(format!(
-            "a topic name can't be longer than {TOPIC_NAME_BYTES_MAX} characters, this one has {}",
+            "a topic name can't be longer than {TOPIC_NAME_BYTES_MAX} characters, but this one \
+             has {}",
             name.len()
         ));
     }
@@ -37,7 +38,8 @@ pub(crate) fn topic_name_fault(name: &str) -> Option<String> {
         None
     } else {
         Some(format!(
-            "topic name {:?} has other characters than ASCII letters, digits, '.', '_' and '-'",
+            "topic name {:?} contains characters other than ASCII letters, digits, '.', '_' and \
+             '-'",
             name
         ))
     }
@@ -73,7 +75,7 @@ pub(crate) fn kafka_uuid(id: Uuid) -> String {
         .collect()
 }
 
-/// Reads what [`kafka_uuid`] has written.
+/// Parses the format of [`kafka_uuid`].
 pub(crate) fn uuid_of(text: &str) -> Option<Uuid> {
     let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
     Some(Uuid::from_bytes(bytes.try_into().ok()?))

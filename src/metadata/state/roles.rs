@@ -25,12 +25,12 @@ pub(crate) fn principal(role: &str) -> String {
     format!("{ROLE}{role}")
 }
 
-/// The role of a principal, if it is one's.
+/// Returns the role name of a `Role:` principal.
 pub(crate) fn name(principal: &str) -> Option<&str> {
     principal.strip_prefix(ROLE)
 }
 
-/// Says what is wrong with a config of a role.
+/// Validates a role config.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), String> {
     let is_valid = match name {
         PREFIX => !value.is_empty(),
@@ -39,14 +39,14 @@ pub(crate) fn check(name: &str, value: &str) -> Result<(), String> {
             let member = name.strip_prefix(MEMBER);
             let member = member.and_then(|it| it.strip_prefix("User:"));
             if member.is_none_or(str::is_empty) {
-                return Err(format!("Roles have no config {name}."));
+                return Err(format!("Unknown role config {name}."));
             }
             value.is_empty()
         }
     };
     is_valid
         .then_some(())
-        .ok_or_else(|| format!("{name} of a role can't be `{value}`."))
+        .ok_or_else(|| format!("Invalid value `{value}` for role config {name}."))
 }
 
 /// All roles of the cluster.
@@ -63,7 +63,7 @@ impl Roles {
         &self.configs
     }
 
-    /// Principals of the roles that somebody has.
+    /// Returns the principals of the roles that `principal` is a member of.
     pub(crate) fn of(&self, principal: &str) -> &[String] {
         if self.of_members.is_empty() {
             return &[];
@@ -71,7 +71,7 @@ impl Roles {
         self.of_members.get(principal).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether there was no change since then.
+    /// Whether the roles are unchanged since `earlier`.
     pub(crate) fn are_as(&self, earlier: &Roles) -> bool {
         self.configs.ptr_eq(&earlier.configs)
     }
@@ -100,8 +100,8 @@ impl Roles {
         }
     }
 
-    /// The first tenant that could not have so many more partitions of a topic, with how many it has and may have. `existing` says
-    /// how many topics have whose names begin so.
+    /// Returns the first tenant whose limit the added partitions would exceed, with its partition
+    /// count and its limit. `existing` counts the partitions of the topics with a given prefix.
     pub(crate) fn full_tenant(
         &self,
         topic: &str,

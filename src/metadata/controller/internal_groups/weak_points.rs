@@ -11,7 +11,7 @@ use crate::metadata::state::image::{Image, Placement};
 use crate::metadata::{Metadata, name_brokers};
 
 impl Metadata {
-    /// The coordinator groups as this broker sees them, and what is weak about them and the voters.
+    /// Returns this broker's view of the coordinator groups, and the single points of failure.
     pub(crate) fn internal_groups(&self) -> InternalGroups {
         let view = self.view();
         let image = &view.image;
@@ -34,8 +34,8 @@ impl Metadata {
         }
     }
 
-    /// One sentence for each thing that the loss of a single broker would stop, with what mends it. Of a cluster that has
-    /// only one broker there is nothing to say.
+    /// Describes each single point of failure and its remedy in one sentence. Returns nothing for a
+    /// single-broker cluster.
     pub(crate) fn weak_points(&self) -> Vec<String> {
         let image = self.image();
         if image.brokers.len() < 2 {
@@ -55,16 +55,20 @@ fn open_brokers(image: &Image) -> usize {
 
 fn weak_voters(image: &Image, voters: &[u32]) -> Option<String> {
     let lost = match voters {
-        [voter] => format!("only broker {voter} votes: without it there is no controller"),
+        [voter] => {
+            format!("broker {voter} is the only voter: if it fails, the cluster has no controller")
+        }
         [_, _] => format!(
-            "only {} vote: without either there is no controller",
+            "{} are the only voters: if either fails, the cluster has no controller",
             name_brokers(voters)
         ),
         _ => return None,
     };
     let mended = match voters_wanted(open_brokers(image)) {
         1 => "start a third broker",
-        _ if image.voters_follow() => "others vote too once every broker has been up for a while",
+        _ if image.voters_follow() => {
+            "voters are added automatically once every broker has been up for a while"
+        }
         _ => "see `drave cluster add-voter`",
     };
     Some(format!("{lost} ({mended})"))
@@ -88,10 +92,11 @@ fn weak_coordinators(image: &Image) -> Option<String> {
     let mended = match open_brokers(image) {
         0..=2 => "start a third broker",
         _ if image.feature_level < ARRIVALS => "see `drave cluster upgrade`",
-        _ => "they get more replicas once every broker has been up for a while",
+        _ => "replicas are added automatically once every broker has been up for a while",
     };
     Some(format!(
-        "{} of {} coordinator groups have too few replicas: without {without}, consumer groups and transactions stand still ({mended})",
+        "{} of {} coordinator groups have too few replicas: without {without}, consumer groups \
+         and transactions are unavailable ({mended})",
         weak.len(),
         image.coordinators.len(),
     ))
@@ -135,13 +140,13 @@ mod tests {
     fn too_few_voters_are_told_with_what_mends_them() {
         let mut three = image(3, &[]);
         assert_eq!(weak_voters(&three, &[1, 2, 3]), None);
-        let follows = "only broker 1 votes: without it there is no controller \
-            (others vote too once every broker has been up for a while)";
+        let follows = "broker 1 is the only voter: if it fails, the cluster has no controller \
+            (voters are added automatically once every broker has been up for a while)";
         assert_eq!(weak_voters(&three, &[1]).as_deref(), Some(follows));
         let chosen = BTreeMap::from([(VOTERS_FOLLOW.to_owned(), "false".to_owned())]);
         three.broker_configs.insert(String::new(), chosen);
-        let chosen = "only brokers 1, 2 vote: without either there is no controller \
-            (see `drave cluster add-voter`)";
+        let chosen = "brokers 1, 2 are the only voters: if either fails, the cluster has no \
+            controller (see `drave cluster add-voter`)";
         assert_eq!(weak_voters(&three, &[1, 2]).as_deref(), Some(chosen));
         let pair = weak_voters(&image(2, &[]), &[1, 2]);
         assert!(pair.is_some_and(|told| told.ends_with("(start a third broker)")));
