@@ -198,7 +198,7 @@ impl State {
     fn resize(&mut self, added: usize, removed: usize) {
         assert!(
             self.bytes + added >= removed,
-            "a coordinator's bytes are negative"
+            "a coordinator's byte count underflowed"
         );
         self.bytes = self.bytes + added - removed;
     }

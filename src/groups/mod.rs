@@ -1,11 +1,12 @@
-//! Consumer groups, transactional ids, and the coordinators of both that this broker has replicas of.
+//! Consumer groups, transactional ids, and this broker's replicas of their coordinators.
 //!
 //! A group or transactional id belongs to the coordinator at position `crc32c(id) mod count` of
-//! `Image::coordinators`, whose Raft group is `COORDINATOR_GROUP_MIN + position`. The coordinators' data depends on
-//! it: neither the hash nor a cluster's count may change.
+//! `Image::coordinators`, whose Raft group is `COORDINATOR_GROUP_MIN + position`. Persisted data
+//! depends on this mapping, so neither the hash nor a cluster's coordinator count may change.
 //!
-//! [`Groups`] is owned by the broker. Each [`coordinator`] runs [`classic`] groups and those whose partitions the broker [assigns](assigned), and stores committed [`offsets`],
-//! those of transactions that have not ended ([`pending_offsets`]), and the records of [`transactions`].
+//! The broker owns [`Groups`]. Each [`coordinator`] runs [`classic`] groups and groups with
+//! [broker-side assignment](assigned). It stores committed [`offsets`], the offsets of open
+//! transactions ([`pending_offsets`]), and the records of [`transactions`].
 
 pub(crate) mod assigned;
 mod checkpoint;
@@ -61,7 +62,7 @@ use crate::security::protocol::ClientListener;
 /// A request waits this long for metadata that this broker has not applied yet.
 const IMAGE_WAIT: Duration = Duration::from_secs(5);
 
-/// Settings of all groups, besides what [`Bounds`] has: those that a group can have of its own.
+/// Settings common to all groups. [`Bounds`] has those that a group can override.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GroupsConfig {
     /// `group.initial.rebalance.delay.ms`
@@ -147,8 +148,8 @@ struct Opened {
 }
 
 impl Groups {
-    /// Spawns a task that opens the coordinators placed on this broker. It ends when the image's sender is
-    /// dropped.
+    /// Spawns a task that opens the coordinators placed on this broker. The task exits when the
+    /// image's sender is dropped.
     pub(crate) fn start(
         raft: Arc<RaftNode>,
         image: watch::Receiver<Arc<Image>>,
@@ -174,8 +175,8 @@ impl Groups {
         self.image.borrow().clone()
     }
 
-    /// Whether the cluster has transactions; `None` if that is not known before this broker has caught up with the
-    /// metadata.
+    /// Whether the cluster supports transactions; `None` if that is unknown until this broker has
+    /// caught up with the metadata.
     pub(crate) fn has_transactions(&self) -> Option<bool> {
         let image = self.image();
         if image.feature_level >= TRANSACTIONS {
@@ -185,8 +186,9 @@ impl Groups {
         }
     }
 
-    /// Whether the cluster has groups of this type; `None` if that is not known before this broker has caught up with the
-    /// metadata. A member that joins has to wait for that in any case: topics may be missing.
+    /// Whether the cluster supports groups of this type; `None` if that is unknown until this
+    /// broker has caught up with the metadata. A joining member must wait for the catch-up in any
+    /// case, because topics may be missing.
     pub(crate) fn has(&self, group_type: GroupType, joins: bool) -> Option<bool> {
         let image = self.image();
         let has_it = image.feature_level >= group_type.feature_level();
@@ -204,7 +206,7 @@ impl Groups {
         self.interval_ms(group, name)
     }
 
-    /// How often the members of a streams group say how far they have the state of tasks.
+    /// The interval at which the members of a streams group report their task offsets.
     pub(crate) fn task_offset_interval_ms(&self, group: &str) -> i32 {
         self.interval_ms(group, STREAMS_OFFSET_INTERVAL_MS)
     }
@@ -272,8 +274,8 @@ impl Groups {
         self.address_of(self.leader(id)?, listener)
     }
 
-    /// Address of the broker that knows how far a share group has come in a partition: the partition's leader. `key` is
-    /// group, topic id and partition, separated by colons.
+    /// Address of the share coordinator for a partition, which is the partition's leader. `key` is
+    /// the group, topic id and partition, separated by colons.
     pub(crate) fn find_share(
         &self,
         key: &str,

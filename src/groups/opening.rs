@@ -59,7 +59,7 @@ impl Groups {
             let group = match self.raft.open_group(spec, machine).await {
                 Ok(group) => group,
                 Err(reason) => {
-                    error!(position, %reason, "can't open a coordinator, trying again");
+                    error!(position, %reason, "cannot open a coordinator; retrying");
                     all_open = false;
                     continue;
                 }
@@ -128,7 +128,7 @@ impl Groups {
             self.raft
                 .close_group(raft_group(position), DataAfterClose::Kept)
                 .await;
-            info!(position, "closed a coordinator that has been moved");
+            info!(position, "closed a coordinator replica that was reassigned");
         }
     }
 }

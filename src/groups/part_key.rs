@@ -14,8 +14,13 @@ pub(super) fn decode(tag: u8, key: &[u8]) -> Result<String, FormatError> {
     let id = match key.split_first() {
         Some((found, id)) if *found == tag => id.to_vec(),
         Some((found, _)) => return Err(FormatError::Tag(*found)),
-        None => return Err(FormatError::Malformed("a part without a key".to_owned())),
+        None => {
+            return Err(FormatError::Malformed(
+                "a checkpoint part has an empty key".to_owned(),
+            ));
+        }
     };
-    let malformed = |_| FormatError::Malformed("the id of a part is not UTF-8".to_owned());
+    let malformed =
+        |_| FormatError::Malformed("the id of a checkpoint part is not valid UTF-8".to_owned());
     String::from_utf8(id).map_err(malformed)
 }

@@ -58,7 +58,7 @@ impl Drop for IdLock {
         self.guard = None;
         let mut entries = self.locks.0.lock().unpoisoned();
         let Some(entry) = entries.get_mut(&self.id) else {
-            unreachable!("a lock in use is among all locks");
+            unreachable!("a lock in use is in the map");
         };
         entry.users -= 1;
         if entry.users == 0 {

@@ -64,7 +64,8 @@ pub(super) async fn write(
                     transactional_id = id,
                     missing,
                     withheld,
-                    "a transaction can't end yet: topics or groups have no leader that takes its marker"
+                    "cannot complete a transaction yet: some partitions or groups have no leader \
+                     that accepts its marker"
                 );
             }
             return false;
@@ -150,7 +151,13 @@ impl Transactions {
             Ok(()) => true,
             // The partition knows a later marker: of this transaction, or of a later epoch.
             Err(AppendError::Refused(refusal)) => {
-                debug!(topic, partition, ?marker, ?refusal, "a marker is outdated");
+                debug!(
+                    topic,
+                    partition,
+                    ?marker,
+                    ?refusal,
+                    "a partition rejected an outdated transaction marker"
+                );
                 true
             }
             Err(_) => false,
@@ -169,7 +176,7 @@ impl Transactions {
                 | ResponseError::CoordinatorLoadInProgress,
             ) => false,
             Err(error) => {
-                debug!(group, ?marker, %error, "a group refuses the end of a transaction");
+                debug!(group, ?marker, %error, "a group rejected a transaction marker");
                 true
             }
         }

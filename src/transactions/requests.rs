@@ -23,7 +23,7 @@ const TURN_WAIT: Duration = Duration::from_secs(2);
 /// The end of a transaction is answered after this time, even if markers are missing: its outcome is certain.
 const MARKERS_WAIT: Duration = Duration::from_millis(50);
 
-/// The right to change a transactional id, until it is dropped.
+/// Exclusive access to a transactional id, until it is dropped.
 pub(super) struct Turn {
     transactions: Arc<Transactions>,
     coordinator: Arc<Coordinator>,
@@ -174,8 +174,9 @@ impl Turn {
         }
     }
 
-    /// Ends a prepared transaction, in a task of its own: it goes on when the client has disconnected. The receiver
-    /// gets a message when all markers are written, and is closed if they could not be.
+    /// Completes a prepared transaction in a separate task, which continues if the client
+    /// disconnects. The receiver gets a message when all markers are written, and is closed on
+    /// failure.
     pub(super) fn finish(self, prepared: TransactionRecord) -> oneshot::Receiver<()> {
         let (written, all_written) = oneshot::channel();
         tokio::spawn(async move {
@@ -188,7 +189,11 @@ impl Turn {
             let now = self.transactions.clock.now_ms();
             let completed = transactions::complete(&prepared, now);
             if let Err(error) = self.store(&completed).await {
-                debug!(transactional_id = id, %error, "the end of a transaction is not stored yet");
+                debug!(
+                    transactional_id = id,
+                    %error,
+                    "cannot store the completion of a transaction yet"
+                );
             }
         });
         all_written
@@ -199,7 +204,7 @@ impl Transactions {
     async fn new_producer_id(&self) -> Result<i64, ResponseError> {
         let id = self.metadata.next_producer_id().await;
         id.map_err(|refusal| {
-            debug!(%refusal, "no producer id from the controller");
+            debug!(%refusal, "cannot get a producer id from the controller");
             ResponseError::CoordinatorLoadInProgress
         })
     }

@@ -79,14 +79,18 @@ impl Transactions {
         let now = self.clock.now_ms();
         if let Some(expired) = transactions::expire(&record, self.expiration_ms, now) {
             if let Err(error) = turn.store(&expired).await {
-                debug!(transactional_id = id, %error, "can't abort or delete an expired transaction");
+                debug!(
+                    transactional_id = id,
+                    %error,
+                    "cannot abort or delete an expired transaction"
+                );
                 return;
             }
             if let Some(withheld) = log_message_rate::pass("transaction expired") {
                 let state = expired.state.name();
                 info!(
                     transactional_id = id,
-                    state, withheld, "a transaction or its id has expired"
+                    state, withheld, "a transaction timed out or a transactional id expired"
                 );
             }
             record = expired;

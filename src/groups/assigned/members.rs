@@ -103,7 +103,9 @@ impl AssignedGroup {
         // Classic members don't say that they go.
         let may_replace = member.classic.is_some() || heartbeat.classic.is_some();
         if member.epoch != AWAY && !may_replace {
-            let message = format!("Member {holder} has this instance id and has not left.");
+            let message = format!(
+                "The instance id is still in use by member {holder}, which has not left the group."
+            );
             return Err(Refused::new(ResponseError::UnreleasedInstanceId, message));
         }
         Ok((Some(holder.clone()), Some(member)))
@@ -122,7 +124,8 @@ impl AssignedGroup {
         }
         let (epoch, known) = (heartbeat.epoch, member.epoch);
         let message = format!(
-            "The member is in epoch {known}, not {epoch}: it has to give up its partitions and join again."
+            "The member's epoch is {known}, not {epoch}. The member must abandon all its \
+             partitions and rejoin."
         );
         Err(Refused::new(ResponseError::FencedMemberEpoch, message))
     }
@@ -138,7 +141,7 @@ impl AssignedGroup {
                     )));
                 }
                 Some(holder) if holder != id => {
-                    let message = format!("Member {holder} has taken the instance id {instance}.");
+                    let message = format!("Instance id {instance} now belongs to member {holder}.");
                     return Err(Refused::new(ResponseError::FencedInstanceId, message));
                 }
                 Some(_) => {}
@@ -193,7 +196,8 @@ impl AssignedGroup {
             return Ok(());
         }
         if Pattern::parse(pattern).is_err() {
-            let message = format!("`{pattern}` is no regular expression, or is too large.");
+            let message =
+                format!("`{pattern}` is not a valid regular expression, or is too large.");
             return Err(Refused::new(
                 ResponseError::InvalidRegularExpression,
                 message,
@@ -255,7 +259,7 @@ impl AssignedGroup {
         self.sessions.insert(id.to_owned(), session);
     }
 
-    /// Sets the deadline by which the member has to have given up partitions.
+    /// Sets the deadline by which the member must revoke its partitions.
     pub(super) fn watch_revocation(&mut self, id: &str, now: Millis) {
         let (Some(member), Some(session)) = (self.state.members.get(id), self.sessions.get_mut(id))
         else {

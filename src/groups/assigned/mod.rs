@@ -126,7 +126,7 @@ pub(crate) struct AssignedGroup {
 }
 
 impl AssignedGroup {
-    /// Restores a group from its stored state, or creates one. The sessions of its members start anew.
+    /// Restores a group from its stored state, or creates one. The members' session timers restart.
     pub(crate) fn restore(
         id: &str,
         settings: Settings,
@@ -170,7 +170,7 @@ impl AssignedGroup {
         group
     }
 
-    /// Creates a group from one that has used the classic protocol until now, which is replaced once this one is stored.
+    /// Converts a classic group. The classic group is replaced once the new group is stored.
     pub(crate) fn replacing(
         id: &str,
         settings: Settings,
@@ -196,7 +196,7 @@ impl AssignedGroup {
                 assert_eq!(
                     owner.as_deref(),
                     Some(id),
-                    "the owner of a partition has not owned it"
+                    "a member released a partition that it did not own"
                 );
             }
             if let Some(instance) = &before.instance_id {
@@ -243,7 +243,7 @@ impl AssignedGroup {
             })
     }
 
-    /// Takes note of newer metadata. Topics of the group may have changed, or who may see them.
+    /// Applies a newer metadata image, in which the group's topics or their ACLs may have changed.
     pub(crate) fn observe(&mut self, image: &Arc<Image>) {
         if image.applied_index <= self.image.applied_index {
             return;
@@ -329,8 +329,8 @@ impl AssignedGroup {
         }
     }
 
-    /// Checks that a member, or a consumer that is no member, may commit offsets. `knows_epochs` is false for a request
-    /// from before there were member epochs, which no member may send.
+    /// Checks that a member or a standalone consumer may commit offsets. `knows_epochs` is false
+    /// for request versions that predate member epochs, which members must not use.
     pub(crate) fn check_commit(
         &self,
         identity: &Identity,
@@ -356,7 +356,7 @@ impl AssignedGroup {
         }
     }
 
-    /// Checks that a member, or a tool that names none, may read committed offsets.
+    /// Checks that a member, or a client without a member id, may fetch committed offsets.
     pub(crate) fn check_fetch(&self, id: Option<&str>, epoch: i32) -> Result<(), ResponseError> {
         if id.is_none() && epoch < 0 {
             return Ok(());

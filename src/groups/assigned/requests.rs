@@ -9,7 +9,7 @@ use crate::groups::group_type::GroupType;
 use crate::groups::streams::requests::{StreamsAnswer, StreamsHeartbeat};
 use crate::security::authorizer::Rights;
 
-/// ConsumerGroupHeartbeat request of a member. What is `None` has not changed since its last one.
+/// A member's ConsumerGroupHeartbeat request. A `None` field is unchanged since its last request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Heartbeat {
     pub member_id: String,
@@ -35,7 +35,7 @@ pub(crate) struct Heartbeat {
     pub kind: MemberKind,
 }
 
-/// The kind of group that a member wants to be in, with what only such members tell.
+/// The type of group that a member joins, with the request fields specific to that type.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum MemberKind {
     #[default]
@@ -65,7 +65,7 @@ impl Heartbeat {
         }
     }
 
-    /// What a member of a streams group tells.
+    /// The request fields specific to streams groups.
     pub(crate) fn streams(&self) -> Option<&StreamsHeartbeat> {
         match &self.kind {
             MemberKind::Streams(told) => Some(told),
@@ -73,14 +73,15 @@ impl Heartbeat {
         }
     }
 
-    /// Whether the member tells everything, as it does after a failed request. It may not know its assignment then.
+    /// Whether this is a full heartbeat, which a member sends after a failed request. The member
+    /// may not know its assignment then.
     pub(super) fn is_full(&self) -> bool {
         self.rebalance_timeout_ms.is_some()
             && (self.topics.is_some() || self.pattern.is_some() || self.streams().is_some())
             && self.owned.is_some()
     }
 
-    /// Whether the member only says that it is alive.
+    /// Whether the heartbeat reports no changes.
     pub(super) fn is_plain(&self) -> bool {
         self.epoch > 0
             && self.rack.is_none()
@@ -133,7 +134,7 @@ impl Refused {
     }
 
     pub(super) fn full(of: &str) -> Refused {
-        let message = format!("The group has no room for more {of}.");
+        let message = format!("The group has reached its limit on {of}.");
         Refused::new(ResponseError::GroupMaxSizeReached, message)
     }
 }

@@ -21,7 +21,7 @@ use crate::metadata::state::group_configs::{
 };
 use crate::metadata::state::image::Image;
 
-/// What the leader of a streams group knows besides its stored state.
+/// The leader's in-memory state of a streams group, in addition to the stored state.
 #[derive(Default)]
 pub(super) struct StreamsState {
     /// What the topology needs, by the newest metadata.
@@ -50,7 +50,7 @@ fn configs<'a>(group: &AssignedGroup, image: &'a Image) -> (usize, Vec<&'a str>)
 }
 
 impl AssignedGroup {
-    /// Plans the topology anew for other metadata.
+    /// Recomputes the topology's plan for a new metadata image.
     pub(super) fn follow_image(&mut self, before: &Image) {
         if let Some(topology) = self.state.kind.topology() {
             self.streams.plan = plan(topology, &self.image);
@@ -63,7 +63,7 @@ impl AssignedGroup {
         self.state.kind.topology().is_some() && self.streams.plan.tasks.is_none()
     }
 
-    /// Translates the tasks that a member has not given up.
+    /// Converts the tasks that a member still owns.
     pub(crate) fn read_tasks(&self, heartbeat: &mut Heartbeat) -> Result<(), Refused> {
         let told = heartbeat.streams();
         let owned = told.and_then(|told| told.owned.as_ref());
@@ -71,14 +71,15 @@ impl AssignedGroup {
             return Ok(());
         };
         let unknown = |id| {
-            let message = format!("There is no subtopology {id}.");
+            let message = format!("Subtopology {id} does not exist.");
             Refused::new(ResponseError::InvalidRequest, message)
         };
         heartbeat.owned = Some(tasks::read(topology, owned).map_err(unknown)?);
         Ok(())
     }
 
-    /// Checks what a member of a streams group says, and notes what is not stored.
+    /// Validates the heartbeat of a streams group member, and records the fields that are not
+    /// persisted.
     pub(super) fn hear(
         &mut self,
         id: &str,
@@ -92,7 +93,8 @@ impl AssignedGroup {
             }
             check(topology).map_err(invalid)?;
             if topology.epoch >= known.epoch && topology != known {
-                let message = "The group has another topology. It can't be changed: delete the group, or use another application id.";
+                let message = "The group has a different topology, and topology updates are not \
+                    supported. Delete the group, or use a different application id.";
                 return Err(Refused::new(ResponseError::InvalidRequest, message));
             }
         }
@@ -116,7 +118,7 @@ impl AssignedGroup {
         Ok(())
     }
 
-    /// Notes that a member wants the application to end. It may leave with that.
+    /// Records a member's request to shut down the application. A leaving member may send it too.
     pub(super) fn note_end(&mut self, id: &str, told: &StreamsHeartbeat) {
         if told.ends_application {
             self.streams.ended_by = Some(id.to_owned());
@@ -162,8 +164,9 @@ impl AssignedGroup {
         ids.zip(assign(&work)).collect()
     }
 
-    /// Whether a member may commit offsets with the epoch before its present one: it has kept these partitions, or the tasks
-    /// that read them. The response with the present epoch may have crossed the commit.
+    /// Whether a member may commit offsets with its previous epoch, because it has kept these
+    /// partitions or the tasks that read them. The commit may have been sent before the response
+    /// with the current epoch arrived.
     pub(crate) fn has_kept(&self, id: &str, epoch: i32, topics: &[TopicCommit]) -> bool {
         let member = self.state.members.get(id);
         let Some(member) = member.filter(|it| epoch > 0 && epoch == it.previous_epoch) else {
@@ -186,7 +189,7 @@ impl AssignedGroup {
         })
     }
 
-    /// What a member of a streams group is told besides its tasks.
+    /// The streams-specific response fields other than the member's tasks.
     pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsAnswer> {
         let told = heartbeat.streams()?;
         let topology = self.state.kind.topology()?;
@@ -225,11 +228,13 @@ impl AssignedGroup {
         let mut add = |code, detail: String| statuses.push(Status::new(code, detail));
         if client.topology_epoch < topology.epoch {
             let (old, new) = (client.topology_epoch, topology.epoch);
-            let detail = format!("The member has epoch {old} of the topology, the group {new}.");
+            let detail = format!(
+                "The member's topology epoch {old} is behind the group's topology epoch {new}."
+            );
             add(StatusCode::StaleTopology, detail);
         }
         if self.needs_target {
-            let detail = "The group waits for more members before it assigns tasks.";
+            let detail = "The group is waiting for more members before it assigns tasks.";
             add(StatusCode::AssignmentDelayed, detail.to_owned());
         }
         let fault = self.streams.plan.fault.as_ref();
@@ -237,7 +242,7 @@ impl AssignedGroup {
             add(fault.code, fault.detail.clone());
         }
         if let Some(member) = &self.streams.ended_by {
-            let detail = format!("Member {member} has asked all others to shut down.");
+            let detail = format!("Member {member} has requested a shutdown of the application.");
             add(StatusCode::ShutdownApplication, detail);
         }
         let (_, tags) = configs(self, &self.image);
@@ -247,7 +252,8 @@ impl AssignedGroup {
         let missing: Vec<&str> = missing.collect();
         if told.knows_all_codes && !missing.is_empty() {
             let detail = format!(
-                "The member has no client.tag.* of these names, by which standby tasks are placed: {}.",
+                "The member lacks client tags (client.tag.*) that are required for rack-aware \
+                 standby assignment: {}.",
                 missing.join(", ")
             );
             add(StatusCode::MissingClientTags, detail);
@@ -256,7 +262,7 @@ impl AssignedGroup {
     }
 }
 
-/// Whether one of the members has the task, whatever it does with it.
+/// Whether any of the members has the task, in any role.
 pub(super) fn has_any(members: &[&Member], topic: Uuid, partition: i32) -> bool {
     let task = (tasks::subtopology(topic), partition);
     let mut members = members.iter();

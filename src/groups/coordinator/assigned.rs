@@ -17,7 +17,8 @@ use crate::groups::group_type::GroupType;
 use crate::groups::live_group::LiveGroup;
 use crate::groups::machine::Outcome;
 
-const DISABLED: &str = "The group has members with the classic protocol, and group.consumer.migration.policy is disabled.";
+const DISABLED: &str = "The group has members that use the classic protocol, and \
+    group.consumer.migration.policy is disabled.";
 
 /// A group in ConsumerGroupDescribe.
 #[derive(Clone, Debug)]
@@ -91,7 +92,7 @@ impl Coordinator {
         if new.kind.is_share() {
             // A classic group is not taken over, even without members.
             if self.is_used(term, group) {
-                return Err(not_found("The group is no share group."));
+                return Err(not_found("The group is not a share group."));
             }
             let settings = self.consumer_settings;
             return Ok(AssignedGroup::restore(group, settings, &new, image, now));
@@ -101,14 +102,15 @@ impl Coordinator {
             if classic.members().next().is_some() {
                 if heartbeat.streams().is_some() {
                     return Err(not_found(
-                        "The group has members with the classic protocol.",
+                        "The group has members that use the classic protocol.",
                     ));
                 }
                 if !self.consumer_settings.converts {
                     return Err(not_found(DISABLED));
                 }
                 let members = convert(classic, &image);
-                let why = "The group's members are no consumers, or have an assignor of their own.";
+                let why = "The classic group can't be upgraded: its members are not consumers, or \
+                    use a custom assignor.";
                 converted = Some(members.ok_or_else(|| not_found(why))?);
             } else if !classic.is_idle() {
                 // Its last member has left, and that is not stored yet.
@@ -232,7 +234,7 @@ impl Coordinator {
         Ok(consumer.is_some_and(|consumer| consumer.is_subscribed(&[topic])))
     }
 
-    /// Checks that a member, or a tool that names none, may read a group's offsets.
+    /// Checks that a member, or a client without a member id, may fetch a group's offsets.
     pub(crate) fn check_fetch(
         &self,
         group: &str,

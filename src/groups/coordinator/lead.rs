@@ -99,7 +99,7 @@ impl Coordinator {
     {
         let now = self.now();
         while let Some(id) = AsMut::<LiveGroups<K>>::as_mut(term).take_due(now) {
-            debug!(coordinator = %self.group.id(), group = id, "a deadline of a group has passed");
+            debug!(coordinator = %self.group.id(), group = id, "a group deadline expired");
             self.with(term, &id, |group: &mut K, now| group.tick(now));
         }
     }

@@ -169,7 +169,12 @@ impl Coordinator {
                 Err(error) => Err(error),
             };
             if let Err(error) = stored {
-                warn!(coordinator = %coordinator.group.id(), group = id, %error, "can't store a consumer group");
+                warn!(
+                    coordinator = %coordinator.group.id(),
+                    group = id,
+                    %error,
+                    "cannot store a consumer group"
+                );
             }
             if let Ok(mut term) = coordinator.serving()
                 && term.number == number
@@ -181,7 +186,8 @@ impl Coordinator {
         });
     }
 
-    /// Waits until a quorum has confirmed that this replica leads. What it has stored is the newest state then.
+    /// Waits until a quorum has confirmed this replica's leadership. Its stored state is then
+    /// current.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), ResponseError> {
         drop(self.serving()?);
         let confirmed = self.group.read_barrier(STORE_TIMEOUT).await;
@@ -212,7 +218,13 @@ impl Coordinator {
     fn refuse_full(&self, id: &str, error: ResponseError) -> ResponseError {
         if let Some(withheld) = log_message_rate::pass("coordinator full") {
             let coordinator = self.group.id();
-            warn!(%coordinator, id, withheld, "refusing a request of a group or transactional id: its coordinator is full");
+            warn!(
+                %coordinator,
+                id,
+                withheld,
+                "rejecting a request for a group or transactional id: its coordinator has reached \
+                 its memory limit"
+            );
         }
         error
     }

@@ -75,7 +75,7 @@ impl Coordinator {
                 .given([Premise::leader(&self.group), Premise::Time(now)]);
             match metadata.confirm(decision).await {
                 Ok(expiry) => self.expire(expiry).await,
-                Err(error) => debug!(%coordinator, %error, "the expiry of offsets is postponed"),
+                Err(error) => debug!(%coordinator, %error, "postponed offset expiration"),
             }
         }
     }
@@ -92,7 +92,7 @@ impl Coordinator {
         let coordinator = self.group.id();
         match self.propose(command).await {
             Ok(_) => info!(%coordinator, count, kind, "deleted expired offsets"),
-            Err(error) => warn!(%coordinator, count, kind, %error, "can't delete expired offsets"),
+            Err(error) => warn!(%coordinator, count, kind, %error, "cannot delete expired offsets"),
         }
     }
 
@@ -157,7 +157,7 @@ impl Coordinator {
             match self.propose(drop).await {
                 Ok(_) => info!(%coordinator, count, "deleted offsets of deleted topics"),
                 Err(error) => {
-                    warn!(%coordinator, count, %error, "can't delete offsets of deleted topics");
+                    warn!(%coordinator, count, %error, "cannot delete offsets of deleted topics");
                 }
             }
         }

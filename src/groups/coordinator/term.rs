@@ -31,7 +31,7 @@ impl AsMut<LiveGroups<AssignedGroup>> for Term {
 }
 
 impl Term {
-    /// The first deadline of all groups.
+    /// The earliest deadline of all groups.
     pub(super) fn next_deadline(&self) -> Option<Millis> {
         let deadlines = [self.classic.next_deadline(), self.consumer.next_deadline()];
         deadlines.into_iter().flatten().min()
@@ -88,14 +88,14 @@ impl<K: LiveGroup> LiveGroups<K> {
         self.bytes
     }
 
-    /// Adds a group; true if it has the first deadline of all.
+    /// Adds a group. Returns whether its deadline is the earliest.
     pub(super) fn insert(&mut self, id: &str, group: K) -> bool {
         self.groups.insert(id.to_owned(), group);
         self.reschedule(id)
     }
 
-    /// Drops the group if it is idle, else updates its memory and its deadline; true if that is the first of
-    /// all.
+    /// Drops the group if it is idle, and otherwise updates its memory usage and its deadline.
+    /// Returns whether that deadline is the earliest.
     pub(super) fn settle(&mut self, id: &str) -> bool {
         if self.groups.get(id).is_some_and(LiveGroup::is_idle) {
             self.groups.remove(id);
@@ -151,7 +151,7 @@ impl<K: LiveGroup> LiveGroups<K> {
         let before = before.unwrap_or(0);
         assert!(
             self.bytes >= before,
-            "the bytes of all groups are less than those of one"
+            "the byte count of all groups is less than that of one group"
         );
         self.bytes = self.bytes - before + bytes;
     }
@@ -160,7 +160,10 @@ impl<K: LiveGroup> LiveGroups<K> {
         self.count_bytes(id);
         if let Some(old) = self.deadline_of.remove(id) {
             let removed = self.deadlines.remove(&(old, id.to_owned()));
-            assert!(removed, "a group's deadline is not among those of all");
+            assert!(
+                removed,
+                "a group's deadline is missing from the set of deadlines"
+            );
         }
         let Some(at) = self.groups.get(id).and_then(LiveGroup::next_deadline) else {
             return false;

@@ -11,7 +11,7 @@ use crate::metadata::state::image::Image;
 /// Names in the detail of a status.
 const NAMES_MAX: usize = 10;
 
-/// What a topology needs of a cluster.
+/// The topics and tasks that a topology requires.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Plan {
     /// Number of tasks by subtopology; `None` unless all topics have the partitions that they need.
@@ -27,19 +27,20 @@ pub(crate) struct Plan {
 /// Numbers of partitions by topic.
 type Sizes<'a> = BTreeMap<&'a str, i32>;
 
-/// Checks what does not depend on the cluster: whether each subtopology reads something, and each internal topic gets a
-/// number of partitions.
+/// Validates the topology independently of the cluster: each subtopology must have a source, and
+/// each internal topic's partition count must be derivable.
 pub(crate) fn check(topology: &Topology) -> Result<(), String> {
     let mut sizes = fixed(topology);
     for subtopology in &topology.subtopologies {
         let id = &subtopology.id;
         if subtopology.inputs().next().is_none() {
-            return Err(format!("Subtopology {id} reads no topic."));
+            return Err(format!("Subtopology {id} has no source topic."));
         }
         let mut changelogs = subtopology.changelogs.iter();
         if let Some(topic) = changelogs.find(|it| it.partitions != 0) {
             return Err(format!(
-                "Changelog {} has as many partitions as subtopology {id} has tasks, and can't have {}.",
+                "Changelog topic {} must not specify a partition count, because it has one \
+                 partition per task of subtopology {id}, but it specifies {}.",
                 topic.name, topic.partitions
             ));
         }
@@ -48,7 +49,8 @@ pub(crate) fn check(topology: &Topology) -> Result<(), String> {
     derive(topology, &mut sizes);
     match between(topology).find(|topic| !sizes.contains_key(topic.name.as_str())) {
         Some(topic) => Err(format!(
-            "Topic {} has no number of partitions, and gets no records from a topic that has one.",
+            "Cannot determine the partition count of topic {}: it specifies none, and no upstream \
+             topic has one.",
             topic.name
         )),
         None => Ok(()),
@@ -121,7 +123,7 @@ fn compare(
     let all = tasks.iter().map(|count| *count as usize).sum::<usize>();
     if all > STREAMS_TASKS_MAX {
         return Err(incorrect(format!(
-            "The topics have partitions for {all} tasks, of {STREAMS_TASKS_MAX} that there may be."
+            "The topology needs {all} tasks, but the limit is {STREAMS_TASKS_MAX}."
         )));
     }
     for (name, topic) in &plan.internal {
@@ -130,7 +132,8 @@ fn compare(
             None => plan.missing.push(topic.clone()),
             Some(found) if found != needed => {
                 return Err(incorrect(format!(
-                    "Topic {name} has {found} partitions and needs {needed}."
+                    "Internal topic {name} has {found} partitions, but the topology requires \
+                     {needed}."
                 )));
             }
             Some(_) => {}
@@ -201,7 +204,7 @@ fn align<'a>(
             .map(|name| format!("{name}: {}", sizes[name]))
             .collect();
         return Err(incorrect(format!(
-            "Topics that are read together have different numbers of partitions: {}.",
+            "Co-partitioned topics have different numbers of partitions: {}.",
             each.join(", ")
         )));
     }

@@ -132,7 +132,7 @@ fn a_topology_without_a_beginning_is_refused() {
     circle.subtopologies.remove(0);
     assert!(check(&circle).is_err_and(|why| why.contains("words")));
     circle.subtopologies[0].repartition_sources.clear();
-    assert!(check(&circle).is_err_and(|why| why.contains("reads no topic")));
+    assert!(check(&circle).is_err_and(|why| why.contains("has no source topic")));
 }
 
 #[derive(Clone, Debug)]

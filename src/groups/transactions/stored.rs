@@ -111,7 +111,7 @@ impl StoredTransactions {
         let before = known.map_or(0, |known| bytes_of(&id, known));
         assert!(
             self.bytes >= before,
-            "the bytes of all records are less than those of one"
+            "the byte count of all records is less than that of one record"
         );
         self.bytes -= before;
         if record.state == TransactionState::Dead {
