@@ -542,7 +542,7 @@ mod tests {
             ),
             (
                 one("advertised.listeners = \"PLAINTEXT://0.0.0.0:1\""),
-                "not one to connect to",
+                "a wildcard address",
             ),
             (
                 one("listener.name.b.ssl.keystore.location = \"x\""),

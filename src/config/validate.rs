@@ -242,7 +242,7 @@ mod tests {
         assert!(refused("1@127.0.0.1:1,1@127.0.0.1:2").contains("broker 1 twice"));
         assert!(refused("1@127.0.0.1:1,2@127.0.0.1:1").contains("127.0.0.1:1 twice"));
         assert!(refused("localhost:1").contains("ID@HOST:PORT"));
-        assert!(refused("1@0.0.0.0:1,2@b:1").contains("not one to connect to"));
+        assert!(refused("1@0.0.0.0:1,2@b:1").contains("a wildcard address"));
         assert!(refused("1@::1:1").contains("brackets"));
         let config = load(None, &["--peers", "1@one.example:1,2@[::1]:1"]).unwrap();
         assert_eq!(config.peers.0[1].1.to_string(), "[::1]:1");

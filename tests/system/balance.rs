@@ -182,7 +182,7 @@ fn a_broker_that_is_drained_while_it_gets_its_share_stays_empty() {
     succeeds(&run(cluster::drave(), &drain, ""));
     eventually("the end of the balancing", || {
         let log = |id| std::fs::read_to_string(cluster.node(id).log()).unwrap();
-        let has_ended = |id| log(id).contains("evening out the brokers has ended");
+        let has_ended = |id| log(id).contains("rebalancing has ended");
         (1..=3).any(has_ended).then_some(())
     });
     eventually("an empty broker", || (held() == 0).then_some(()));

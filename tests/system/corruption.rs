@@ -80,7 +80,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
     cluster.wait_ready();
     wait_led_by(&cluster, topic, leader);
     check(&kafka, topic);
-    let lines = logged(&cluster, leader, &["ERROR", "a damaged entry"]);
+    let lines = logged(&cluster, leader, &["ERROR", "found a corrupt entry"]);
     assert_eq!(lines.len(), 2, "{lines:#?}");
     assert!(
         lines
@@ -93,7 +93,7 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
         "{file}: {lines:#?}"
     );
     assert_eq!(
-        logged(&cluster, leader, &["damaged entries are repaired"]).len(),
+        logged(&cluster, leader, &["repaired corrupt entries"]).len(),
         2
     );
 
@@ -166,7 +166,7 @@ fn what_no_other_replica_has_is_refused_and_the_rest_is_served() {
     }
     produce(&kafka, topic, RECORDS..RECORDS + 1);
     assert_eq!(
-        logged(&cluster, 1, &["no live replica has the damaged entry"]).len(),
+        logged(&cluster, 1, &["no live replica has a valid copy"]).len(),
         1
     );
 }

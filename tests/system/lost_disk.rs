@@ -330,7 +330,7 @@ fn a_broker_that_lost_what_it_had_synced_does_not_start_until_its_directory_is_r
     };
     let data_shown = data.display().to_string();
     let way_out = "rename the data directory";
-    refuse(&mut cluster, &[&data_shown, "what was synced", way_out]);
+    refuse(&mut cluster, &[&data_shown, "watermark file", way_out]);
     fs::write(&synced, kept).expect("put back");
 
     for file in journal_files(&data) {

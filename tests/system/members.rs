@@ -122,8 +122,7 @@ fn a_broker_that_is_told_of_fewer_others_changes_nobodys_vote() {
     creates(&cluster, 1, "two-of-three");
     eventually("a warning that names the difference", || {
         let log = log(&cluster, 3);
-        (log.contains("missing=[2]") && log.contains("peers in the configuration differs"))
-            .then_some(())
+        (log.contains("missing=[2]") && log.contains("the peers setting differs")).then_some(())
     });
 }
 
@@ -145,10 +144,10 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     );
     let (done, printed) = command(&cluster, "add-voter", 4);
     assert!(done && printed.contains("voters: 1, 2, 3, 4"), "{printed}");
-    refused(&cluster, "add-voter", 4, "votes already");
+    refused(&cluster, "add-voter", 4, "is already a voter");
     refused(&cluster, "add-voter", 9, "is not up");
     refused(&cluster, "forget-broker", 4, "is up: stop it first");
-    refused(&cluster, "forget-broker", 9, "knows no broker 9");
+    refused(&cluster, "forget-broker", 9, "broker 9 is not registered");
 
     cluster.node_mut(4).terminate();
     let (done, printed) = command(&cluster, "forget-broker", 4);
@@ -165,7 +164,7 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     let leader = eventually("a controller", || controller(&cluster.kafka()));
     let (done, printed) = command(&cluster, "remove-voter", leader);
     assert!(done, "{printed}");
-    refused(&cluster, "remove-voter", leader, "does not vote");
+    refused(&cluster, "remove-voter", leader, "is not a voter");
     creates(&cluster, 4, "with-two-voters");
     let (done, printed) = command(&cluster, "add-voter", leader);
     assert!(done && printed.contains("voters: 1, 2, 3"), "{printed}");
@@ -177,8 +176,8 @@ fn a_fourth_broker_comes_votes_goes_and_is_forgotten() {
     for (name, id, code, helps) in [
         ("remove-voter", "2", 4, "start a voter that is down"),
         ("remove", "2", 4, "start or remove broker 3 first"),
-        ("drain", "2", 4, "start those that are down"),
-        ("remove-voter", "9", 1, "does not vote"),
+        ("drain", "2", 4, "start the brokers that are down"),
+        ("remove-voter", "9", 1, "is not a voter"),
     ] {
         let ended = Command::new("timeout")
             .arg("60")
@@ -208,7 +207,7 @@ fn founders_wait_until_all_are_there_and_say_for_whom() {
     for id in [1, 2] {
         eventually("a line that names who is missing", || {
             let log = log(&cluster, id);
-            let formed = "the cluster is formed once brokers 1, 2, 3 are there together";
+            let formed = "bootstrapping the cluster requires brokers 1, 2, 3";
             (log.contains(formed) && log.contains("broker 3 can't be reached")).then_some(())
         });
     }

@@ -94,7 +94,7 @@ fn a_running_cluster_is_secured_by_restarts_and_back_and_loses_nothing() {
     cluster.node_mut(3).start();
     eventually("plaintext to be refused", || {
         log(&cluster, 1)
-            .contains("the peer speaks plaintext")
+            .contains("the peer uses plaintext")
             .then_some(())
     });
     cluster.node_mut(3).kill();

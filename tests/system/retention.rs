@@ -172,7 +172,7 @@ fn a_leader_whose_clock_is_days_ahead_deletes_nothing_fresh() {
     assert_eq!(kafka.leaders(topic).expect("leaders")[&led], 1);
     assert_eq!(kafka.offset(topic, led, EARLIEST).offset, 0);
     let log = std::fs::read_to_string(cluster.node(2).log()).expect("a log");
-    let warnings = log.matches("a broker's clock differs").count();
+    let warnings = log.matches("a broker's clock is skewed").count();
     assert_eq!(warnings, 1, "it is said once");
 }
 

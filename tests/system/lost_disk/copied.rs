@@ -51,7 +51,7 @@ fn assert_undisturbed(cluster: &mut Cluster, end: i64) {
     for node in cluster.nodes_mut() {
         assert_eq!(node.exit_status(), None);
         let log = log(node);
-        for trouble in ["peer is refused", "handshake with peer failed"] {
+        for trouble in ["rejected a peer", "handshake with peer failed"] {
             let line = log.lines().find(|line| line.contains(trouble));
             assert_eq!(line, None, "broker {}", node.id);
         }

@@ -59,7 +59,7 @@ fn assert_names(line: &str, data: &Path) {
     for words in [
         "error: data directory",
         &data.display().to_string(),
-        "older than what the other brokers know",
+        "older than the state that other brokers have seen",
         "rename the data directory",
     ] {
         assert!(line.contains(words), "{words}: {line}");
