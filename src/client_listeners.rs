@@ -6,17 +6,15 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
+use drave_auth::login::Rule;
+use drave_auth::tls::Tls;
+use drave_config::listeners::{self, Listener};
+use drave_config::protocol::ClientListener;
+use drave_config::{Config, HostPort};
+use drave_kafka_server::listener::Access;
+use drave_metadata::state::image::Endpoint;
 use tokio::net::{TcpListener, lookup_host};
 use tracing::warn;
-
-use crate::config::listeners::{self, Listener};
-use crate::config::{Config, HostPort};
-use crate::metadata::state::image::Endpoint;
-use crate::security::login::Rule;
-use crate::security::protocol::ClientListener;
-use crate::security::tls::Tls;
-use crate::server;
-use crate::server::listener::Access;
 
 /// Open ports, on which nobody is accepted yet.
 #[derive(Default)]
@@ -116,7 +114,7 @@ pub(crate) async fn bind(name: &str, address: &HostPort) -> anyhow::Result<TcpLi
     let bound = addresses(address).await.and_then(|addresses| {
         let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in addresses {
-            outcome = server::bind(address);
+            outcome = drave_kafka_server::bind(address);
             if outcome.is_ok() {
                 break;
             }

@@ -15,11 +15,10 @@ use std::fs;
 use std::io;
 
 use anyhow::{Context, anyhow};
+use drave_config::Config;
+use drave_metadata::state::stored_image;
 use drave_storage::{DataDirectory, SharedStore};
 use tracing::warn;
-
-use crate::config::Config;
-use crate::metadata::state::stored_image;
 
 /// File in a data directory with the other brokers' addresses in `peers` at the last start, one a line.
 const LAST_PEERS: &str = "last-peers";

@@ -11,27 +11,25 @@
 
 use std::env;
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::Command;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{anyhow, bail};
+use drave_broker::restart::restart_process;
+use drave_config::memory::Memory;
+use drave_config::{Config, DAMAGE_FOUND, OnDamage};
+use drave_metadata::broker::redundancy;
+use drave_metadata::state::feature_level;
 use drave_raft::{Guest, Security};
 use drave_storage::{
-    DataDirectory, DiskSpace, Engine, EngineOptions, SharedStore, StorageError, Unpoisoned,
-    UnusableDirectory,
+    DataDirectory, DiskSpace, Engine, EngineOptions, SharedStore, StorageError, UnusableDirectory,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-use tracing::{error, warn};
+use tracing::warn;
 
-use crate::config::{Config, DAMAGE_FOUND, OnDamage};
 use crate::copied_directory;
-use crate::memory::Memory;
-use crate::metadata::broker::redundancy;
-use crate::metadata::state::feature_level;
 
 type Opened = (Arc<DataDirectory>, SharedStore);
 
@@ -154,26 +152,4 @@ async fn stop_signal() -> io::Result<()> {
         _ = interrupt.recv() => {}
     }
     Ok(())
-}
-
-/// Replaces this process by a new one of the same program, or ends it if that fails.
-pub(crate) fn restart_process(error: &StorageError) {
-    static STARTING: Mutex<()> = Mutex::new(());
-    // Several threads may find damage; the first one replaces the process.
-    let _only_once = STARTING.lock().unpoisoned();
-    if let Some(damage) = error.unrecoverable_damage() {
-        error!(
-            damage,
-            "the data directory has become unusable, restarting the broker"
-        );
-        let running = env::current_exe();
-        // The path is invalid if the program's file was replaced, by an upgrade for example.
-        for program in running.into_iter().chain(["/proc/self/exe".into()]) {
-            let mut command = Command::new(program);
-            command.args(env::args_os().skip(1));
-            let error = command.env(DAMAGE_FOUND, &damage).exec();
-            warn!(%error, "cannot re-execute the broker binary");
-        }
-    }
-    (EngineOptions::default().on_damage)(error);
 }

@@ -8,17 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_base::limits::LOG_READ_BYTES_MIN;
+use drave_base::utc;
+use drave_broker::broker::Broker;
+use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
+use drave_metadata::state::names::summarize;
+use drave_metadata::state::stored_image;
+use drave_partition::log::stored::offset_before;
 use drave_raft::{COMMAND_TAG_MIN, GroupId, LostPast};
 use drave_storage::{DataDirectory, Entry, SharedLog, SharedStore, StorageError};
 use tokio::time::sleep;
-
-use crate::broker::Broker;
-use crate::limits::LOG_READ_BYTES_MIN;
-use crate::metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
-use crate::metadata::state::names::summarize;
-use crate::metadata::state::stored_image;
-use crate::partition::log::stored::offset_before;
-use crate::utc;
 
 /// All groups are compared with their leaders at least so often, since others may just be elected …
 const COMPARISONS_MIN: usize = 3;

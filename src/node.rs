@@ -6,59 +6,47 @@
 
 use std::future::Future;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use drave_auth::expiry;
+use drave_auth::peers::PeerTls;
+use drave_base::version;
+use drave_broker::broker::Broker;
+use drave_broker::descriptors::{Shares, raise_limit};
+use drave_broker::disk_reports;
+use drave_broker::envelope;
+use drave_broker::handlers::dispatch::Handlers;
+use drave_broker::handlers::throttling::Throttling;
+use drave_broker::http_server::{self};
+use drave_broker::lag;
+use drave_broker::metrics::collectors::ScrubMetrics;
+use drave_broker::metrics::scrape::scrape;
+use drave_broker::scrub;
+use drave_broker::startup::{health, start_parts};
+use drave_config::listeners::{self, Listener};
+use drave_config::memory::Memory;
+use drave_config::protocol::SecurityProtocol;
+use drave_config::{Config, HostPort, OnDamage};
+use drave_kafka_server::listener::Server;
+use drave_metadata::name_brokers;
+use drave_metadata::state::feature_level;
+use drave_metadata::state::image::Endpoint;
+use drave_metadata::state::names::kafka_uuid;
+use drave_partition::disk::Disk;
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
-use drave_storage::{DataDirectory, SharedStore, StorageError, Unpoisoned};
+use drave_storage::{DataDirectory, StorageError, Unpoisoned};
 use futures_util::FutureExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use crate::audit::recorder::Recorder;
 use crate::balancer;
-use crate::broker::{Broker, WriteMetrics};
 use crate::client_listeners::{ClientListeners, bind};
-use crate::config::listeners::{self, Listener};
-use crate::config::{AuditFailurePolicy, Config, HostPort, OnDamage};
-use crate::console;
 use crate::data_directory;
-use crate::dead_letters;
-use crate::descriptors::{Shares, raise_limit};
-use crate::disk::Disk;
-use crate::disk_reports;
-use crate::envelope;
-use crate::groups::{Groups, GroupsConfig, offset_expiry};
-use crate::handlers::dispatch::Handlers;
-use crate::handlers::throttling::Throttling;
-use crate::http::{self, Health, Readiness};
-use crate::lag;
 use crate::lost_past;
-use crate::memory::Memory;
-use crate::metadata::broker::follower_lag;
-use crate::metadata::state::feature_level;
-use crate::metadata::state::image::Endpoint;
-use crate::metadata::state::names::kafka_uuid;
-use crate::metadata::{self, Metadata, PersistClusterId, name_brokers};
-use crate::metrics::Snapshot;
-use crate::metrics::summed::Detail;
-use crate::metrics::text_format::TextFormat;
-use crate::partition::Partitions;
-use crate::scrub::{self, ScrubMetrics};
-use crate::security::accounts::Accounts;
-use crate::security::authorizer::Authorizer;
-use crate::security::expiry;
-use crate::security::oauth::Provider;
-use crate::security::peers::PeerTls;
-use crate::security::protocol::SecurityProtocol;
-use crate::server;
-use crate::server::listener::Server;
 use crate::service_manager;
-use crate::transactions::Transactions;
-use crate::version;
-use crate::{audit, broker_records};
 
 /// A running broker and its tasks.
 struct Running {
@@ -108,7 +96,7 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
         ),
         End::Outdated(error) => {
             if on_damage == OnDamage::Replace {
-                data_directory::restart_process(&error);
+                drave_broker::restart::restart_process(&error);
             }
             Err(error.into())
         }
@@ -213,9 +201,9 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     tasks.push(tokio::spawn(
         broker.quotas.clone().follow(broker.metadata.watch()),
     ));
-    let options = server::Options {
+    let options = drave_kafka_server::Options {
         connections_max: files.clients,
-        ..server::Options::of(&broker.config)
+        ..drave_kafka_server::Options::of(&broker.config)
     };
     let mut expiries = Vec::new();
     for tls in sockets.iter().filter_map(|(_, access)| access.tls.clone()) {
@@ -223,7 +211,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         tasks.push(tokio::spawn(tls.watch()));
     }
     if let Some(tls) = peer_tls {
-        tls.audit.get_or_init(|| broker.audit.clone());
+        tasks.push(tokio::spawn(tls.audit_refusals(broker.audit.clone())));
         expiries.push(tls.expiry.clone());
         tasks.push(tokio::spawn(tls.watch()));
     }
@@ -244,37 +232,22 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         scrubbed.clone(),
     )));
     lag::serve(&broker);
-    let console = console::start(&broker, &http_access, is_loopback)?;
+    let console = drave_console::start(&broker, &http_access, is_loopback)?;
     tasks.extend(console.tasks);
     let (budget, connections) = (clients.budget(), clients.connections());
-    let snapshot = Arc::new(move |broker: &Broker, lags| {
-        let mut snapshot = Snapshot::of(broker, &budget, lags);
-        snapshot.connections = connections.load(Ordering::Relaxed);
-        snapshot.open_listeners = open;
-        snapshot.certificates = expiry::days_left(&expiries);
-        snapshot.scrub = *scrubbed.lock().unpoisoned();
-        snapshot.forged = console.forged.counts();
-        snapshot
+    broker.collectors.register(move |metrics| {
+        metrics.request_bytes_in_use = budget.in_use();
+        metrics.connections = connections.load(Ordering::Relaxed);
+        metrics.open_listeners = open;
+        metrics.certificates = expiry::days_left(&expiries);
+        metrics.scrub = *scrubbed.lock().unpoisoned();
+        metrics.forged = console.forged.counts();
     });
-    let write_metrics = move |broker: Arc<Broker>, format, detail| {
-        let snapshot = snapshot.clone();
-        let written = async move {
-            let lags = lag::of_groups(&broker).await;
-            // It takes time in proportion to the partitions.
-            let write = move || snapshot(&broker, lags).summed(detail).into_text(format);
-            tokio::task::spawn_blocking(write).await.ok()
-        };
-        written.boxed()
-    };
-    let for_reports = write_metrics.clone();
-    let for_reports: WriteMetrics =
-        Box::new(move |broker| for_reports(broker, TextFormat::Classic, Detail::Partition));
-    broker.metrics.get_or_init(|| for_reports);
-    let http = tokio::spawn(http::serve(
+    let http = tokio::spawn(http_server::serve(
         http,
         files.http,
         Arc::new(move |readiness| health(&for_health, readiness)),
-        Arc::new(move |format, detail| write_metrics(for_metrics.clone(), format, detail)),
+        Arc::new(move |format, detail| scrape(for_metrics.clone(), format, detail).boxed()),
         console.router,
         http_access,
     ));
@@ -290,8 +263,8 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
 /// Who may connect to the listener for HTTP: as clients, where all of them prove who they are, and with their certificate.
 fn http_access(
     broker: &Arc<Broker>,
-    opened: &[(TcpListener, server::listener::Access)],
-) -> anyhow::Result<http::Access> {
+    opened: &[(TcpListener, drave_kafka_server::listener::Access)],
+) -> anyhow::Result<http_server::Access> {
     let configured = listeners::of(&broker.config).unwrap_or_default();
     let default = match &configured[..] {
         [first, ..] if configured.iter().all(Listener::knows_clients) => first.protocol,
@@ -316,7 +289,7 @@ fn http_access(
     }
     let by_certificate = !has_login && tls.as_ref().is_some_and(|tls| tls.needs_certificates());
     let users = (has_login || by_certificate).then(|| broker.clone());
-    Ok(http::Access::new(tls, users, by_certificate))
+    Ok(http_server::Access::new(tls, users, by_certificate))
 }
 
 fn log_shares(config: &Config, shares: &Shares) {
@@ -339,123 +312,6 @@ fn log_shares(config: &Config, shares: &Shares) {
     }
 }
 
-/// Starts what a broker has above its store and its Raft node. The tasks are to be aborted when it stops.
-pub(crate) async fn start_parts(
-    config: Arc<Config>,
-    raft: Arc<RaftNode>,
-    store: SharedStore,
-    disk: Arc<Disk>,
-    endpoints: Vec<Endpoint>,
-    persist_cluster_id: PersistClusterId,
-) -> anyhow::Result<(Arc<Broker>, Vec<JoinHandle<()>>)> {
-    let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
-    let token_provider = Provider::load(&config).await?;
-    let settings = metadata::Settings {
-        endpoints,
-        peer_address: config.peer_advertised().clone(),
-        rack: config.rack.clone(),
-        peers: config.brokers(),
-        coordinator_groups: config.coordinator_groups as usize,
-        default_replication_factor: config.default_replication_factor,
-        partitions_max: config.partitions_max as usize,
-    };
-    let metadata =
-        Metadata::start(settings, raft.clone(), store.clone(), persist_cluster_id).await?;
-    let authorizer = Arc::new(Authorizer::new(&config, metadata.watch()));
-    let clock = raft.clock();
-    let audit = Recorder::new(
-        config.node_id,
-        audit::topic::is_on(&config),
-        config.audit_failure_policy == AuditFailurePolicy::Reject,
-        Arc::new(move || clock.now_ms()),
-    );
-    authorizer.audit.get_or_init(|| audit.clone());
-    let (groups, groups_task) =
-        Groups::start(raft.clone(), metadata.watch(), GroupsConfig::of(&config));
-    let partitions = Partitions::start(
-        config.clone(),
-        raft.clone(),
-        store.clone(),
-        metadata.clone(),
-        disk,
-    );
-    let (transactions, transactions_upkeep) = Transactions::start(
-        &config,
-        raft.clone(),
-        metadata.clone(),
-        groups.clone(),
-        partitions.clone(),
-    );
-    let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);
-    let mut tasks = vec![
-        groups_task,
-        transactions_upkeep,
-        tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
-        tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
-    ];
-    if let Some(provider) = &token_provider {
-        tasks.push(tokio::spawn(provider.watch()));
-    }
-    let broker = Arc::new(Broker {
-        config,
-        raft,
-        store,
-        metadata,
-        partitions,
-        groups,
-        transactions,
-        accounts,
-        token_provider,
-        authorizer,
-        audit,
-        quotas: Arc::default(),
-        request_metrics: Arc::default(),
-        metrics: OnceLock::new(),
-    });
-    broker_records::serve(&broker);
-    tasks.push(dead_letters::start(&broker));
-    tasks.extend(audit::writer::start(&broker));
-    Ok((broker, tasks))
-}
-
-pub(crate) fn health(broker: &Broker, readiness: Readiness) -> Health {
-    let image = broker.metadata.image();
-    let registered = image.brokers.get(&broker.config.node_id);
-    let controller_id = broker.metadata.controller();
-    let mut reasons = Vec::new();
-    if let Some(reason) = broker.metadata.outage() {
-        reasons.push(format!("no controller: {reason}"));
-    }
-    if !broker.metadata.has_caught_up() {
-        reasons.push("this broker has not caught up with the cluster's metadata".to_owned());
-    } else if registered.is_some_and(|here| here.fenced) {
-        reasons.push("the controller has fenced this broker".to_owned());
-    }
-    if readiness == Readiness::InSync {
-        let behind = broker.metadata.view().behind_here();
-        reasons
-            .extend((behind > 0).then(|| format!("out-of-sync replicas on this broker: {behind}")));
-    }
-    let (alive, dead): (Vec<_>, Vec<_>) =
-        broker.raft.peers().into_iter().partition(|peer| peer.alive);
-    Health {
-        ready: reasons.is_empty(),
-        node_id: broker.config.node_id,
-        cluster_id: (broker.raft.cluster_id()).map(|id| kafka_uuid(uuid::Uuid::from_u128(id))),
-        controller_id,
-        metadata_age_ms: broker.metadata.age_ms(),
-        brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
-        brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
-        degraded: [
-            broker.metadata.weak_points(),
-            broker.metadata.stalled_replicas(),
-        ]
-        .concat(),
-        refuses_records: broker.partitions.refusal_reasons(),
-        reasons,
-    }
-}
-
 impl Running {
     async fn stop(self, end: &End) {
         // An outdated broker must not choose other leaders.
@@ -464,7 +320,7 @@ impl Running {
         }
         self.clients.stop().await;
         if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {
-            audit::writer::finish(&self.broker).await;
+            audit_writer::finish(&self.broker).await;
         }
         self.http.abort();
         self.broker.partitions.stop();

@@ -3,7 +3,7 @@
 //!
 //! One task on every broker, active on the controller. It uses the same requests as
 //! `drave cluster balance`, with the broker's own principal. What must survive a change of the
-//! controller is in the metadata ([`crate::metadata::state::intent`]).
+//! controller is in the metadata ([`drave_metadata::state::intent`]).
 
 mod triggers;
 
@@ -13,24 +13,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
+use drave_admin::operate::balance::{
+    Change, Goal, Initiator, Outcome, cancel_stuck, carry_out, make_plan,
+};
+use drave_auth::authorizer::broker_principal;
+use drave_broker::broker::Broker;
+use drave_broker::envelope::{self, Older, Sender};
+use drave_broker::handlers::admin::reassignments::BALANCER_CLIENT_ID;
 use drave_client::Cluster;
+use drave_config::Config;
+use drave_metadata::placement::majority;
+use drave_metadata::state::command::{Command, Reply};
+use drave_metadata::state::feature_level::ARRIVALS;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::config_in_force;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use self::triggers::{Trigger, Triggers};
-use crate::broker::Broker;
-use crate::config::Config;
-use crate::envelope::{self, Older, Sender};
-use crate::handlers::reassignments::BALANCER_CLIENT_ID;
-use crate::metadata::state::command::{Command, Reply};
-use crate::metadata::state::feature_level::ARRIVALS;
-use crate::metadata::state::image::Image;
-use crate::metadata::state::topic_configs::config_in_force;
-use crate::operate::balance::{
-    Change, Goal, Initiator, Outcome, cancel_stuck, carry_out, make_plan,
-};
-use crate::placement::majority;
-use crate::security::authorizer::broker_principal;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Cooldown after replicas have left a disk: their space is freed in the background.
@@ -277,9 +277,10 @@ fn has_had_its_turn(image: &Image, broker: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use drave_metadata::state::image::Placement;
+
     use super::triggers::tests::image;
     use super::*;
-    use crate::metadata::state::image::Placement;
 
     #[test]
     fn only_a_broker_that_joins_a_formed_cluster_is_new() {

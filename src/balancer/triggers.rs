@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use drave_config::Config;
+use drave_metadata::controller::capacity::Disks;
+use drave_metadata::state::image::Image;
 use tokio::time::Instant;
-
-use crate::config::Config;
-use crate::metadata::controller::capacity::Disks;
-use crate::metadata::state::image::Image;
 
 /// How long a disk is above its limit, or a reassignment runs, before the balancer looks at it.
 const SETTLE: Duration = Duration::from_secs(20);
@@ -170,13 +169,13 @@ impl Triggers {
 pub(super) mod tests {
     use std::sync::Arc;
 
+    use drave_metadata::placement::Disk;
+    use drave_metadata::state::image::{BrokerRegistration, Placement, Topic};
+    use drave_metadata::state::topic_configs::FILL;
     use drave_raft::ReplicaId;
     use uuid::Uuid;
 
     use super::*;
-    use crate::metadata::state::image::{BrokerRegistration, Placement, Topic};
-    use crate::metadata::state::topic_configs::FILL;
-    use crate::placement::Disk;
 
     /// Brokers with whether each is fenced, and one partition.
     pub(in crate::balancer) fn image(brokers: &[(u32, bool)], replicas: &[u32]) -> Image {

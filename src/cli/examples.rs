@@ -132,7 +132,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 ];
 
 /// Adds the examples to the help of all subcommands.
-pub(super) fn add(command: Command) -> Command {
+pub(crate) fn add(command: Command) -> Command {
     below(command, "")
 }
 
@@ -163,9 +163,9 @@ fn text(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
+    use crate::cli::Cli;
 
     use super::*;
-    use crate::cli::Cli;
 
     /// The commands that can be run.
     fn leaves(command: &Command, path: &str, found: &mut Vec<String>) {

@@ -3,48 +3,11 @@
 //! Results go to standard output, everything else to standard error. A command that fails
 //! prints one line, `error: …`, and exits with 1; invalid arguments exit with 2. While a
 //! command waits for the cluster, it reports the reason, and it fails after `--timeout`: see
-//! [`waiting`].
+//! `drave_cli::waiting`.
 
-mod acl;
-mod balance;
-mod bench;
-mod cert;
-mod cluster;
-mod command_config;
-mod config;
-mod config_providers;
-mod configs;
-mod connect;
-mod consume;
-mod doctor;
-mod drain;
 mod examples;
-mod features;
-mod group;
-mod hints;
-mod local_cluster;
-mod members;
-mod output;
-mod produce;
-mod producers;
-mod profile;
-mod quota;
-mod reassign;
 mod recover;
-mod remove;
-mod roles;
-mod secrets;
 mod server;
-mod spread;
-mod tenant;
-mod topic;
-mod transactions;
-mod unsafe_change;
-mod up;
-mod upgrade;
-mod user;
-mod verify;
-mod waiting;
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -53,10 +16,12 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use self::connect::Connect;
-use self::profile::Profile;
-use crate::inspect::{json_record, moving, start_position, times};
-use crate::{planted_bugs, version};
+use drave_base::{planted_bugs, version};
+use drave_cli::profile::Profile;
+use drave_cli::{
+    acl, bench, cert, client, cluster, config, consume, doctor, group, output, produce, producers,
+    profile, quota, tenant, topic, transactions, unsafe_change, up, user,
+};
 
 /// A replicated log service that speaks Kafka's protocol.
 #[derive(Parser)]
@@ -215,17 +180,6 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
     };
     outcome.map(|()| ExitCode::SUCCESS)
-}
-
-/// Runs a client command on a single thread.
-fn client<T>(command: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let outcome = runtime.block_on(command);
-    // Don't wait for a blocked read from standard input.
-    runtime.shutdown_background();
-    outcome
 }
 
 /// Whether the reader of standard output has closed it, as in `drave consume … | head`.

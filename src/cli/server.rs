@@ -7,23 +7,22 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use drave_auth::files;
+use drave_base::log_levels;
+use drave_base::log_tail::Log;
+use drave_cli::config::print_error;
+use drave_cli::output::{causes, printable};
+use drave_config::{Config, ConfigError, Overrides};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
-
-use super::config::print_error;
-use super::output::{causes, printable};
-use crate::config::{Config, ConfigError, Overrides};
-use crate::log_levels;
-use crate::log_tail::Log;
-use crate::security::files;
 
 /// Time limit for blocking tasks when the broker stops.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 /// Arguments of `drave server`.
 #[derive(Args)]
-pub(super) struct ServerArgs {
+pub(crate) struct ServerArgs {
     /// Config file: TOML, or Kafka's format if the name ends in .properties. Environment variables
     /// and flags override it
     #[arg(long, env = "DRAVE_CONFIG", value_name = "FILE")]
@@ -52,7 +51,7 @@ pub(super) struct ServerArgs {
     new_session: bool,
 }
 
-pub(super) fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let config_error_status = args.config_error_status;
     let Err(error) = serve(args) else {
         return Ok(ExitCode::SUCCESS);
@@ -115,9 +114,8 @@ fn log_filter(text: &str) -> anyhow::Result<EnvFilter> {
             bail!("log: `{word}` is not a log level: use error, warn, info, debug, trace or off");
         }
     }
-    let filter = EnvFilter::try_new(text)
-        .with_context(|| format!("log: `{text}` is not a valid log filter"))?;
-    Ok(log_levels::without_false_errors(filter))
+    log_levels::parse_filter(text)
+        .with_context(|| format!("log: `{text}` is not a valid log filter"))
 }
 
 /// SIGHUP has the files with keys and certificates read again. It also comes when a terminal is closed: then the broker stops that

@@ -6,9 +6,14 @@
 //!
 //! A directory that was restored from a backup has the same id, but lacks the writes that it
 //! acknowledged after the backup. The other brokers detect this, because each broker stores the
-//! last incarnation that it has seen of every other directory ([`crate::incarnations`]). Each
+//! last incarnation that it has seen of every other directory ([`crate::directory::incarnations`]). Each
 //! broker also stores the addresses of its peers, so that the brokers find each other after a full
 //! cluster restart.
+
+pub(crate) mod identity;
+pub mod incarnations;
+pub(crate) mod layout;
+pub mod unusable_directory;
 
 use std::fs::{self, File};
 use std::io;
@@ -17,13 +22,13 @@ use std::sync::Mutex;
 
 use uuid::Uuid;
 
+use crate::directory::identity::{IDENTITY, Identity, lost, refused};
+use crate::directory::incarnations::{Incarnations, start_number};
+use crate::directory::layout::{STORE, is_kept, lock};
 use crate::engine;
 use crate::error::StorageError;
 use crate::files::sync_directory;
-use crate::identity::{IDENTITY, Identity, lost, refused};
-use crate::incarnations::{Incarnations, start_number};
 use crate::journal::is_out_of_space;
-use crate::layout::{STORE, is_kept, lock};
 use crate::poison::Unpoisoned;
 
 /// Why a directory is refused whose newer incarnations are known to other brokers.

@@ -1,13 +1,21 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has three threads: the committer ([`crate::committer`]), the housekeeper
-//! ([`crate::upkeep`]) and the reclaimer ([`crate::reclaim`]). Each runs step functions and sleeps
+//! An engine has three threads: the committer ([`crate::engine::committer`]), the housekeeper
+//! ([`crate::background::upkeep`]) and the reclaimer ([`crate::background::reclaim`]). Each runs step functions and sleeps
 //! while there is nothing to do. The simulation runs the same steps on one thread. Dropping the
 //! engine writes and syncs what is queued, then ends the threads.
 
+pub(crate) mod committer;
+pub(crate) mod evictor;
+pub(crate) mod group_log;
 mod log;
+pub(crate) mod recovery;
 #[cfg(test)]
 mod runs_tests;
+pub(crate) mod shared;
+pub(crate) mod tail_cache;
+pub(crate) mod watermark;
+pub(crate) mod writer;
 
 use std::fs;
 use std::io;
@@ -16,31 +24,30 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 
-use crate::committer::Committer;
+use crate::background::housekeeper::Housekeeper;
+use crate::background::reclaim::Reclaimer;
+use crate::background::upkeep;
+use crate::engine::committer::Committer;
+use crate::engine::recovery::Refusal;
+use crate::engine::shared::Shared;
+use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::files;
 use crate::group_id::GroupId;
-use crate::housekeeper::Housekeeper;
+use crate::index::keys;
+use crate::index::log_ends;
+use crate::index::manifest;
+use crate::index::opening;
+pub use crate::index::options::EngineOptions;
+use crate::index::reader::{Reader, io_error};
+use crate::index::run_table;
 use crate::journal::{Ballast, Device, FileSystem, Journal, Segments};
-use crate::keys;
-use crate::ledger::Ledger;
 use crate::log::{Completion, SharedLog};
-use crate::log_ends;
-use crate::manifest;
-use crate::opening;
-pub use crate::options::EngineOptions;
 use crate::poison::Unpoisoned;
-use crate::reader::{Reader, io_error};
-use crate::reclaim::Reclaimer;
-use crate::recovery::{self, Refusal};
-use crate::run_table;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
-use crate::shared::Shared;
-use crate::sizes::Sizes;
+use crate::space::ledger::Ledger;
+use crate::space::sizes::Sizes;
 use crate::store::{LogStore, StoreActivity};
-use crate::upkeep;
-use crate::watermark;
-use crate::writer::Writer;
 
 /// Name of the journal's folder.
 const JOURNAL: &str = "journal";

@@ -9,13 +9,14 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use proptest::prelude::*;
 
+use crate::DataDirectory;
+use crate::engine::watermark;
+use crate::engine::watermark::{Synced, Watermark};
 use crate::group_id::GroupId;
+use crate::index::keys::{self, EntryKey};
+use crate::index::manifest::Manifest;
 use crate::journal::Position;
-use crate::keys::{self, EntryKey};
 use crate::log::{Entry, GroupState};
-use crate::manifest::Manifest;
-use crate::watermark::{Synced, Watermark};
-use crate::{DataDirectory, watermark};
 
 /// Decodes keys and values, and computes with those that are accepted, as loading a group does.
 fn judge_keys(bytes: &[u8]) {

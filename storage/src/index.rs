@@ -5,6 +5,17 @@
 //! [`Index::flush`] bounds the length of that replay. Startup never replays segments before the
 //! flushed position, so only those segments may be freed.
 
+pub(crate) mod change;
+pub(crate) mod damage;
+pub(crate) mod keys;
+pub(crate) mod log_ends;
+pub(crate) mod manifest;
+pub(crate) mod opening;
+pub(crate) mod options;
+pub(crate) mod reader;
+pub(crate) mod run_reader;
+pub(crate) mod run_table;
+
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -14,11 +25,11 @@ use rocksdb::{
 };
 
 use crate::group_id::GroupId;
+use crate::index::keys::Kind;
 use crate::journal::{Content, Held, Occupancy, Position, Segments};
-use crate::keys::{self, Kind};
 use crate::planted_bugs::last_step;
 use crate::poison::Unpoisoned;
-use crate::sizes::Sizes;
+use crate::space::sizes::Sizes;
 
 /// The database and the segments that it refers to.
 pub(crate) struct Index {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::durations::DurationCounts;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
-use crate::ledger::Ledger;
 use crate::log::SharedLog;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
+use crate::space::ledger::Ledger;
 
 /// Load of a store, for metrics.
 #[derive(Clone, Debug, Default, PartialEq)]

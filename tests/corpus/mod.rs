@@ -34,10 +34,9 @@ pub(crate) fn config(cases: u32) -> ProptestConfig {
 /// When the folder or a file in it can't be read.
 pub(crate) fn known(decoder: &str) -> Vec<(String, Vec<u8>)> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let roots = [here.join("tests/corpus"), here.join("../tests/corpus")];
-    let folder = roots
-        .iter()
-        .map(|root| root.join(decoder))
+    let folder = here
+        .ancestors()
+        .map(|root| root.join("tests/corpus").join(decoder))
         .find(|folder| folder.is_dir())
         .expect("a folder of the decoder");
     let files = fs::read_dir(folder).expect("a readable folder");

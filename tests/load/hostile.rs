@@ -2,7 +2,7 @@
 //! before, and answers others as fast as it does among as many requests that are well formed.
 //!
 //! The responses to single malformed requests are tested by `tests/system/bad_input.rs` and by the tests of
-//! `src/handlers`.
+//! `crates/broker/src/handlers`.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -43,18 +43,40 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 }
 
 /// Folders with code.
-const FOLDERS: [&str; 10] = [
+const FOLDERS: [&str; 6] = ["src", "crates", "raft", "storage", "tests", "benches"];
+
+/// The source folders of the binary and of the crates between it and `raft/`.
+const BROKER: [&str; 12] = [
     "src",
-    "bench",
-    "client",
-    "protocol",
-    "raft",
-    "simulation",
-    "storage",
-    "tls",
-    "tests",
-    "benches",
+    "crates/admin/src",
+    "crates/auth/src",
+    "crates/base/src",
+    "crates/broker/src",
+    "crates/cli/src",
+    "crates/config/src",
+    "crates/console/src",
+    "crates/groups/src",
+    "crates/kafka-server/src",
+    "crates/metadata/src",
+    "crates/partition/src",
 ];
+
+/// The source folders of the other crates.
+const LIBRARIES: [&str; 6] = [
+    "crates/bench-harness/src",
+    "crates/client/src",
+    "crates/protocol/src",
+    "crates/tls/src",
+    "raft/src",
+    "storage/src",
+];
+
+/// As [`assert_absent`], in all of [`BROKER`].
+fn assert_absent_in_broker(only: impl Fn(&Path) -> bool, words: &[&str]) {
+    for folder in BROKER {
+        assert_absent(folder, &only, words);
+    }
+}
 
 #[test]
 fn every_file_says_what_it_is_for() {
@@ -69,35 +91,43 @@ fn every_file_says_what_it_is_for() {
     }
 }
 
+/// Cargo rules out cycles. These dependencies would compile, but would break a layer.
 #[test]
-fn dependencies_point_downwards_only() {
-    let all = |_: &Path| true;
-    assert_absent(
-        "storage",
-        all,
-        &["openraft", "drave_raft", "kafka_protocol"],
-    );
-    assert_absent("raft", all, &["rocksdb::", "kafka_protocol"]);
-    assert_absent("src", all, &["openraft::", "rocksdb::"]);
-    assert_absent("protocol", all, &["drave::", "drave_"]);
-    assert_absent("tls", all, &["drave::", "drave_"]);
-    // Whoever measures and judges the broker shares no code with it, so that a fault of one is not hidden by the other.
-    let broker = ["drave::", "drave_raft", "drave_storage"];
-    assert_absent("client", all, &[&broker[..], &["drave_bench"]].concat());
-    assert_absent("bench", all, &broker);
+fn crates_keep_to_their_layers() {
+    let manifest = |folder: &str| {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+        fs::read_to_string(path.join("Cargo.toml")).expect("a manifest")
+    };
+    let above_metadata = ["drave-broker", "drave-groups", "drave-partition"];
+    // The benchmark shares no code with the broker, so that one's bug cannot hide the other's.
+    let broker = [
+        "drave-base",
+        "drave-protocol",
+        "drave-raft",
+        "drave-storage",
+    ];
+    let mut rules: Vec<(&str, &[&str])> = vec![
+        ("storage", &["openraft", "kafka-protocol"]),
+        ("raft", &["rocksdb", "kafka-protocol"]),
+        ("crates/admin", &above_metadata),
+        ("crates/cli", &above_metadata),
+        ("crates/client", &broker),
+        ("crates/bench-harness", &broker),
+    ];
+    let libraries = ["openraft", "rocksdb"];
+    let crates = BROKER.iter().filter_map(|it| it.strip_suffix("/src"));
+    rules.extend(crates.map(|folder| (folder, &libraries[..])));
+    for (folder, names) in rules {
+        let manifest = manifest(folder);
+        for name in names {
+            assert!(!manifest.contains(&format!("\n{name}")), "{folder}: {name}");
+        }
+    }
 }
 
 #[test]
 fn no_modules_use_each_other_in_a_circle() {
-    for folder in [
-        "bench/src",
-        "client/src",
-        "protocol/src",
-        "raft/src",
-        "src",
-        "storage/src",
-        "tls/src",
-    ] {
+    for folder in BROKER.into_iter().chain(LIBRARIES) {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let circles = circles::circles(&root, &sources(folder));
         assert!(circles.is_empty(), "in {folder}: {circles:#?}");
@@ -108,7 +138,7 @@ fn no_modules_use_each_other_in_a_circle() {
 fn state_machines_know_no_clock_and_no_chance() {
     let machine = |path: &Path| path.ends_with("machine.rs");
     let words = ["Instant", "SystemTime", "rand::", "tokio::time", "std::fs"];
-    assert_absent("src", machine, &words);
+    assert_absent_in_broker(machine, &words);
 }
 
 /// The functions in these files take a `Confirmed`, so that their callers don't compile without one.
@@ -130,7 +160,7 @@ fn irreversible_commands_are_made_only_where_a_confirmation_is_required() {
             let is_test = inside.to_string_lossy().contains("tests");
             !is_test && !files.iter().any(|file| path.ends_with(file))
         };
-        assert_absent("src", is_elsewhere, &[command]);
+        assert_absent_in_broker(is_elsewhere, &[command]);
     }
 }
 
@@ -144,7 +174,7 @@ fn only_a_partitions_log_knows_raft_indexes_of_records() {
         ".read_blocking(",
         ".bytes_from_blocking(",
     ];
-    assert_absent("src", others, &words);
+    assert_absent_in_broker(others, &words);
 }
 
 #[test]
@@ -167,7 +197,7 @@ fn the_record_of_a_leadership_knows_nothing_but_what_it_is_told() {
 /// `Unpoisoned` ends the process, where a panic may have left half of a change.
 #[test]
 fn nobody_goes_on_behind_a_poisoned_lock() {
-    for folder in ["src", "raft/src", "storage/src"] {
+    for folder in BROKER.into_iter().chain(["raft/src", "storage/src"]) {
         let words = ["PoisonError", "lock().expect(", "lock().unwrap("];
         assert_absent(folder, |_| true, &words);
     }
@@ -180,7 +210,8 @@ fn limits_on_bytes_are_in_limits_rs() {
         let is_test = path.to_string_lossy().ends_with("_tests.rs");
         !is_test && !path.ends_with("limits.rs") && !path.iter().any(|name| name == "cli")
     };
-    for folder in ["src", "protocol/src", "raft/src", "storage/src"] {
+    let libraries = ["crates/protocol/src", "raft/src", "storage/src"];
+    for folder in BROKER.into_iter().chain(libraries) {
         assert_absent(folder, is_elsewhere, &["_BYTES_MAX: "]);
     }
 }
@@ -193,15 +224,7 @@ fn every_path_in_the_documents_exists() {
         let Ok(text) = fs::read_to_string(&document) else {
             continue;
         };
-        let folders = [
-            "src/",
-            "protocol/",
-            "raft/",
-            "storage/",
-            "client/",
-            "bench/",
-            "tests/",
-        ];
+        let folders = ["src/", "crates/", "raft/", "storage/", "tests/"];
         for path in text.split('`').skip(1).step_by(2) {
             let is_path = folders.iter().any(|folder| path.starts_with(folder));
             let is_one = is_path && !path.contains(['*', ' ', '{']);
@@ -312,8 +335,8 @@ fn alerts_and_the_dashboard_ask_for_metrics_that_exist() {
 /// A setting that no code reads would be documented and do nothing.
 #[test]
 fn every_setting_is_read_by_some_code() {
-    let code: String = (sources("src").into_iter())
-        .filter(|(path, _)| !path.ends_with("src/config.rs"))
+    let code: String = (BROKER.into_iter().flat_map(sources))
+        .filter(|(path, _)| !path.ends_with("crates/config/src/lib.rs"))
         .map(|(_, text)| text)
         .collect();
     for setting in drave::config::SETTINGS {

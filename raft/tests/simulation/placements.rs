@@ -1,7 +1,7 @@
 //! Group placements: a stand-in for the cluster metadata. A director occasionally reassigns groups,
 //! and reassigns them back.
 //!
-//! The rules are those of src/metadata/state/moves.rs. Brokers see only an image, which may be
+//! The rules are those of crates/metadata/src/state/moves.rs. Brokers see only an image, which may be
 //! stale.
 
 use std::sync::{Arc, Mutex, MutexGuard};

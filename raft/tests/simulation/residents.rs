@@ -1,5 +1,5 @@
-//! Replicas of groups that have a placement. Each node opens, closes and erases its own as src/partition/manager.rs
-//! does; a leader makes the members follow as src/metadata/broker/turn.rs and src/metadata/broker/replacement.rs do.
+//! Replicas of groups that have a placement. Each node opens, closes and erases its own as crates/partition/src/manager.rs
+//! does; a leader makes the members follow as crates/metadata/src/broker/turn.rs and crates/metadata/src/broker/replacement.rs do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

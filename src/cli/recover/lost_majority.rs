@@ -6,16 +6,16 @@
 
 use anyhow::{anyhow, bail};
 use clap::Args;
+use drave_admin::inspect::times;
+use drave_cli::output::{count, print_line, table};
+use drave_metadata::name_brokers;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::stored_image;
 use drave_raft::quorum_loss::{self, Orphan};
 use drave_raft::{GroupId, ReplicaId};
 use drave_storage::SharedStore;
 
 use super::{BrokerArgs, confirm, open};
-use crate::cli::output::{count, print_line, table};
-use crate::cli::times;
-use crate::metadata::name_brokers;
-use crate::metadata::state::image::Image;
-use crate::metadata::state::stored_image;
 
 /// Arguments of `drave recover --lost`.
 #[derive(Args)]

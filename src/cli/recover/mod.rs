@@ -13,14 +13,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
+use drave_config::{Config, Overrides, SETTINGS};
 use drave_storage::{DataDirectory, Engine, EngineOptions, SharedStore};
-
-use crate::config::{Config, Overrides, SETTINGS};
 
 /// Arguments of `drave recover`.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(super) struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     #[command(subcommand)]
     way: Option<Way>,
     #[command(flatten)]
@@ -65,7 +64,7 @@ impl BrokerArgs {
     }
 }
 
-pub(super) fn run(args: RecoverArgs) -> anyhow::Result<()> {
+pub(crate) fn run(args: RecoverArgs) -> anyhow::Result<()> {
     match args.way {
         None => lost_majority::run(&args.lost_majority),
         Some(Way::Report(broker)) => report::run(&broker),

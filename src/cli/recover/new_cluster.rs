@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use anyhow::{anyhow, bail};
 use clap::Args;
+use drave_cli::output::print_line;
+use drave_metadata::state::names::{kafka_uuid, uuid_of};
+use drave_metadata::state::stored_image;
 use uuid::Uuid;
 
 use super::{BrokerArgs, confirm, open};
-use crate::cli::output::print_line;
-use crate::metadata::state::names::{kafka_uuid, uuid_of};
-use crate::metadata::state::stored_image;
 
 /// Arguments of `drave recover new-cluster`. The broker is configured as for `drave server`.
 #[derive(Args)]

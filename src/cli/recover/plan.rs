@@ -10,10 +10,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
+use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use uuid::Uuid;
 
 use super::report::{ReplicaReport, Report};
-use crate::metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 
 /// The operator's options.
 #[derive(Clone, Debug, Default)]

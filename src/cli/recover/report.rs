@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 
 use anyhow::anyhow;
+use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN};
+use drave_metadata::state::stored_image;
+use drave_partition::log::stored::offset_before;
 use drave_raft::{COMMAND_TAG_MIN, GroupId, Lineage, restoration};
 use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{BrokerArgs, open};
-use crate::metadata::state::image::{Image, PARTITION_GROUP_MIN};
-use crate::metadata::state::stored_image;
-use crate::partition::log::stored::offset_before;
 
 /// Version of the format.
 const FORMAT: u32 = 1;

@@ -10,6 +10,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use drave_admin::inspect::times;
+use drave_cli::output::{count, print_line, table};
+use drave_metadata::state::image::METADATA_GROUP;
+use drave_metadata::state::names::summarize;
 use drave_raft::GroupId;
 use drave_raft::restoration::{self, Adapted};
 use drave_storage::{DataDirectory, SharedStore, Write};
@@ -18,10 +22,6 @@ use uuid::Uuid;
 use super::plan::{self, GroupPlan, Plan, Wishes};
 use super::report::{self, Report};
 use super::{BrokerArgs, confirm, open};
-use crate::cli::output::{count, print_line, table};
-use crate::cli::times;
-use crate::metadata::state::image::METADATA_GROUP;
-use crate::metadata::state::names::summarize;
 
 /// Groups with losses that are listed.
 const LISTED_MAX: usize = 20;
@@ -182,10 +182,10 @@ mod tests {
     use std::sync::Arc;
 
     use bytes::Bytes;
+    use drave_metadata::state::image::PARTITION_GROUP_MIN;
     use drave_storage::{Entry, MemoryDisk, memory};
 
     use super::*;
-    use crate::metadata::state::image::PARTITION_GROUP_MIN;
 
     const PARTITION: GroupId = GroupId(PARTITION_GROUP_MIN);
 

@@ -7,10 +7,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use drave_cli::output::print_line;
 use drave_storage::UnusableDirectory;
 
 use super::{BrokerArgs, confirm};
-use crate::cli::output::print_line;
 
 /// Arguments of `drave recover set-aside`.
 #[derive(Args)]

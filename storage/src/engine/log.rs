@@ -6,13 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::blob_files;
+use crate::engine::group_log::GroupLog;
 use crate::error::StorageError;
 use crate::fatal::fatal;
-use crate::group_log::GroupLog;
-use crate::keys::{self, Kind};
+use crate::index::keys::{self, Kind};
+use crate::index::reader::Reader;
+use crate::legacy::blob_files;
 use crate::log::{Checkpoint, Completion, Entry, GroupState, Log, RunRecord, WouldBlock, Write};
-use crate::reader::Reader;
 
 /// A [`Log`] on disk.
 pub(super) struct EngineLog {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use crate::disk_space::DiskSpace;
 use crate::files::sync_directory;
+use crate::space::disk_space::DiskSpace;
 
 /// `IOV_MAX` of Linux.
 const SLICES_MAX: usize = 1024;

@@ -26,7 +26,7 @@
 //!   Startup replays the deletions and moves, and finds no live payload in the freed range.
 //!
 //! An unreadable record is corruption if a valid record or another segment follows it, or if the
-//! watermark ([`crate::watermark`]) is beyond it. A missing segment with live payloads is
+//! watermark ([`crate::engine::watermark`]) is beyond it. A missing segment with live payloads is
 //! corruption too.
 //!
 //! The journal makes two assumptions about the disk. Data is durable once fdatasync has returned,

@@ -12,9 +12,9 @@ use std::ops::Range;
 
 use super::{Content, Position, RECORDS_START};
 use crate::group_id::GroupId;
-use crate::ledger::Pressure;
 use crate::limits::ENTRY_DISK_OVERHEAD_BYTES;
 use crate::planted_bugs::REUSE_SEGMENTS_EARLY;
+use crate::space::ledger::Pressure;
 
 /// Group, first and last index, bytes.
 const HELD_BYTES: usize = 4 * 8;

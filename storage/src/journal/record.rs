@@ -5,7 +5,7 @@ use std::io;
 
 use super::segment::Segment;
 use super::{Content, Position, content};
-use crate::keys::EntryKey;
+use crate::index::keys::EntryKey;
 use crate::limits::{READ_AHEAD_BYTES, RECORD_SEARCH_BYTES};
 
 /// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.

@@ -11,9 +11,9 @@ use super::Position;
 use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
 use super::segment::{Found, Segment};
-use crate::ledger::Pressure;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
+use crate::space::ledger::Pressure;
 
 const EXTENSION: &str = "journal";
 /// One spare file is kept for this many segments in use.

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use super::PAGE_BYTES;
 use super::device::{Device, DeviceFile, FileSize};
-use crate::disk_space::DiskSpace;
 use crate::poison::Unpoisoned;
+use crate::space::disk_space::DiskSpace;
 
 const SECTOR_BYTES: usize = 512;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::simulated_device::SimulatedDevice;
 use super::*;
 use crate::group_id::GroupId;
-use crate::keys::EntryKey;
+use crate::index::keys::EntryKey;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 pub(super) const START: Position = Position {
@@ -315,7 +315,7 @@ fn any_flipped_header_bit_is_repaired_and_a_worse_header_is_left_alone() {
     fs::write(&path, &whole).unwrap();
     let segments = open(folder.path());
     assert_eq!(segments.unrecognized, [path.as_path()]);
-    while segments.delete_surplus(crate::ledger::Pressure::Critical) {}
+    while segments.delete_surplus(crate::space::ledger::Pressure::Critical) {}
     write(&mut journal_at(segments, START), 0..100);
     assert!(fs::read(&path).unwrap() == whole);
 }

@@ -9,9 +9,9 @@ use rustix::fs::{Advice, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::error::StorageError;
+use crate::index::keys::EntryKey;
+use crate::index::reader::check;
 use crate::journal::{Place, Segments};
-use crate::keys::EntryKey;
-use crate::reader::check;
 
 /// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
 const ALIGNMENT: usize = 4096;

@@ -16,15 +16,15 @@ use std::ops::Range;
 
 use rocksdb::{ColumnFamilyRef, LiveFile};
 
+use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::family;
+use crate::index::keys::{self, EntryKey};
+use crate::index::reader::{Reader, check, entry_key, place_of};
 use crate::journal::Place;
-use crate::keys::{self, EntryKey};
 use crate::limits::{SCRUB_READ_AHEAD_BYTES, SCRUB_STEP_BYTES_MAX, SCRUB_STEP_READS_MAX};
 use crate::log::Write;
-use crate::reader::{Reader, check, entry_key, place_of};
-use crate::shared::Shared;
 use cursor::{Family, ScrubCursor, ScrubStep};
 use device::DeviceReader;
 

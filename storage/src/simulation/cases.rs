@@ -8,11 +8,11 @@ use super::process::Job;
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::index::keys::{self, EntryKey};
+use crate::index::reader::Reader;
 use crate::index::{self, family};
-use crate::keys::{self, EntryKey};
-use crate::ledger::Priority;
 use crate::log::{Entry, Write};
-use crate::reader::Reader;
+use crate::space::ledger::Priority;
 use crate::store::LogStore;
 
 const KEPT: GroupId = GROUPS[0];

@@ -7,8 +7,8 @@ use super::process::Job;
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::index::reader::Reader;
 use crate::log::Write;
-use crate::reader::Reader;
 use crate::store::LogStore;
 
 impl World {

@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use crate::collector::{Collector, Progress};
-use crate::committer::Committer;
+use crate::background::collector::{Collector, Progress};
+use crate::background::reclaim::Reclaimer;
+use crate::engine::committer::Committer;
+use crate::engine::shared::Shared;
 use crate::engine::{self, Engine, EngineOptions, Parts};
 use crate::error::StorageError;
+use crate::index::reader::io_error;
 use crate::journal::simulated_device::SimulatedDevice;
-use crate::ledger::Pressure;
 use crate::poison::Unpoisoned;
-use crate::reader::io_error;
-use crate::reclaim::Reclaimer;
-use crate::shared::Shared;
-use crate::sizes::Sizes;
+use crate::space::ledger::Pressure;
+use crate::space::sizes::Sizes;
 
 /// The background jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

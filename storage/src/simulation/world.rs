@@ -11,9 +11,9 @@ use super::workload::Workload;
 use crate::group_id::GroupId;
 use crate::index::{families, flush_files};
 use crate::journal::simulated_device::{Random, SimulatedDevice};
-use crate::ledger::Priority;
 use crate::log::Write;
-use crate::sizes::Sizes;
+use crate::space::ledger::Priority;
+use crate::space::sizes::Sizes;
 use crate::store::LogStore;
 
 /// The disk for which the engine is sized.

@@ -1,0 +1,127 @@
+//! Reads the configs of topics and brokers, with the source of each value.
+
+use std::fmt;
+
+use drave_client::{Cluster, check, str_bytes};
+use drave_protocol::extensions::ROLE;
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use serde::Serialize;
+
+use super::controller::ASK_TIMEOUT;
+
+/// The resource that configs belong to.
+#[derive(Clone, Copy)]
+pub enum Owner<'a> {
+    Topic(&'a str),
+    Broker(u32),
+    /// Defaults of all brokers.
+    Brokers,
+    Role(&'a str),
+}
+
+impl Owner<'_> {
+    /// Kafka's number and name of the resource.
+    pub(crate) fn resource(self) -> (i8, String) {
+        match self {
+            Owner::Topic(name) => (2, name.to_owned()),
+            Owner::Broker(id) => (4, id.to_string()),
+            Owner::Brokers => (4, String::new()),
+            Owner::Role(name) => (ROLE, name.to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for Owner<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Owner::Topic(name) => write!(f, "topic {name}"),
+            Owner::Broker(id) => write!(f, "broker {id}"),
+            Owner::Brokers => f.write_str("all brokers"),
+            Owner::Role(name) => write!(f, "role {name}"),
+        }
+    }
+}
+
+/// Where a value comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    Topic,
+    Broker,
+    AllBrokers,
+    ConfigFile,
+    Default,
+}
+
+impl Source {
+    /// By Kafka's number.
+    fn of(number: i8) -> Source {
+        match number {
+            1 => Source::Topic,
+            2 => Source::Broker,
+            3 => Source::AllBrokers,
+            4 => Source::ConfigFile,
+            _ => Source::Default,
+        }
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Source::Topic => "set for the topic",
+            Source::Broker => "set for the broker",
+            Source::AllBrokers => "set for all brokers",
+            Source::ConfigFile => "static broker config",
+            Source::Default => "default",
+        })
+    }
+}
+
+/// A config with its effective value.
+#[derive(Clone, Debug, Serialize)]
+pub struct InForce {
+    pub name: String,
+    pub value: String,
+    pub source: Source,
+}
+
+/// All configs of `owner` that are not at their defaults, by name.
+pub async fn changed(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
+    let mut configs = all(cluster, owner).await?;
+    configs.retain(|config| config.source != Source::Default);
+    Ok(configs)
+}
+
+/// All configs of `owner`, including defaults, by name.
+pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InForce>> {
+    let (kind, name) = owner.resource();
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(str_bytes(&name))
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let answer = match owner {
+        // Only the broker itself knows how it was started.
+        Owner::Broker(id) => {
+            // It tells the address.
+            cluster.metadata_with_retry(Some(&[])).await?;
+            let broker = cluster.broker(i32::try_from(id)?).await?;
+            broker.call(&request, ASK_TIMEOUT).await?
+        }
+        _ => cluster.call(&request).await?,
+    };
+    let mut all = Vec::new();
+    for result in answer.results {
+        let message = result.error_message.as_ref().map(|it| it.as_str());
+        check(result.error_code, || format!("configs of {owner}"), message)?;
+        all.extend(result.configs.into_iter().map(|config| InForce {
+            source: Source::of(config.config_source),
+            name: config.name.to_string(),
+            value: (config.value).map_or_else(String::new, |value| value.to_string()),
+        }));
+    }
+    all.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(all)
+}

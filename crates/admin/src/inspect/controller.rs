@@ -1,0 +1,79 @@
+//! Finds out whether the cluster has a controller, and why not: that explains why a request failed or a result may be outdated.
+
+use std::time::Duration;
+
+use drave_client::{ClientError, Cluster, Connection, check};
+use drave_protocol::metadata_state::{self, MetadataState};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+
+/// Time limit for each broker to respond.
+pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// First version of DescribeCluster whose response includes fenced brokers.
+const DESCRIBES_DEAD_BROKERS: i16 = 2;
+
+/// Asks a broker to describe the cluster, including fenced brokers and the client's permissions.
+/// `None` if the broker does not support that.
+pub(super) async fn try_describe(
+    connection: &Connection,
+) -> Result<Option<DescribeClusterResponse>, ClientError> {
+    let version = connection.version::<DescribeClusterRequest>();
+    if !version.is_ok_and(|version| version >= DESCRIBES_DEAD_BROKERS) {
+        return Ok(None);
+    }
+    let request = DescribeClusterRequest::default()
+        .with_endpoint_type(1)
+        .with_include_cluster_authorized_operations(true)
+        .with_include_fenced_brokers(true);
+    let answer = connection.call(&request, ASK_TIMEOUT).await?;
+    let message = answer.error_message.as_deref();
+    check(answer.error_code, || "the cluster".to_owned(), message)?;
+    Ok(Some(answer))
+}
+
+/// Reads the state of the metadata group, which drave adds to DescribeCluster as a tagged field.
+pub(crate) fn state(described: &DescribeClusterResponse) -> Option<MetadataState> {
+    let fields = &described.unknown_tagged_fields;
+    MetadataState::decode(fields.get(&metadata_state::TAG)?)
+}
+
+/// Describes that there is no controller, since when, and why.
+pub(crate) fn sentence(age_ms: Option<u64>, reason: &str) -> String {
+    let since = age_ms.map_or_else(String::new, |age| format!(" for {} s", age / 1_000));
+    match reason {
+        "" => format!("no controller{since}"),
+        reason => format!("no controller{since}: {reason}"),
+    }
+}
+
+/// Explains why the cluster has no controller. `None` if any broker knows a controller, or if
+/// none responds. Uses separate connections.
+pub async fn outage(cluster: &Cluster, within: Duration) -> Option<String> {
+    let cluster = &cluster.with_own_connections();
+    let ask = |address: String| async move {
+        let connection = cluster.connection(&address).await.ok()?;
+        try_describe(&connection).await.ok()?
+    };
+    let mut explanation = None;
+    let asked = async {
+        let addresses = cluster.addresses().into_iter();
+        let mut answers: FuturesUnordered<_> = addresses.map(ask).collect();
+        while let Some(answer) = answers.next().await {
+            let Some(answer) = answer else { continue };
+            if *answer.controller_id >= 0 {
+                explanation = None;
+                return;
+            }
+            let state = state(&answer).unwrap_or_default();
+            // A broker that knows the voters is better informed than one that has not joined
+            // yet.
+            if explanation.is_none() || !state.voters.is_empty() {
+                explanation = Some(sentence(state.age_ms, &state.reason));
+            }
+        }
+    };
+    // After the time limit, the explanation found so far is used.
+    drop(tokio::time::timeout(within, asked).await);
+    explanation
+}

@@ -1,0 +1,41 @@
+//! The description of a group and its members, for `drave group describe`.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+/// A group of any protocol.
+pub struct Description {
+    pub state: String,
+    pub protocol: &'static str,
+    pub members: Vec<Member>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, Serialize)]
+pub struct Member {
+    pub id: String,
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    /// IP address.
+    pub host: String,
+    #[serde(skip)]
+    pub partitions: Vec<(String, i32)>,
+}
+
+impl Description {
+    /// Positions in `members` by topic and partition.
+    pub(crate) fn owners(&self) -> BTreeMap<(String, i32), &Member> {
+        let members = self.members.iter();
+        let owned = members.flat_map(|member| {
+            let partitions = member.partitions.iter();
+            partitions.map(move |partition| (partition.clone(), member))
+        });
+        owned.collect()
+    }
+}
+
+/// Brokers put a slash before the address, as Java prints it.
+pub(crate) fn address(host: &str) -> String {
+    host.trim_start_matches('/').to_owned()
+}

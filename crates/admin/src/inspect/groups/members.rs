@@ -1,0 +1,136 @@
+//! Queries the members of a group of any protocol, and their assigned partitions.
+
+use bytes::{Buf, Bytes};
+use drave_client::{ClientError, Cluster, check, str_bytes};
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, GroupId,
+};
+
+use super::description::{Description, Member, address};
+use super::{GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, share, streams};
+
+/// Describes the group.
+pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+    match describe_once(cluster, name).await {
+        // Its protocol may have changed between two questions, when its first member joined.
+        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {
+            describe_once(cluster, name).await
+        }
+        described => described,
+    }
+}
+
+/// Asks for a group of each protocol, one after the other.
+async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+    match describe_consumer_group(cluster, name).await {
+        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
+        // An older broker has classic groups only.
+        Err(ClientError::Unsupported(_)) => {}
+        described => return described,
+    }
+    match share::ask_group(cluster, name).await {
+        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
+        Err(ClientError::Unsupported(_)) => {}
+        described => return described,
+    }
+    match streams::ask_group(cluster, name).await {
+        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
+        Err(ClientError::Unsupported(_)) => {}
+        described => return described,
+    }
+    let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(name))]);
+    let check = |answer: &DescribeGroupsResponse| {
+        let mut groups = answer.groups.iter();
+        groups.try_for_each(|group| {
+            // The broker says that it is no classic one.
+            let message = match group.error_code {
+                GROUP_ID_NOT_FOUND => Some(NO_SUCH_GROUP),
+                _ => group.error_message.as_deref(),
+            };
+            check(group.error_code, || format!("group {name}"), message)
+        })
+    };
+    let answer = ask(cluster, name, &request, check).await?;
+    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let members = group.members.into_iter().map(|member| Member {
+        id: member.member_id.to_string(),
+        instance_id: member.group_instance_id.map(|id| id.to_string()),
+        client_id: member.client_id.to_string(),
+        host: address(&member.client_host),
+        partitions: assigned(member.member_assignment).unwrap_or_default(),
+    });
+    Ok(Description {
+        state: group.group_state.to_string(),
+        protocol: "classic",
+        members: members.collect(),
+    })
+}
+
+/// Describes a group that uses the consumer protocol. Fails with [`GROUP_ID_NOT_FOUND`] if it does not.
+async fn describe_consumer_group(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Description, ClientError> {
+    let ids = vec![GroupId(str_bytes(name))];
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+    let check = |answer: &ConsumerGroupDescribeResponse| {
+        let mut groups = answer.groups.iter();
+        groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
+    };
+    let answer = ask(cluster, name, &request, check).await?;
+    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.into_iter();
+        let partitions = topics.flat_map(|topic| {
+            let name = topic.topic_name.to_string();
+            let partitions = topic.partitions.into_iter();
+            partitions.map(move |partition| (name.clone(), partition))
+        });
+        Member {
+            id: member.member_id.to_string(),
+            instance_id: member.instance_id.map(|id| id.to_string()),
+            client_id: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: partitions.collect(),
+        }
+    });
+    Ok(Description {
+        state: group.group_state.to_string(),
+        protocol: "consumer",
+        members: members.collect(),
+    })
+}
+
+/// Partitions in a consumer's assignment: a version, a count, and names with their partitions. None if it is something else,
+/// as that of a Connect worker. A wrong count allocates nothing.
+fn assigned(mut assignment: Bytes) -> Option<Vec<(String, i32)>> {
+    assignment.try_get_i16().ok()?;
+    let mut assigned = Vec::new();
+    for _ in 0..assignment.try_get_i32().ok()? {
+        let length = usize::from(assignment.try_get_u16().ok()?);
+        if length > assignment.remaining() {
+            return None;
+        }
+        let topic = String::from_utf8(assignment.split_to(length).to_vec()).ok()?;
+        for _ in 0..assignment.try_get_i32().ok()? {
+            assigned.push((topic.clone(), assignment.try_get_i32().ok()?));
+        }
+    }
+    Some(assigned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_assignment_is_read_and_anything_else_is_none() {
+        let bytes = b"\0\x01\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x03\xff\xff\xff\xff";
+        let orders = |partition| ("orders".to_owned(), partition);
+        let owned = assigned(Bytes::from_static(bytes));
+        assert_eq!(owned, Some(vec![orders(0), orders(3)]));
+        assert_eq!(assigned(Bytes::new()), None);
+        assert_eq!(assigned(Bytes::from_static(b"connect")), None);
+    }
+}

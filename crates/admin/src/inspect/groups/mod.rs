@@ -1,0 +1,89 @@
+//! Queries groups of all types: the list of groups, their members and their offsets.
+
+mod description;
+pub mod members;
+pub mod reading;
+pub mod share;
+pub mod streams;
+
+use drave_client::{ClientError, Cluster, check, str_bytes};
+use kafka_protocol::messages::{
+    GroupId, ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
+    TopicName,
+};
+use kafka_protocol::protocol::Request;
+use serde::Serialize;
+
+pub use self::description::Member;
+use super::all_brokers::{self, Listed};
+
+/// Error for a group that does not exist, or uses another protocol than the request is about.
+pub const GROUP_ID_NOT_FOUND: i16 = 69;
+pub const NO_SUCH_GROUP: &str = "there is no such group";
+
+#[derive(Serialize)]
+pub struct GroupLine {
+    pub group: String,
+    pub state: String,
+    /// `classic`, `consumer`, `share` or `streams`; empty if the broker is too old to say.
+    pub protocol: String,
+    pub coordinator: i32,
+}
+
+/// Sends a request to the group's coordinator. Retries if the coordinator changes.
+pub async fn ask<R: Request>(
+    cluster: &Cluster,
+    name: &str,
+    request: &R,
+    check: impl Fn(&R::Response) -> Result<(), ClientError>,
+) -> Result<R::Response, ClientError> {
+    let retry_timeout = cluster.retry_timeout();
+    let attempt = || async {
+        let coordinator = cluster.coordinator(name).await?;
+        let answer = coordinator.call(request, retry_timeout).await?;
+        check(&answer).map(|()| answer)
+    };
+    cluster.retry(retry_timeout, attempt).await
+}
+
+/// Partitions of a topic, with the offsets up to which a group has read them.
+pub type TopicOffsets = (TopicName, Vec<(i32, i64)>);
+
+/// All offsets that the group has committed.
+pub async fn ask_offsets(cluster: &Cluster, name: &str) -> Result<Vec<TopicOffsets>, ClientError> {
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(str_bytes(name)))
+        .with_topics(None);
+    let check = |answer: &OffsetFetchResponse| {
+        let about = || format!("offsets of group {name}");
+        check(answer.error_code, about, None)
+    };
+    let topics = ask(cluster, name, &request, check)
+        .await?
+        .topics
+        .into_iter();
+    let committed = topics.map(|topic| {
+        let partitions = topic.partitions.iter();
+        let offsets = partitions.map(|it| (it.partition_index, it.committed_offset));
+        (topic.name, offsets.collect())
+    });
+    Ok(committed.collect())
+}
+
+/// Lists the groups of all brokers: each knows those that it coordinates.
+pub async fn list(cluster: &Cluster) -> anyhow::Result<Listed<GroupLine>> {
+    let read = |id: i32, answer: ListGroupsResponse| {
+        check(answer.error_code, || format!("groups of broker {id}"), None)?;
+        let lines = answer.groups.iter().map(|group| GroupLine {
+            group: group.group_id.to_string(),
+            state: group.group_state.to_string(),
+            protocol: group.group_type.to_string(),
+            coordinator: id,
+        });
+        Ok(lines.collect())
+    };
+    let request = ListGroupsRequest::default();
+    let mut listed = all_brokers::list(cluster, "groups", &request, read).await?;
+    listed.lines.sort_by(|a, b| a.group.cmp(&b.group));
+    Ok(listed)
+}

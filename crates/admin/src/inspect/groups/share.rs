@@ -1,0 +1,138 @@
+//! The share group requests of `drave group`.
+
+use std::collections::BTreeMap;
+
+use drave_client::{ByTopic, ClientError, Cluster, check, str_bytes};
+use drave_protocol::newer_versions;
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse, GroupId, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, TopicName,
+};
+
+use super::description::{Description, Member, address};
+use super::{TopicOffsets, ask};
+
+/// Name of the protocol in the output.
+pub const PROTOCOL: &str = "share";
+
+/// Describes a share group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) if it is none.
+pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+    let ids = vec![GroupId(str_bytes(name))];
+    let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
+    let check = |answer: &ShareGroupDescribeResponse| {
+        let mut groups = answer.groups.iter();
+        groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
+    };
+    let answer = ask(cluster, name, &request, check).await?;
+    let group = answer.groups.into_iter().next().unwrap_or_default();
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.into_iter();
+        let partitions = topics.flat_map(|topic| {
+            let name = topic.topic_name.to_string();
+            let partitions = topic.partitions.into_iter();
+            partitions.map(move |partition| (name.clone(), partition))
+        });
+        Member {
+            id: member.member_id.to_string(),
+            instance_id: None,
+            client_id: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: partitions.collect(),
+        }
+    });
+    Ok(Description {
+        state: group.group_state.to_string(),
+        protocol: PROTOCOL,
+        members: members.collect(),
+    })
+}
+
+/// How far a share group has come.
+pub struct Progress {
+    /// Offsets before which the group is through with all records.
+    pub offsets: Vec<TopicOffsets>,
+    /// Records that are left, where the broker tells: those behind the offset may be done with, too.
+    pub(crate) lags: BTreeMap<(String, i32), i64>,
+}
+
+pub async fn ask_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
+    let group = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(GroupId(str_bytes(name)))
+        .with_topics(None);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![group]);
+    let check = |answer: &DescribeShareGroupOffsetsResponse| {
+        let about = || format!("offsets of group {name}");
+        let mut groups = answer.groups.iter();
+        groups.try_for_each(|group| check(group.error_code, about, None))
+    };
+    let answer = ask(cluster, name, &request, check).await?;
+    let (mut offsets, mut lags) = (Vec::new(), BTreeMap::new());
+    for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
+        for partition in &topic.partitions {
+            let at = (topic.topic_name.to_string(), partition.partition_index);
+            lags.extend(newer_versions::lag(partition).map(|lag| (at, lag)));
+        }
+        let partitions = topic.partitions.iter();
+        let started = partitions.map(|it| (it.partition_index, it.start_offset));
+        offsets.push((topic.topic_name, started.collect()));
+    }
+    Ok(Progress { offsets, lags })
+}
+
+/// Has the group forget how far it has come in these topics.
+pub async fn delete_offsets(
+    cluster: &Cluster,
+    name: &str,
+    topics: &[TopicName],
+) -> Result<(), ClientError> {
+    let topics = topics
+        .iter()
+        .map(|topic| DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic.clone()));
+    let request = DeleteShareGroupOffsetsRequest::default()
+        .with_group_id(GroupId(str_bytes(name)))
+        .with_topics(topics.collect());
+    let check = |answer: &DeleteShareGroupOffsetsResponse| {
+        check(answer.error_code, || format!("group {name}"), None)?;
+        let mut topics = answer.responses.iter();
+        topics.try_for_each(|topic| {
+            let about = || format!("offsets of group {name} in {}", topic.topic_name.as_str());
+            check(topic.error_code, about, topic.error_message.as_deref())
+        })
+    };
+    ask(cluster, name, &request, check).await.map(|_| ())
+}
+
+/// Sets the offsets from which on the group gets records.
+pub(crate) async fn set_offsets(
+    cluster: &Cluster,
+    name: &str,
+    offsets: &ByTopic<BTreeMap<i32, i64>>,
+) -> Result<(), ClientError> {
+    let topics = offsets.iter().map(|(topic, partitions)| {
+        let partitions = partitions.iter().map(|(partition, offset)| {
+            AlterShareGroupOffsetsRequestPartition::default()
+                .with_partition_index(*partition)
+                .with_start_offset(*offset)
+        });
+        AlterShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(TopicName(str_bytes(topic)))
+            .with_partitions(partitions.collect())
+    });
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(GroupId(str_bytes(name)))
+        .with_topics(topics.collect());
+    let check = |answer: &AlterShareGroupOffsetsResponse| {
+        check(answer.error_code, || format!("group {name}"), None)?;
+        let mut partitions = (answer.responses.iter()).flat_map(|topic| &topic.partitions);
+        let about = || format!("offsets of group {name}");
+        partitions.try_for_each(|it| check(it.error_code, about, it.error_message.as_deref()))
+    };
+    ask(cluster, name, &request, check).await.map(|_| ())
+}

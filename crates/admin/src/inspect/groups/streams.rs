@@ -1,0 +1,87 @@
+//! The streams group requests of `drave group`.
+
+use drave_client::{ClientError, Cluster, check, str_bytes};
+use drave_protocol::streams_groups::{
+    DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest,
+    StreamsGroupDescribeResponse, TaskIds,
+};
+
+use super::ask;
+use super::description::{Description, Member, address};
+
+/// Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) for a group of another protocol.
+async fn describe(cluster: &Cluster, name: &str) -> Result<DescribedGroup, ClientError> {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![str_bytes(name)],
+        ..StreamsGroupDescribeRequest::default()
+    };
+    let check = |answer: &StreamsGroupDescribeResponse| {
+        let mut groups = answer.groups.iter();
+        groups.try_for_each(|group| check(group.error_code, || format!("group {name}"), None))
+    };
+    let answer = ask(cluster, name, &request, check).await?;
+    Ok(answer.groups.into_iter().next().unwrap_or_default())
+}
+
+fn subtopologies(group: &mut DescribedGroup) -> Vec<DescribedSubtopology> {
+    let topology = group.topology.take();
+    let subtopologies = topology.and_then(|topology| topology.subtopologies);
+    subtopologies.unwrap_or_default()
+}
+
+/// Topics that exist only for this streams group. A group of another protocol has none.
+pub async fn internal_topics(cluster: &Cluster, name: &str) -> Result<Vec<String>, ClientError> {
+    let mut group = match describe(cluster, name).await {
+        // It is none, or the cluster has no streams groups yet.
+        Err(ClientError::Refused { .. } | ClientError::Unsupported(_)) => return Ok(Vec::new()),
+        described => described?,
+    };
+    let subtopologies = subtopologies(&mut group);
+    let topics = subtopologies.iter().flat_map(|it| {
+        let repartitioned = it.repartition_source_topics.iter();
+        repartitioned.chain(&it.state_changelog_topics)
+    });
+    let names: Vec<&str> = topics.map(|topic| topic.name.as_str()).collect();
+    let existing = cluster.metadata_with_retry(Some(&names)).await?.topics;
+    let existing = existing.into_iter().filter(|topic| topic.error_code == 0);
+    let existing = existing.filter_map(|topic| topic.name);
+    Ok(existing.map(|name| name.to_string()).collect())
+}
+
+/// Describes a streams group. Fails with [`GROUP_ID_NOT_FOUND`](super::GROUP_ID_NOT_FOUND) if it is none.
+pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+    let mut group = describe(cluster, name).await?;
+    let subtopologies = subtopologies(&mut group);
+    let members = group.members.into_iter().map(|member| {
+        let tasks = member.assignment.active_tasks.iter();
+        Member {
+            id: member.member_id.to_string(),
+            instance_id: member.instance_id.map(|id| id.to_string()),
+            client_id: member.client_id.to_string(),
+            host: address(&member.client_host),
+            partitions: tasks.flat_map(|it| read(it, &subtopologies)).collect(),
+        }
+    });
+    Ok(Description {
+        state: group.group_state.to_string(),
+        protocol: "streams",
+        members: members.collect(),
+    })
+}
+
+/// Partitions that tasks read: those of their number in each topic of their subtopology.
+fn read(tasks: &TaskIds, subtopologies: &[DescribedSubtopology]) -> Vec<(String, i32)> {
+    let mut subtopologies = subtopologies.iter();
+    let subtopology = subtopologies.find(|it| it.subtopology_id == tasks.subtopology_id);
+    let topics = subtopology.into_iter().flat_map(|it| {
+        let internal = it.repartition_source_topics.iter();
+        it.source_topics
+            .iter()
+            .chain(internal.map(|topic| &topic.name))
+    });
+    let partitions = topics.flat_map(|topic| {
+        let partitions = tasks.partitions.iter();
+        partitions.map(|partition| (topic.to_string(), *partition))
+    });
+    partitions.collect()
+}

@@ -1,0 +1,19 @@
+//! Read-only cluster queries over the Kafka protocol, shared by the CLI and the console.
+
+pub mod all_brokers;
+mod cleaning;
+pub mod configs;
+pub mod controller;
+pub mod groups;
+pub mod health;
+pub mod json_fields;
+pub mod json_record;
+pub mod moving;
+pub mod next_steps;
+pub mod overview;
+pub mod sizes;
+pub mod start_position;
+pub mod times;
+pub mod topics;
+pub mod visibility;
+pub mod words;

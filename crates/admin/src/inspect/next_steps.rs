@@ -1,0 +1,147 @@
+//! Recommends operator actions for the state of a cluster, the most urgent first. Commands in the
+//! text are enclosed in backticks.
+
+use drave_metadata::name_brokers;
+
+use super::overview::{BrokerLine, Overview, State, named};
+
+/// A disk of which less than this part is free is worth a word.
+const DISK_FREE_MIN: f64 = 0.15;
+
+/// Returns the recommended actions, if any.
+pub fn of(overview: &Overview) -> Vec<String> {
+    let brokers = |is_meant: &dyn Fn(&BrokerLine) -> bool| {
+        let meant = overview.brokers.iter().filter(|it| is_meant(it));
+        let ids: Vec<u32> = meant.filter_map(|it| it.id.try_into().ok()).collect();
+        (!ids.is_empty()).then(|| name_brokers(&ids))
+    };
+    let down = brokers(&|it| it.state == State::Down);
+    let lacks_majority = overview.controller_id.is_none()
+        || overview.without_leader + overview.coordinators_without_leader as usize > 0;
+    let is_behind = overview.under_replicated + overview.catching_up() > 0
+        || overview.coordinators_under_replicated > 0
+        || !overview.stalled_replicas.is_empty();
+    let mut steps = Vec::new();
+    match &down {
+        Some(down) if lacks_majority => steps.push(format!(
+            "Restart {down} with the existing data. Use `drave recover` to continue from the \
+             surviving replicas only if the disks are permanently lost."
+        )),
+        Some(down) => steps.push(format!(
+            "Restart {down}, and check the broker log for the cause. To replace a lost machine, \
+             start a broker with the same `node_id` and an empty disk. Do not stop another broker \
+             in the meantime."
+        )),
+        None if lacks_majority => steps.push(
+            "Leaders are being elected. If this takes more than a few seconds, run `drave doctor` \
+             to find unreachable brokers.".to_owned(),
+        ),
+        None if !overview.stalled_replicas.is_empty() => steps.push(
+            "Replicas are stalled. Check the disk, the network and the log of their broker. Do not \
+             stop another broker in the meantime."
+                .to_owned(),
+        ),
+        None if is_behind => steps.push(
+            "Replicas are catching up automatically. Do not stop a broker until they are in \
+             sync.".to_owned(),
+        ),
+        None => {}
+    }
+    if let Some(silent) = brokers(&|it| it.state == State::NoAnswer) {
+        steps.push(format!(
+            "Run `drave doctor` to find out why there is no response from {silent}."
+        ));
+    }
+    if let Some(full) = brokers(&is_nearly_full) {
+        steps.push(format!(
+            "Free disk space on {full}: lower `retention.ms` or `retention.bytes` of the largest \
+             topics, expand the disk, or add a broker."
+        ));
+    }
+    // The rest can wait, and would move replicas.
+    if down.is_some() || lacks_majority || is_behind {
+        return steps;
+    }
+    if let (Some(replicas), [_, ..]) = (overview.default_replicas, &overview.fewer_replicas[..]) {
+        let topics = named(&overview.fewer_replicas, overview.fewer_replicas.len());
+        steps.push(format!(
+            "These topics have fewer than {replicas} replicas: {topics}. If this is unintended, \
+             see `drave topic reassign --help`."
+        ));
+    }
+    let is_open = |it: &BrokerLine| {
+        !overview
+            .cordoned
+            .iter()
+            .any(|id| i64::from(*id) == i64::from(it.id))
+    };
+    let could_share = overview.brokers.iter().any(|it| it.replicas > 1);
+    let empty =
+        brokers(&|it| it.state == State::Up && it.replicas == 0 && is_open(it) && !it.emptied);
+    if let Some(empty) = empty.filter(|_| could_share) {
+        steps.push(format!(
+            "There are no partitions on {empty} yet: run `drave cluster balance` to rebalance now."
+        ));
+    }
+    steps
+}
+
+fn is_nearly_full(broker: &BrokerLine) -> bool {
+    let room = broker.disk_free_bytes.zip(broker.disk_bytes);
+    room.is_some_and(|(free, all)| (free as f64) < all as f64 * DISK_FREE_MIN)
+        || broker.is_disk_full
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Change = fn(&mut Overview);
+
+    #[test]
+    fn each_state_has_its_step_and_a_healthy_cluster_none() {
+        let step = |change: Change| {
+            let broker = |id| BrokerLine {
+                id,
+                state: State::Up,
+                replicas: 6,
+                disk_bytes: Some(100),
+                disk_free_bytes: Some(50),
+                ..BrokerLine::default()
+            };
+            let mut overview = Overview {
+                controller_id: Some(1),
+                default_replicas: Some(3),
+                brokers: vec![broker(1), broker(2), broker(3)],
+                ..Overview::default()
+            };
+            change(&mut overview);
+            of(&overview).join(" | ")
+        };
+        assert_eq!(step(|_| {}), "");
+        let cases: [(Change, &str); 7] = [
+            (
+                |it| it.brokers[2].state = State::Down,
+                "Do not stop another",
+            ),
+            (
+                |it| (it.brokers[2].state, it.without_leader) = (State::Down, 1),
+                "Restart broker 3 with the existing data",
+            ),
+            (|it| it.under_replicated = 1, "catching up automatically"),
+            (|it| it.brokers[1].state = State::NoAnswer, "from broker 2"),
+            (
+                |it| it.brokers[0].disk_free_bytes = Some(9),
+                "disk space on broker 1",
+            ),
+            (|it| it.fewer_replicas = vec!["a".into()], "3 replicas: a."),
+            (|it| it.brokers[2].replicas = 0, "drave cluster balance"),
+        ];
+        for (change, expected) in cases {
+            let step = step(change);
+            assert!(step.contains(expected) && !step.contains('|'), "{step}");
+        }
+        let drained = |it: &mut Overview| (it.brokers[2].replicas, it.cordoned) = (0, vec![3]);
+        assert_eq!(step(drained), "");
+    }
+}

@@ -1,0 +1,568 @@
+//! An overview of the cluster, combined from the responses of all reachable brokers.
+//!
+//! Data about the cluster comes from a broker that knows the controller. If none does, the
+//! metadata group has no majority: the overview then shows the last known state of one broker,
+//! and its age.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use anyhow::Context;
+use drave_base::utc;
+use drave_client::{ClientError, Cluster, Connection, host_port, metadata_request};
+use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
+use drave_protocol::internal_groups::{self, InternalGroups};
+use drave_protocol::machine::{self, Machine};
+use drave_protocol::metadata_state::MetadataState;
+use drave_protocol::placement_state::{self, PlacementState};
+use drave_protocol::refusals;
+use drave_protocol::replica_progress::{self, ReplicaProgress};
+use drave_protocol::stalled_replicas;
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::{DescribeClusterResponse, DescribeLogDirsRequest, MetadataResponse};
+use serde::Serialize;
+
+use super::controller::{ASK_TIMEOUT, sentence, state, try_describe};
+use super::visibility::Hidden;
+use super::words::count;
+
+/// State of the cluster for `drave cluster`.
+#[derive(Default, Serialize)]
+pub struct Overview {
+    pub cluster_id: String,
+    /// Leader of the metadata group; `None` while it has no majority.
+    pub controller_id: Option<i32>,
+    /// Explanation from a broker, if there is no controller.
+    pub(crate) no_controller_because: Option<String>,
+    /// Voters of the metadata group; empty if unknown.
+    pub voters: Vec<u32>,
+    /// How long the broker that provided the data has known no controller; 0: the data is
+    /// current.
+    pub(crate) age_ms: Option<u64>,
+    /// Number of topics.
+    pub topics: usize,
+    /// Number of partitions.
+    pub partitions: usize,
+    /// Number of partitions without a leader, which can't be read or written.
+    pub without_leader: usize,
+    /// Names of the first [`NAMES_MAX`] of them.
+    pub leaderless: Vec<String>,
+    /// Number of partitions with replicas that are not in sync.
+    pub under_replicated: usize,
+    /// Names of topics with a partition that has fewer replicas than a new topic gets.
+    pub fewer_replicas: Vec<String>,
+    /// Replicas that a new topic gets; `None` if unknown.
+    pub default_replicas: Option<u32>,
+    /// Brokers that get no new replicas.
+    pub cordoned: Vec<u32>,
+    /// Number of coordinator groups, which hold consumer groups and transactions.
+    pub coordinator_groups: u32,
+    /// Number of coordinator groups without a leader.
+    pub(crate) coordinators_without_leader: u32,
+    /// Number of coordinator groups with replicas that are not in sync.
+    pub coordinators_under_replicated: u32,
+    /// Single points of failure, each with its remedy; `None` if unknown.
+    pub weak_points: Option<Vec<String>>,
+    /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
+    /// leader and follower brokers.
+    pub stalled_replicas: Vec<String>,
+    /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
+    pub not_enough_capacity: Vec<String>,
+    pub brokers: Vec<BrokerLine>,
+    /// What authorization has removed from this overview.
+    #[serde(skip)]
+    pub hidden: Option<Hidden>,
+}
+
+/// State of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// Alive, and responds to this command.
+    Up,
+    /// Fenced by the controller.
+    #[default]
+    Down,
+    /// Alive according to the controller, but does not respond to this command.
+    NoAnswer,
+}
+
+/// State of one broker.
+#[derive(Default, Serialize)]
+pub struct BrokerLine {
+    pub id: i32,
+    /// Client address; empty if unknown.
+    pub address: String,
+    pub rack: Option<String>,
+    /// Whether the controller considers it alive.
+    pub alive: bool,
+    /// Whether it is alive and responds.
+    pub state: State,
+    /// Error of the connection or request, in state [`State::NoAnswer`].
+    pub no_answer_because: Option<String>,
+    /// Number of partitions that it leads.
+    pub leads: usize,
+    /// Number of partitions of which it has a replica.
+    pub replicas: usize,
+    /// Number of its replicas that are not in sync.
+    pub behind: usize,
+    /// Number of its Raft groups: partitions and internal groups.
+    pub groups: Option<u32>,
+    /// Number of groups in which its replica is catching up or knows no leader. `None` while
+    /// the broker is down or starting, and while there is no controller, since replicas then
+    /// wait for a leader and not for data.
+    pub catching_up: Option<u32>,
+    /// Why it refuses records, one sentence for each reason.
+    pub refuses_because: Vec<String>,
+    /// Whether one of those reasons is a full disk.
+    #[serde(skip)]
+    pub is_disk_full: bool,
+    /// Free disk space; `None` if unknown.
+    pub disk_free_bytes: Option<u64>,
+    /// Size of the disk; `None` if unknown.
+    pub disk_bytes: Option<u64>,
+    /// Part of that size that only a privileged user may write.
+    #[serde(skip)]
+    pub disk_privileged_bytes: u64,
+    /// Its `balancer.disk.max.load`; `None` if unknown.
+    pub disk_max_load: Option<f64>,
+    /// Whether an operator has reassigned all its partitions, so that the balancer leaves it empty.
+    pub emptied: bool,
+    /// How far its clock is ahead of the local clock; `None` if unknown.
+    pub clock_ahead_ms: Option<i64>,
+    /// Its file descriptor limit; `None` if unknown.
+    pub open_files_max: Option<u64>,
+}
+
+impl BrokerLine {
+    /// Column names of [`BrokerLine::row`].
+    pub const HEADER: &[&str] = &[
+        "BROKER",
+        "ADDRESS",
+        "RACK",
+        "STATE",
+        "LEADS",
+        "REPLICAS",
+        "BEHIND",
+        "CATCHING UP",
+    ];
+
+    /// Formats the broker as a table row.
+    pub fn row(&self) -> Vec<String> {
+        vec![
+            self.id.to_string(),
+            if self.address.is_empty() {
+                "-".to_owned()
+            } else {
+                self.address.clone()
+            },
+            self.rack.clone().unwrap_or_else(|| "-".to_owned()),
+            match self.state {
+                State::Up => "up",
+                State::Down => "DOWN",
+                State::NoAnswer => "NO ANSWER",
+            }
+            .to_owned(),
+            self.leads.to_string(),
+            self.replicas.to_string(),
+            self.behind.to_string(),
+            match (self.catching_up, self.groups) {
+                (Some(0), _) => "0".to_owned(),
+                (Some(behind), Some(groups)) => format!("{behind} of {groups}"),
+                _ => "?".to_owned(),
+            },
+        ]
+    }
+}
+
+impl Overview {
+    /// Describes topics and partitions in one sentence.
+    pub fn sentence(&self) -> String {
+        let (topics, partitions) = (
+            count(self.topics, "topic"),
+            count(self.partitions, "partition"),
+        );
+        let mut sentence = format!("{topics}, {partitions}");
+        if self.under_replicated > 0 {
+            sentence += &format!(", {} under-replicated", self.under_replicated);
+        }
+        let catching_up = self.catching_up();
+        if catching_up > 0 {
+            sentence += &format!(", {} catching up", count(catching_up, "replica"));
+        }
+        if self.without_leader > 0 {
+            sentence += &format!(", {} WITHOUT LEADER", self.without_leader);
+        }
+        sentence + "."
+    }
+
+    /// One sentence for each reason why a broker refuses records.
+    pub fn refusals(&self) -> impl Iterator<Item = String> {
+        self.brokers.iter().flat_map(|broker| {
+            let reasons = broker.refuses_because.iter();
+            reasons.map(|reason| format!("broker {} refuses records: {reason}", broker.id))
+        })
+    }
+
+    /// Number of replicas that are catching up, on all brokers that report it.
+    pub(crate) fn catching_up(&self) -> usize {
+        let known = self.brokers.iter().filter_map(|broker| broker.catching_up);
+        known.sum::<u32>() as usize
+    }
+
+    /// Describes why there is no controller and how old the data is; `None` if there is one.
+    pub fn no_controller(&self) -> Option<String> {
+        if self.controller_id.is_some() {
+            return None;
+        }
+        let because = self.no_controller_because.as_deref();
+        Some(sentence(self.age_ms, because.unwrap_or_default()))
+    }
+}
+
+/// Responses of one broker.
+struct Answer {
+    /// Where it was asked.
+    address: String,
+    metadata: MetadataResponse,
+    described: Option<DescribeClusterResponse>,
+    /// The time here while that was described.
+    described_at_ms: i64,
+}
+
+impl Answer {
+    async fn of(connection: &Connection) -> Result<Answer, ClientError> {
+        let request = metadata_request()
+            .with_topics(None)
+            .with_allow_auto_topic_creation(false);
+        let began_ms = utc::now_ms();
+        let described = try_describe(connection).await?;
+        let described_at_ms = began_ms.midpoint(utc::now_ms());
+        let metadata = connection.call(&request, ASK_TIMEOUT).await?;
+        if metadata.brokers.is_empty() {
+            return Err(ClientError::NotReady(connection.address().to_owned()));
+        }
+        Ok(Answer {
+            address: connection.address().to_owned(),
+            metadata,
+            described,
+            described_at_ms,
+        })
+    }
+
+    fn controller(&self) -> Option<i32> {
+        let described = self.described.as_ref();
+        let described = described.map(|answer| *answer.controller_id);
+        let controller = described.unwrap_or(*self.metadata.controller_id);
+        Some(controller).filter(|id| *id >= 0)
+    }
+
+    fn state(&self) -> MetadataState {
+        let described = self.described.as_ref();
+        described.and_then(state).unwrap_or_default()
+    }
+
+    fn hidden(&self) -> Option<Hidden> {
+        Hidden::of(self.described.as_ref()?)
+    }
+
+    fn progress(&self) -> Option<ReplicaProgress> {
+        let fields = &self.described.as_ref()?.unknown_tagged_fields;
+        ReplicaProgress::decode(fields.get(&replica_progress::TAG)?)
+    }
+
+    fn machine(&self) -> Option<Machine> {
+        let fields = &self.described.as_ref()?.unknown_tagged_fields;
+        Machine::decode(fields.get(&machine::TAG)?)
+    }
+
+    fn internal_groups(&self) -> Option<InternalGroups> {
+        let fields = &self.described.as_ref()?.unknown_tagged_fields;
+        InternalGroups::decode(fields.get(&internal_groups::TAG)?)
+    }
+
+    fn placement(&self) -> Option<PlacementState> {
+        let fields = &self.described.as_ref()?.unknown_tagged_fields;
+        PlacementState::decode(fields.get(&placement_state::TAG)?)
+    }
+
+    fn refusals(&self) -> Vec<String> {
+        let described = self.described.as_ref();
+        let field = described.and_then(|answer| answer.unknown_tagged_fields.get(&refusals::TAG));
+        field.map_or_else(Vec::new, |field| refusals::decode(field))
+    }
+
+    fn stalled_replicas(&self) -> Vec<String> {
+        let fields = self.described.as_ref().map(|it| &it.unknown_tagged_fields);
+        let field = fields.and_then(|fields| fields.get(&stalled_replicas::TAG));
+        field.map_or_else(Vec::new, |field| stalled_replicas::decode(field))
+    }
+
+    /// All brokers that it knows, including fenced ones.
+    fn brokers(&self) -> BTreeMap<i32, BrokerLine> {
+        let mut brokers = BTreeMap::new();
+        let mut add = |id: i32, address: String, rack: Option<String>, alive: bool| {
+            let line = BrokerLine {
+                id,
+                address,
+                rack,
+                alive,
+                ..BrokerLine::default()
+            };
+            brokers.entry(id).or_insert(line);
+        };
+        for broker in self.described.iter().flat_map(|answer| &answer.brokers) {
+            let rack = broker.rack.as_ref().map(ToString::to_string);
+            let address = host_port(&broker.host, broker.port);
+            add(*broker.broker_id, address, rack, !broker.is_fenced);
+        }
+        for broker in &self.metadata.brokers {
+            let rack = broker.rack.as_ref().map(ToString::to_string);
+            let address = host_port(&broker.host, broker.port);
+            add(*broker.node_id, address, rack, true);
+        }
+        brokers
+    }
+}
+
+/// Asks all reachable brokers and combines their responses. Fails if the principal may not describe
+/// the cluster and all its topics.
+pub async fn overview(cluster: &Cluster) -> anyhow::Result<Overview> {
+    let overview = visible_overview(cluster).await?;
+    match overview.hidden {
+        Some(hidden) => Err(hidden.into()),
+        None => Ok(overview),
+    }
+}
+
+/// The part of [`overview`] that the principal may describe. Counts can be too low and problems can
+/// be missing: check [`Overview::hidden`] before drawing a conclusion from their absence.
+pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
+    let ask = |address: String| async move {
+        let connection = cluster.connection(&address).await?;
+        Answer::of(&connection).await
+    };
+    let bootstrap = cluster.bootstrap().iter().cloned();
+    let first = Arc::new(preferred(bootstrap.map(ask).collect()).await?);
+    let mut brokers = first.brokers();
+    // Skip fenced brokers, which would only time out. Without a controller, that information
+    // may be outdated.
+    let others = brokers.values();
+    let others = others.filter(|broker| broker.alive || first.controller().is_none());
+    let others = others.map(|broker| {
+        let known = (broker.address == first.address).then(|| first.clone());
+        async move {
+            let answer = match known {
+                Some(answer) => Ok(answer),
+                None => ask(broker.address.clone()).await.map(Arc::new),
+            };
+            (broker.id, answer)
+        }
+    });
+    let (mut answers, mut failures) = (HashMap::new(), HashMap::new());
+    for (id, answer) in join_all(others).await {
+        match answer {
+            Ok(answer) => drop(answers.insert(id, answer)),
+            Err(error) => drop(failures.insert(id, error.to_string())),
+        }
+    }
+    // Another broker may know the controller.
+    let best = match first.controller() {
+        Some(_) => &first,
+        None => (answers
+            .values()
+            .find(|answer| answer.controller().is_some()))
+        .unwrap_or(&first),
+    };
+    brokers.append(&mut best.brokers());
+    let mut not_enough_capacity = Vec::new();
+    for (id, broker) in &mut brokers {
+        let answer = answers.get(id).map(Arc::as_ref);
+        broker.state = match (broker.alive, answer) {
+            (true, Some(_)) => State::Up,
+            (true, None) => State::NoAnswer,
+            (false, _) => State::Down,
+        };
+        if broker.state == State::NoAnswer {
+            broker.no_answer_because = failures.remove(id);
+        }
+        broker.refuses_because = answer.map_or_else(Vec::new, Answer::refusals);
+        let described = answer.and_then(|it| it.described.as_ref());
+        broker.is_disk_full =
+            described.is_some_and(|it| refusals::is_disk_full(&it.unknown_tagged_fields));
+        if let Some((answer, machine)) = answer.and_then(|it| Some((it, it.machine()?))) {
+            broker.clock_ahead_ms = Some(machine.now_ms - answer.described_at_ms);
+            broker.open_files_max = Some(machine.open_files_max);
+        }
+        if let Some(placement) = answer.and_then(Answer::placement) {
+            broker.disk_privileged_bytes = placement.privileged_bytes;
+            broker.disk_max_load = Some(placement.disk_load_max);
+            broker.emptied = placement.is_emptied;
+            if best.controller() == Some(*id) {
+                not_enough_capacity = placement.shortages;
+            }
+        }
+        let progress = answer.and_then(Answer::progress);
+        let progress = progress.filter(|_| best.controller().is_some());
+        broker.groups = progress.map(|progress| progress.placed);
+        broker.catching_up = progress.map(|progress| progress.catching_up);
+    }
+    let state = best.state();
+    let mut overview = Overview {
+        cluster_id: (best.metadata.cluster_id.as_ref())
+            .map_or_else(String::new, |id| id.to_string()),
+        controller_id: best.controller(),
+        age_ms: match best.controller() {
+            Some(_) => Some(0),
+            None => state.age_ms,
+        },
+        no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
+        voters: state.voters,
+        stalled_replicas: (brokers.keys().filter_map(|id| answers.get(id)))
+            .flat_map(|answer| answer.stalled_replicas())
+            .collect(),
+        not_enough_capacity,
+        hidden: (answers.values().chain([best])).find_map(|answer| answer.hidden()),
+        ..Overview::default()
+    };
+    // Without a controller, nobody knows more about them than about the partitions.
+    let internal = best.internal_groups();
+    if let Some(internal) = internal.filter(|_| best.controller().is_some()) {
+        overview.default_replicas = Some(internal.default_replicas);
+        overview.coordinator_groups = internal.groups;
+        overview.coordinators_without_leader = internal.without_leader;
+        overview.coordinators_under_replicated = internal.under_replicated;
+        overview.cordoned = internal.cordoned;
+        overview.weak_points = Some(internal.weak_points);
+    }
+    count_partitions(&mut overview, &mut brokers, &best.metadata, &answers);
+    overview.brokers = brokers.into_values().collect();
+    Ok(overview)
+}
+
+/// Asks every live broker for its free disk space. Brokers that don't respond are skipped.
+pub async fn load_free_disk_space(cluster: &Cluster, brokers: &mut [BrokerLine]) {
+    let request = &DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+    let up = (brokers.iter_mut()).filter(|broker| broker.state == State::Up);
+    join_all(up.map(|broker| async move {
+        let connection = cluster.connection(&broker.address).await.ok()?;
+        let answer = connection.call(request, ASK_TIMEOUT).await.ok()?;
+        let directories = answer.results.iter();
+        let free = directories.map(|directory| directory.usable_bytes).min()?;
+        broker.disk_free_bytes = u64::try_from(free).ok();
+        let sizes = answer.results.iter().map(|directory| directory.total_bytes);
+        broker.disk_bytes = u64::try_from(sizes.min()?).ok();
+        Some(())
+    }))
+    .await;
+}
+
+/// Joins the first [`NAMES_MAX`] names, and appends an ellipsis if there are more.
+pub fn named(names: &[String], total: usize) -> String {
+    let shown = &names[..names.len().min(NAMES_MAX)];
+    let more = if total > shown.len() { ", …" } else { "" };
+    format!("{}{more}", shown.join(", "))
+}
+
+/// Returns the first response with a controller, or any response if there is none.
+async fn preferred(
+    mut answers: FuturesUnordered<impl Future<Output = Result<Answer, ClientError>>>,
+) -> anyhow::Result<Answer> {
+    let mut failure = None;
+    let mut preferred: Option<Answer> = None;
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(answer) if answer.controller().is_some() => return Ok(answer),
+            Ok(answer) => preferred = preferred.or(Some(answer)),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    match (preferred, failure) {
+        (Some(answer), _) => Ok(answer),
+        (None, Some(error)) => Err(error.into()),
+        (None, None) => Err(anyhow::anyhow!("no address was specified")).context("--bootstrap"),
+    }
+}
+
+/// Whether the topic represents the coordinator groups, which are reported separately.
+pub(crate) fn is_coordinators(topic: &MetadataResponseTopic) -> bool {
+    let name = topic.name.as_ref().map_or("", |name| name.as_str());
+    topic.is_internal && name == OFFSETS_TOPIC
+}
+
+/// Of a broker that is in sync, and whose address clients are not told.
+const NO_LISTENER: &str = "it has no listener with the same name as the bootstrap listener";
+
+/// Most topics or partitions that are listed by name.
+pub(crate) const NAMES_MAX: usize = 5;
+
+fn count_partitions(
+    overview: &mut Overview,
+    brokers: &mut BTreeMap<i32, BrokerLine>,
+    metadata: &MetadataResponse,
+    answers: &HashMap<i32, Arc<Answer>>,
+) {
+    // Only the leader of a partition knows whether it reaches a majority and which replicas are
+    // in sync.
+    let mut own = HashMap::new();
+    for (id, answer) in answers {
+        for topic in &answer.metadata.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            own.insert((*id, name), &topic.partitions);
+        }
+    }
+    for topic in metadata
+        .topics
+        .iter()
+        .filter(|topic| !is_coordinators(topic))
+    {
+        let name = topic.name.as_ref().map_or("", |name| name.as_str());
+        overview.topics += 1;
+        let mut replicas = topic.partitions.iter().map(|it| it.replica_nodes.len());
+        let default = overview.default_replicas.map_or(0, |count| count as usize);
+        if replicas.any(|count| count < default) {
+            overview.fewer_replicas.push(name.to_owned());
+        }
+        for (at, partition) in topic.partitions.iter().enumerate() {
+            let index = partition.partition_index;
+            // drave lists them in order. Kafka need not, and its brokers all say the same.
+            let known = own
+                .get(&(*partition.leader_id, name))
+                .and_then(|all| all.get(at));
+            let known = known.filter(|known| known.partition_index == index);
+            let partition = known.unwrap_or(partition);
+            let leader = *partition.leader_id;
+            overview.partitions += 1;
+            let is_elsewhere = partition.error_code == ResponseError::ListenerNotFound.code();
+            if leader < 0 && !is_elsewhere {
+                overview.without_leader += 1;
+                if overview.leaderless.len() < NAMES_MAX {
+                    overview.leaderless.push(format!("{name}-{index}"));
+                }
+            }
+            let in_sync = &partition.isr_nodes;
+            if in_sync.len() < partition.replica_nodes.len() {
+                overview.under_replicated += 1;
+            }
+            for replica in &partition.replica_nodes {
+                let id = **replica;
+                let broker = brokers.entry(id).or_insert_with(|| BrokerLine {
+                    id,
+                    ..BrokerLine::default()
+                });
+                if broker.address.is_empty() && in_sync.contains(replica) {
+                    broker.alive = true;
+                    broker.state = State::NoAnswer;
+                    broker.no_answer_because = Some(NO_LISTENER.to_owned());
+                }
+                broker.replicas += 1;
+                broker.leads += usize::from(leader == id);
+                broker.behind += usize::from(!in_sync.contains(replica));
+            }
+        }
+    }
+}

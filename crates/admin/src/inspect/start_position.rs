@@ -1,0 +1,110 @@
+//! Start positions for `drave consume --from` and `drave group reset-offsets`.
+
+use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, list_offsets};
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use super::times;
+
+/// A position in each partition of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartPosition {
+    /// Log start offset.
+    Beginning,
+    /// Log end offset.
+    End,
+    /// This offset, limited to the log's range.
+    Offset(i64),
+    /// This many offsets before the log end.
+    Last(i64),
+    /// First record with at least this timestamp, in milliseconds since 1970.
+    Time(i64),
+}
+
+impl FromStr for StartPosition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<StartPosition, String> {
+        match (text, text.parse::<i64>()) {
+            ("beginning" | "earliest", _) => Ok(StartPosition::Beginning),
+            ("end" | "latest", _) => Ok(StartPosition::End),
+            (_, Ok(offset @ 0..)) if !text.starts_with('-') => Ok(StartPosition::Offset(offset)),
+            (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
+            _ => times::time(text).map(StartPosition::Time).map_err(|_| {
+                let time = times::EXPECTED;
+                format!("expected beginning, end, an offset, -N for the last N records, or {time}")
+            }),
+        }
+    }
+}
+
+impl StartPosition {
+    /// Resolves the position to an offset in each partition.
+    pub async fn offsets(
+        self,
+        cluster: &Cluster,
+        topic: &str,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        self.resolve(|timestamp| list_offsets(cluster, topic, timestamp))
+            .await
+    }
+
+    /// Like [`Self::offsets`], but omits partitions whose leaders do not respond.
+    pub async fn available_offsets(
+        self,
+        cluster: &Cluster,
+        topic: &str,
+    ) -> Result<BTreeMap<i32, i64>, ClientError> {
+        self.resolve(|timestamp| available_offsets(cluster, topic, timestamp))
+            .await
+    }
+
+    async fn resolve<F>(self, list: impl Fn(i64) -> F) -> Result<BTreeMap<i32, i64>, ClientError>
+    where
+        F: Future<Output = Result<BTreeMap<i32, i64>, ClientError>>,
+    {
+        let wanted = match self {
+            StartPosition::Beginning => return list(EARLIEST).await,
+            StartPosition::End => return list(LATEST).await,
+            StartPosition::Time(time) => Some(list(time).await?),
+            StartPosition::Offset(_) | StartPosition::Last(_) => None,
+        };
+        let first = list(EARLIEST).await?;
+        let end = list(LATEST).await?;
+        let offset = |(partition, end): (i32, i64)| {
+            let first = (*first.get(&partition)?).min(end);
+            let offset = match self {
+                StartPosition::Offset(offset) => offset,
+                StartPosition::Last(count) => end.saturating_sub(count),
+                _ => match *wanted.as_ref()?.get(&partition)? {
+                    // There is no such record.
+                    ..0 => end,
+                    offset => offset,
+                },
+            };
+            Some((partition, offset.clamp(first, end)))
+        };
+        Ok(end.into_iter().filter_map(offset).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_a_word_an_offset_a_tail_or_a_time() {
+        for (text, start) in [
+            ("beginning", StartPosition::Beginning),
+            ("latest", StartPosition::End),
+            ("0", StartPosition::Offset(0)),
+            ("120", StartPosition::Offset(120)),
+            ("-10", StartPosition::Last(10)),
+            ("-0", StartPosition::Last(0)),
+            ("1970-01-01T00:00:01Z", StartPosition::Time(1_000)),
+        ] {
+            assert_eq!(text.parse(), Ok(start));
+        }
+        assert!("soon".parse::<StartPosition>().is_err());
+    }
+}

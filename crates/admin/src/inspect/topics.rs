@@ -1,0 +1,147 @@
+//! Lists and describes topics.
+
+use anyhow::Context;
+use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, check};
+use drave_metadata::state::names::kafka_uuid;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{BrokerId, MetadataResponse};
+use serde::{Serialize, Serializer};
+
+use super::cleaning::{self, Cleaning};
+use super::configs::{self, InForce, Source};
+
+/// A topic, in a line.
+#[derive(Clone, Serialize)]
+pub struct TopicLine {
+    pub name: String,
+    pub partitions: usize,
+    pub replication_factor: usize,
+    pub without_leader: usize,
+    pub under_replicated: usize,
+    pub internal: bool,
+}
+
+impl TopicLine {
+    fn new(topic: &MetadataResponseTopic) -> TopicLine {
+        let behind = |partition: &&MetadataResponsePartition| {
+            partition.isr_nodes.len() < partition.replica_nodes.len()
+        };
+        let partitions = &topic.partitions;
+        TopicLine {
+            name: topic
+                .name
+                .as_ref()
+                .map_or_else(String::new, |name| name.to_string()),
+            partitions: partitions.len(),
+            replication_factor: partitions
+                .first()
+                .map_or(0, |first| first.replica_nodes.len()),
+            without_leader: partitions
+                .iter()
+                .filter(|partition| *partition.leader_id < 0)
+                .count(),
+            under_replicated: partitions.iter().filter(behind).count(),
+            internal: topic.is_internal,
+        }
+    }
+}
+
+/// All topics, by name.
+pub fn list(metadata: &MetadataResponse) -> Vec<TopicLine> {
+    let mut lines: Vec<TopicLine> = metadata.topics.iter().map(TopicLine::new).collect();
+    lines.sort_by(|a, b| a.name.cmp(&b.name));
+    lines
+}
+
+/// One partition of a topic.
+#[derive(Serialize)]
+pub struct PartitionLine {
+    pub partition: i32,
+    pub leader: Option<i32>,
+    pub leader_epoch: i32,
+    pub replicas: Vec<i32>,
+    pub in_sync: Vec<i32>,
+    pub first_offset: Option<i64>,
+    pub next_offset: Option<i64>,
+    #[serde(flatten)]
+    pub cleaning: Option<Cleaning>,
+}
+
+/// What `drave topic describe` shows.
+#[derive(Serialize)]
+pub struct TopicDescription {
+    pub topic: String,
+    pub id: String,
+    pub internal: bool,
+    /// What is set for the topic.
+    #[serde(serialize_with = "by_name")]
+    pub configs: Vec<InForce>,
+    /// What is set elsewhere, and holds for it.
+    #[serde(serialize_with = "by_name")]
+    pub defaults: Vec<InForce>,
+    pub partitions: Vec<PartitionLine>,
+    /// Negative if the cluster has none: then this may be outdated.
+    #[serde(skip)]
+    pub controller_id: i32,
+}
+
+fn by_name<S: Serializer>(configs: &[InForce], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(configs.iter().map(|config| (&config.name, &config.value)))
+}
+
+/// Asks the controller, and the leaders of the topic's partitions.
+pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDescription> {
+    let metadata = cluster.metadata_with_retry(Some(&[name])).await?;
+    let topic = metadata
+        .topics
+        .first()
+        .context("the response contains no topic")?;
+    check(topic.error_code, || format!("topic {name}"), None)?;
+    let first = available_offsets(cluster, name, EARLIEST).await?;
+    let next = available_offsets(cluster, name, LATEST).await?;
+    let indexes: Vec<i32> = (topic.partitions.iter())
+        .map(|partition| partition.partition_index)
+        .collect();
+    let leaders = (topic.partitions.iter()).map(|partition| *partition.leader_id);
+    let leaders = leaders.filter(|leader| *leader >= 0).collect();
+    let cleaning = cleaning::of_topic(cluster, name, &indexes, &leaders).await;
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| **id).collect();
+    let lines = topic.partitions.iter().map(|partition| PartitionLine {
+        partition: partition.partition_index,
+        leader: Some(*partition.leader_id).filter(|leader| *leader >= 0),
+        leader_epoch: partition.leader_epoch,
+        replicas: ids(&partition.replica_nodes),
+        in_sync: ids(&partition.isr_nodes),
+        first_offset: first.get(&partition.partition_index).copied(),
+        next_offset: next.get(&partition.partition_index).copied(),
+        cleaning: cleaning.get(&partition.partition_index).copied(),
+    });
+    let mut partitions: Vec<PartitionLine> = lines.collect();
+    partitions.sort_by_key(|line| line.partition);
+    // Who may read a topic need not know how it is configured.
+    let known = match configs::changed(cluster, configs::Owner::Topic(name)).await {
+        Err(error) if is_denied(&error) => Vec::new(),
+        known => known?,
+    };
+    let (own, defaults) =
+        (known.into_iter()).partition(|config: &InForce| config.source == Source::Topic);
+    Ok(TopicDescription {
+        topic: name.to_owned(),
+        id: kafka_uuid(topic.topic_id),
+        internal: topic.is_internal,
+        configs: own,
+        defaults,
+        partitions,
+        controller_id: *metadata.controller_id,
+    })
+}
+
+fn is_denied(error: &anyhow::Error) -> bool {
+    let code = error
+        .downcast_ref::<ClientError>()
+        .and_then(ClientError::code);
+    code == Some(ResponseError::TopicAuthorizationFailed.code())
+}

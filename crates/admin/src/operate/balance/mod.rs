@@ -1,0 +1,277 @@
+//! Plans and runs reassignments for `drave cluster balance` and the balancer.
+//! [`drave_metadata::placement`] makes every decision.
+
+mod survey;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use drave_client::Cluster;
+use drave_metadata::name_brokers;
+use drave_metadata::placement::{Ceiling, NoTarget, Partition, Reassignment, Stranded};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+pub use self::survey::Initiator;
+use self::survey::{PartitionName, Survey};
+use super::reassignments::{self, Placements, elect_available};
+use crate::inspect::moving;
+use crate::inspect::words::count;
+
+/// Partitions that are reassigned at a time, which limits the impact on clients.
+const AT_ONCE: usize = 2;
+const POLL: Duration = Duration::from_millis(200);
+/// How often a running plan is checked against the disks, which producers fill too.
+const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const REMEDY: &str = "add a broker, delete data, or raise balancer.disk.max.load";
+
+/// A partition that gets other replicas, or another order of them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Change {
+    pub topic: String,
+    pub partition: i32,
+    /// The preferred leader first.
+    pub replicas: Vec<i32>,
+    pub replicas_before: Vec<i32>,
+    /// Bytes that the new replicas have to copy, in total.
+    pub bytes: u64,
+}
+
+impl Change {
+    fn new((topic, index): PartitionName, planned: &Partition) -> Change {
+        let ids = |ids: &[u32]| ids.iter().map(|id| *id as i32).collect();
+        Change {
+            topic,
+            partition: index,
+            replicas: ids(&planned.replicas),
+            replicas_before: ids(planned.before()),
+            bytes: planned.added().count() as u64 * planned.bytes,
+        }
+    }
+
+    fn name(&self) -> PartitionName {
+        (self.topic.clone(), self.partition)
+    }
+
+    /// Brokers that get a replica.
+    pub fn added(&self) -> impl Iterator<Item = u32> {
+        let replicas = self.replicas.iter();
+        let added = replicas.filter(|id| !self.replicas_before.contains(id));
+        added.map(|id| *id as u32)
+    }
+}
+
+/// What reassignments are for.
+#[derive(Clone, Debug)]
+pub enum Goal {
+    /// Brokers have about the same load.
+    Rebalance,
+    /// Other brokers host the replicas of these brokers, which are down.
+    Repair(BTreeSet<u32>),
+    /// The broker's disk is below `balancer.disk.max.load`.
+    Relieve(u32),
+}
+
+/// Reassignments towards a goal.
+pub struct Plan {
+    pub changes: Vec<Change>,
+    /// Why the changes fall short of the goal, for the operator.
+    pub shortage: Option<String>,
+}
+
+/// How a plan ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Done,
+    /// The caller stopped it, or one of its reassignments was cancelled.
+    Interrupted,
+    /// The disks have filled since it was made.
+    NoCapacity,
+}
+
+/// Plans reassignments. Partitions that are already being reassigned are left alone.
+pub async fn make_plan(
+    cluster: &Cluster,
+    goal: &Goal,
+    initiator: Initiator,
+) -> anyhow::Result<Plan> {
+    let survey = Survey::take(cluster, initiator).await?;
+    if let (Goal::Rebalance, Some(broker)) = (goal, survey.silent_broker) {
+        // A plan without it would be empty, and pass for a balanced cluster.
+        anyhow::bail!("broker {broker} did not report its disk: run the command again");
+    }
+    let (mut planner, mut partitions) = (survey.planner, survey.partitions);
+    let shortage = match goal {
+        Goal::Rebalance => {
+            planner.rebalance(&mut partitions);
+            let is_blocked = !partitions.iter().any(Partition::is_changed)
+                && planner.would_rebalance_without_limits(&partitions);
+            is_blocked.then(|| format!("the brokers cannot be balanced: {REMEDY}"))
+        }
+        Goal::Repair(lost) => {
+            let stranded = planner.evacuate(lost, &mut partitions);
+            describe_stranded(&stranded, &partitions)
+        }
+        Goal::Relieve(broker) => {
+            let leaving_bytes = survey.leaving_bytes.get(broker).copied().unwrap_or(0);
+            let excess = planner.relieve(*broker, leaving_bytes, &mut partitions);
+            (excess > 0).then(|| {
+                format!(
+                    "the disk of broker {broker} is {} MiB above its limit, and no other broker \
+                     can take its replicas: {REMEDY}",
+                    excess.div_ceil(1 << 20)
+                )
+            })
+        }
+    };
+    let named = survey.names.into_iter().zip(&partitions);
+    let changed = named.filter(|(_, planned)| planned.is_changed());
+    Ok(Plan {
+        changes: changed.map(|(name, it)| Change::new(name, it)).collect(),
+        shortage: shortage.map(|reason| format!("not enough capacity: {reason}")),
+    })
+}
+
+fn describe_stranded(stranded: &[Stranded], partitions: &[Partition]) -> Option<String> {
+    if stranded.is_empty() {
+        return None;
+    }
+    let brokers: BTreeSet<u32> = stranded.iter().map(|it| it.broker).collect();
+    let brokers = name_brokers(&brokers.into_iter().collect::<Vec<_>>());
+    let bytes: u64 = (stranded.iter().map(|it| partitions[it.partition].bytes)).sum();
+    let remedy = if stranded.iter().any(|it| it.reason == NoTarget::NoCapacity) {
+        REMEDY
+    } else {
+        "add a broker"
+    };
+    Some(format!(
+        "no other broker can take {} ({} MiB) of {brokers} (down): {remedy}",
+        count(stranded.len(), "replica"),
+        bytes.div_ceil(1 << 20)
+    ))
+}
+
+/// Runs the changes a few at a time, the largest last, and then waits for the preferred leaders.
+/// If `may_continue` returns false or a disk fills up, the running reassignments are cancelled.
+pub async fn carry_out(
+    cluster: &Cluster,
+    planned: &[Change],
+    mut may_continue: impl FnMut(&[&Change]) -> bool,
+) -> anyhow::Result<Outcome> {
+    let mut ordered: Vec<&Change> = planned.iter().collect();
+    ordered.sort_by_key(|it| it.bytes);
+    let (mut rest, mut checked_at) = (&ordered[..], Instant::now());
+    while !rest.is_empty() {
+        let mut running;
+        (running, rest) = {
+            let (batch, later) = rest.split_at(AT_ONCE.min(rest.len()));
+            (batch.to_vec(), later)
+        };
+        if !may_continue(&running) {
+            return Ok(Outcome::Interrupted);
+        }
+        let targets = running.iter().map(|it| (it, Some(it.replicas.clone())));
+        let targets = targets.map(|(it, replicas)| (it.name(), replicas));
+        let targets: Vec<_> = targets.collect();
+        reassign(cluster, &targets).await?;
+        let mut rest_fits = true;
+        loop {
+            let moving = moving::by_partition(cluster).await?;
+            running.retain(|it| moving.contains_key(&it.name()));
+            let names: Vec<PartitionName> = running.iter().map(|it| it.name()).collect();
+            if !names.is_empty() && !may_continue(&running) {
+                cancel(cluster, &names).await?;
+                return Ok(Outcome::Interrupted);
+            }
+            if checked_at.elapsed() >= CAPACITY_CHECK_INTERVAL {
+                // A survey that fails is repeated at the next interval.
+                if let Ok(survey) = Survey::take(cluster, Initiator::Operator).await {
+                    let doomed = cannot_finish(&survey, Ceiling::LoadLimit);
+                    if names.iter().any(|name| doomed.contains(name)) {
+                        cancel(cluster, &names).await?;
+                        return Ok(Outcome::NoCapacity);
+                    }
+                    rest_fits = fits(&survey, rest);
+                }
+                checked_at = Instant::now();
+            }
+            if names.is_empty() {
+                break;
+            }
+            sleep(POLL).await;
+        }
+        if !rest_fits {
+            return Ok(Outcome::NoCapacity);
+        }
+    }
+    finish(cluster, planned).await
+}
+
+/// Checks that no change was cancelled, and waits for the preferred leaders.
+async fn finish(cluster: &Cluster, planned: &[Change]) -> anyhow::Result<Outcome> {
+    let mut topics: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
+    for change in planned {
+        topics.entry(&change.topic).or_default().push(change);
+    }
+    for (topic, changes) in topics {
+        let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+        let assigned = reassignments::replicas(&metadata, topic)?;
+        if (changes.iter()).any(|it| !reassignments::has(&assigned, it.partition, &it.replicas)) {
+            return Ok(Outcome::Interrupted);
+        }
+        let partitions = changes.iter().map(|it| it.partition).collect();
+        elect_available(cluster, topic, partitions).await?;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Whether changes that have not started yet still keep every disk within its limit.
+fn fits(survey: &Survey, changes: &[&Change]) -> bool {
+    let mut incoming: BTreeMap<u32, u64> = BTreeMap::new();
+    for change in changes {
+        for broker in change.added() {
+            *incoming.entry(broker).or_default() += change.bytes / change.added().count() as u64;
+        }
+    }
+    (incoming.into_iter()).all(|(broker, bytes)| survey.planner.fits(broker, bytes))
+}
+
+fn cannot_finish(survey: &Survey, ceiling: Ceiling) -> BTreeSet<PartitionName> {
+    let names: Vec<&PartitionName> = survey.in_flight.keys().collect();
+    let in_flight: Vec<Reassignment> = survey.in_flight.values().cloned().collect();
+    let positions = survey.planner.cannot_finish(&in_flight, ceiling);
+    positions.into_iter().map(|at| names[at].clone()).collect()
+}
+
+/// Cancels every reassignment, whoever started it, that adds a replica to a `lost` broker or to a
+/// disk that cannot hold it. Returns the partitions.
+pub async fn cancel_stuck(
+    cluster: &Cluster,
+    lost: &BTreeSet<u32>,
+) -> anyhow::Result<Vec<PartitionName>> {
+    let survey = Survey::take(cluster, Initiator::Balancer).await?;
+    let mut stuck = cannot_finish(&survey, Ceiling::DiskSize);
+    stuck.extend(survey.adding_to(lost));
+    let stuck: Vec<PartitionName> = stuck.into_iter().collect();
+    if !stuck.is_empty() {
+        cancel(cluster, &stuck).await?;
+    }
+    Ok(stuck)
+}
+
+async fn cancel(cluster: &Cluster, partitions: &[PartitionName]) -> anyhow::Result<()> {
+    let targets: Vec<_> = partitions.iter().map(|it| (it.clone(), None)).collect();
+    reassign(cluster, &targets).await
+}
+
+async fn reassign(
+    cluster: &Cluster,
+    targets: &[(PartitionName, Option<Vec<i32>>)],
+) -> anyhow::Result<()> {
+    let mut topics: BTreeMap<&str, Placements> = BTreeMap::new();
+    for ((topic, index), replicas) in targets {
+        let placements = topics.entry(topic).or_default();
+        placements.insert(*index, replicas.clone());
+    }
+    reassignments::begin(cluster, &topics).await
+}

@@ -1,0 +1,187 @@
+//! Describes a running cluster to the placement planner, using Kafka's protocol.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_client::Cluster;
+use drave_config::Config;
+use drave_metadata::placement::{Broker, Disk, Load, Partition, Planner, Reassignment};
+use futures_util::future::join_all;
+use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
+
+use crate::inspect::controller::ASK_TIMEOUT;
+use crate::inspect::moving::{self, Moving};
+use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, overview};
+
+/// A topic and the index of one of its partitions.
+pub(super) type PartitionName = (String, i32);
+
+/// Who reassigns replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Initiator {
+    /// `drave cluster balance`, which also uses a broker that an operator emptied earlier.
+    Operator,
+    Balancer,
+}
+
+/// The brokers, partitions and reassignments of a cluster at one moment.
+pub(super) struct Survey {
+    /// Has counted all partitions and all reassignments in flight.
+    pub planner: Planner,
+    /// Partitions that can be reassigned now.
+    pub partitions: Vec<Partition>,
+    /// Their names, in the same order.
+    pub names: Vec<PartitionName>,
+    /// Reassignments in flight, except those of coordinator groups.
+    pub in_flight: BTreeMap<PartitionName, Reassignment>,
+    /// Bytes that the reassignments in flight will remove, by broker.
+    pub leaving_bytes: BTreeMap<u32, u64>,
+    /// A broker that is up and did not report its disk.
+    pub silent_broker: Option<i32>,
+}
+
+impl Survey {
+    pub(super) async fn take(cluster: &Cluster, initiator: Initiator) -> anyhow::Result<Survey> {
+        let overview = overview(cluster).await?;
+        // Metadata lists old and new replicas of a reassignment, which may start or end meanwhile.
+        let mut moving = moving::by_partition(cluster).await?;
+        let metadata = cluster.metadata_with_retry(None).await?;
+        moving.extend(moving::by_partition(cluster).await?);
+        // Disks come last, so that they include every reassignment that has ended.
+        let directories = log_directories(cluster, &overview).await;
+        let brokers = overview.brokers.iter().filter_map(|line| {
+            let id = u32::try_from(line.id).ok()?;
+            let is_emptied = line.emptied && initiator == Initiator::Balancer;
+            let disk = directories.get(&line.id).and_then(|it| disk(line, it));
+            let broker = Broker {
+                rack: line.rack.clone(),
+                is_up: disk.is_some(),
+                accepts_replicas: !is_emptied && !overview.cordoned.contains(&id),
+                disk,
+                load: Load::default(),
+            };
+            Some((id, broker))
+        });
+        let up = overview.brokers.iter().filter(|it| it.state == State::Up);
+        let mut survey = Survey {
+            silent_broker: up.map(|it| it.id).find(|id| !directories.contains_key(id)),
+            planner: Planner::new(brokers),
+            partitions: Vec::new(),
+            names: Vec::new(),
+            in_flight: BTreeMap::new(),
+            leaving_bytes: BTreeMap::new(),
+        };
+        survey.count(&metadata, &moving, &replica_sizes(&directories));
+        Ok(survey)
+    }
+
+    fn count(
+        &mut self,
+        metadata: &MetadataResponse,
+        moving: &BTreeMap<PartitionName, Moving>,
+        sizes: &BTreeMap<PartitionName, BTreeMap<u32, u64>>,
+    ) {
+        for topic in metadata.topics.iter().filter(|it| !is_coordinators(it)) {
+            let topic_name = topic.name.as_ref().map_or("", |name| name.as_str());
+            for partition in &topic.partitions {
+                let name = (topic_name.to_owned(), partition.partition_index);
+                // A partition of unknown size may be large: it stays where it is.
+                let Some(sizes) = sizes.get(&name) else {
+                    continue;
+                };
+                let bytes = sizes.values().copied().max().unwrap_or(0);
+                if let Some(moving) = moving.get(&name) {
+                    self.count_in_flight(name, moving, bytes, sizes);
+                    continue;
+                }
+                let replicas = partition.replica_nodes.iter().map(|id| **id);
+                let replicas = broker_ids(replicas);
+                self.planner.count(&replicas, bytes);
+                // Without a majority its reassignment would never end.
+                if partition.offline_replicas.len() * 2 < replicas.len() {
+                    self.partitions.push(Partition::new(replicas, bytes));
+                    self.names.push(name);
+                }
+            }
+        }
+    }
+
+    fn count_in_flight(
+        &mut self,
+        name: PartitionName,
+        moving: &Moving,
+        bytes: u64,
+        sizes: &BTreeMap<u32, u64>,
+    ) {
+        let ids = |ids: &[i32]| broker_ids(ids.iter().copied());
+        let size = |id: u32| sizes.get(&id).copied().unwrap_or(0);
+        let adding = ids(&moving.adding).into_iter();
+        let reassignment = Reassignment {
+            remaining_bytes: adding.map(|id| (id, bytes - size(id))).collect(),
+        };
+        for id in ids(&moving.removing) {
+            *self.leaving_bytes.entry(id).or_default() += size(id);
+        }
+        self.planner.count(&ids(&moving.replicas), bytes);
+        self.planner.count_in_flight(&reassignment);
+        self.in_flight.insert(name, reassignment);
+    }
+
+    /// The reassignments in flight that add a replica on one of these brokers.
+    pub(super) fn adding_to(&self, brokers: &BTreeSet<u32>) -> Vec<PartitionName> {
+        let all = self.in_flight.iter();
+        let adding = all.filter(|(_, it)| it.remaining_bytes.keys().any(|id| brokers.contains(id)));
+        adding.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+fn broker_ids(ids: impl Iterator<Item = i32>) -> Vec<u32> {
+    ids.filter_map(|id| u32::try_from(id).ok()).collect()
+}
+
+/// The data directory of every broker that responds.
+async fn log_directories(
+    cluster: &Cluster,
+    overview: &Overview,
+) -> BTreeMap<i32, DescribeLogDirsResult> {
+    let request = &DescribeLogDirsRequest::default().with_topics(None);
+    let mut calls = Vec::new();
+    for broker in overview.brokers.iter().filter(|it| it.state == State::Up) {
+        calls.push(async move {
+            let connection = cluster.connection(&broker.address).await.ok()?;
+            let response = connection.call(request, ASK_TIMEOUT).await.ok()?;
+            Some((broker.id, response.results.into_iter().next()?))
+        });
+    }
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+fn disk(broker: &BrokerLine, directory: &DescribeLogDirsResult) -> Option<Disk> {
+    let total = u64::try_from(directory.total_bytes).ok()?;
+    let free = u64::try_from(directory.usable_bytes).ok()?;
+    // A broker of an earlier version does not report its limit.
+    let default = || Config::default().balancer_disk_max_load;
+    Some(Disk::new(
+        total.saturating_sub(broker.disk_privileged_bytes),
+        free,
+        broker.disk_max_load.unwrap_or_else(default),
+        broker.is_disk_full,
+    ))
+}
+
+/// Size of each replica, by partition and broker.
+fn replica_sizes(
+    directories: &BTreeMap<i32, DescribeLogDirsResult>,
+) -> BTreeMap<PartitionName, BTreeMap<u32, u64>> {
+    let mut sizes: BTreeMap<PartitionName, BTreeMap<u32, u64>> = BTreeMap::new();
+    for (broker, directory) in directories {
+        for topic in &directory.topics {
+            for partition in &topic.partitions {
+                let name = (topic.name.to_string(), partition.partition_index);
+                let bytes = u64::try_from(partition.partition_size).unwrap_or(0);
+                sizes.entry(name).or_default().insert(*broker as u32, bytes);
+            }
+        }
+    }
+    sizes
+}

@@ -1,0 +1,127 @@
+//! Partition reassignment and preferred leader election.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail};
+use drave_client::{Cluster, check, topic_name};
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, MetadataResponse,
+};
+
+use super::timeout_ms;
+
+const PREFERRED_LEADER_NOT_AVAILABLE: i16 = 80;
+const ELECTION_NOT_NEEDED: i16 = 84;
+
+/// The target replicas of each partition, with the preferred leader first. `None` cancels the
+/// partition's reassignment.
+pub type Placements = BTreeMap<i32, Option<Vec<i32>>>;
+
+/// Starts or cancels reassignments.
+pub async fn begin(cluster: &Cluster, wanted: &BTreeMap<&str, Placements>) -> anyhow::Result<()> {
+    let topics = wanted.iter().map(|(topic, placements)| {
+        let partitions = placements.iter().map(|(partition, replicas)| {
+            let replicas = replicas.as_ref();
+            let replicas = replicas.map(|all| all.iter().copied().map(BrokerId).collect());
+            ReassignablePartition::default()
+                .with_partition_index(*partition)
+                .with_replicas(replicas)
+        });
+        ReassignableTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(partitions.collect())
+    });
+    let request = AlterPartitionReassignmentsRequest::default()
+        .with_timeout_ms(timeout_ms(cluster))
+        .with_allow_replication_factor_change(true)
+        .with_topics(topics.collect());
+    let answer = cluster.call(&request).await?;
+    let message = answer.error_message.as_ref().map(|text| text.as_str());
+    let about = || match wanted.keys().next() {
+        Some(topic) if wanted.len() == 1 => format!("topic {topic}"),
+        _ => "reassignments".to_owned(),
+    };
+    check(answer.error_code, about, message)?;
+    for topic in &answer.responses {
+        for partition in &topic.partitions {
+            let message = partition.error_message.as_ref().map(|text| text.as_str());
+            let name = || format!("{}-{}", topic.name.as_str(), partition.partition_index);
+            check(partition.error_code, name, message)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the replicas of each partition from the metadata of one topic.
+pub fn replicas(
+    metadata: &MetadataResponse,
+    name: &str,
+) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
+    let topic = metadata.topics.first();
+    let topic = topic.context("the response contains no topic")?;
+    check(topic.error_code, || format!("topic {name}"), None)?;
+    let partitions = topic.partitions.iter().map(|partition| {
+        let replicas = partition.replica_nodes.iter().map(|id| **id).collect();
+        (partition.partition_index, replicas)
+    });
+    Ok(partitions.collect())
+}
+
+/// Whether a partition has a replica on each of the `target` brokers.
+pub fn has(assigned: &BTreeMap<i32, Vec<i32>>, partition: i32, target: &[i32]) -> bool {
+    let replicas = assigned.get(&partition);
+    replicas.is_some_and(|replicas| target.iter().all(|id| replicas.contains(id)))
+}
+
+/// Elects the preferred leader of each partition of a topic. Returns the number of partitions.
+pub async fn elect_preferred(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
+    let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+    let partitions: Vec<i32> = replicas(&metadata, topic)?.into_keys().collect();
+    let counted = partitions.len();
+    elect(cluster, topic, partitions, &[ELECTION_NOT_NEEDED]).await?;
+    Ok(counted)
+}
+
+/// Waits for the preferred leaders of these partitions, except those that are down or full.
+pub(crate) async fn elect_available(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: Vec<i32>,
+) -> anyhow::Result<()> {
+    let tolerated = [ELECTION_NOT_NEEDED, PREFERRED_LEADER_NOT_AVAILABLE];
+    elect(cluster, topic, partitions, &tolerated).await
+}
+
+async fn elect(
+    cluster: &Cluster,
+    topic: &str,
+    partitions: Vec<i32>,
+    tolerated: &[i16],
+) -> anyhow::Result<()> {
+    let asked = TopicPartitions::default()
+        .with_topic(topic_name(topic))
+        .with_partitions(partitions);
+    let request = ElectLeadersRequest::default()
+        .with_topic_partitions(Some(vec![asked]))
+        .with_timeout_ms(timeout_ms(cluster));
+    let answer = cluster.call(&request).await?;
+    check(answer.error_code, || format!("topic {topic}"), None)?;
+    let results = answer.replica_election_results.iter();
+    let results = results.flat_map(|topic| &topic.partition_result);
+    let failed = results.filter(|it| it.error_code != 0 && !tolerated.contains(&it.error_code));
+    let failed: Vec<String> = failed
+        .map(|it| {
+            let reason = it.error_message.as_ref().map(|text| text.as_str());
+            let reason = reason.unwrap_or("the election failed");
+            format!("{topic}-{}: {reason}", it.partition_id)
+        })
+        .collect();
+    if !failed.is_empty() {
+        bail!("{}", failed.join("; "));
+    }
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! Produces a single record.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::Context;
+use bytes::Bytes;
+use drave_client::{BatchReport, Cluster, NewRecord, Producer, ProducerConfig};
+use drave_storage::Unpoisoned;
+
+use crate::inspect::json_fields::JsonFields;
+
+/// The topic has no such partition.
+#[derive(Debug, thiserror::Error)]
+#[error("topic {topic} has no partition {partition}")]
+pub struct NoPartition {
+    topic: String,
+    partition: usize,
+}
+
+/// Produces one record to an existing topic, and waits until a majority has it on disk. Returns its
+/// partition and offset.
+pub async fn write(
+    cluster: &Cluster,
+    topic: &str,
+    record: JsonFields,
+) -> anyhow::Result<(i32, i64)> {
+    let written = Arc::new(Mutex::new(None));
+    let report = {
+        let written = written.clone();
+        move |batch: BatchReport| {
+            let outcome = batch.outcome.map(|offset| (batch.partition, offset));
+            // There is one batch.
+            *written.lock().unpoisoned() = Some(outcome);
+        }
+    };
+    let timeout = cluster.retry_timeout();
+    let config = ProducerConfig {
+        // A repetition is seen and can be deleted; the right to it is not asked of people.
+        idempotent: false,
+        linger: Duration::ZERO,
+        request_timeout: timeout,
+        delivery_timeout: timeout,
+        ..ProducerConfig::default()
+    };
+    // A producer would have it made.
+    cluster.all_leaders(topic, false).await?;
+    let producer = Producer::new(cluster.clone(), topic, config, report).await?;
+    let partitions = producer.partitions();
+    let (key, value) = (record.key.map(Bytes::from), record.value.map(Bytes::from));
+    let partition = match (record.partition, &key) {
+        (Some(partition), _) => usize::try_from(partition).unwrap_or(usize::MAX),
+        (None, Some(key)) => producer.partition_of(key),
+        (None, None) => rand::random_range(0..partitions),
+    };
+    if partition >= partitions {
+        let topic = topic.to_owned();
+        return Err(NoPartition { topic, partition }.into());
+    }
+    let record = NewRecord {
+        key: key.as_deref(),
+        value: value.as_deref(),
+        headers: &record.headers.0,
+        timestamp: record.timestamp,
+    };
+    producer.send_record(partition, record).await?;
+    let flushed = producer.flush().await;
+    let written = written.lock().unpoisoned().take();
+    match written {
+        Some(outcome) => Ok(outcome?),
+        None => {
+            flushed?;
+            None.context(
+                "no acknowledgement was received: the record may or may not have been written",
+            )
+        }
+    }
+}

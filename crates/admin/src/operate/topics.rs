@@ -1,0 +1,87 @@
+//! Creates topics, adds partitions and deletes topics.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+use drave_client::{ClientError, Cluster, check, str_bytes, topic_name};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use serde::Deserialize;
+
+use super::timeout_ms;
+
+/// The settings of a new topic. Omitted values default to the broker's settings.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Wanted {
+    pub partitions: Option<i32>,
+    pub replication_factor: Option<i16>,
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Creates a topic, without waiting for leader elections.
+pub async fn create(cluster: &Cluster, name: &str, wanted: &Wanted) -> Result<(), ClientError> {
+    let configs = wanted.configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(str_bytes(key))
+            .with_value(Some(str_bytes(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(name))
+        .with_num_partitions(wanted.partitions.unwrap_or(-1))
+        .with_replication_factor(wanted.replication_factor.unwrap_or(-1))
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(timeout_ms(cluster));
+    for made in cluster.call(&request).await?.topics {
+        let message = made.error_message.as_ref().map(|message| message.as_str());
+        check(made.error_code, || format!("topic {name}"), message)?;
+    }
+    Ok(())
+}
+
+/// Waits until all partitions of a new topic have leaders. Returns their number.
+pub async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<usize> {
+    let all = cluster.all_leaders(topic, false).await;
+    let leaders = all.with_context(|| format!("topic {topic} exists, but is not available yet"))?;
+    Ok(leaders.len())
+}
+
+/// Increases the partition count to `partitions`, and waits for the new leaders.
+pub async fn enlarge(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
+    let topic = CreatePartitionsTopic::default()
+        .with_name(topic_name(name))
+        .with_count(partitions)
+        .with_assignments(None);
+    let request = CreatePartitionsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(timeout_ms(cluster));
+    for answer in cluster.call(&request).await?.results {
+        let message = answer.error_message.as_ref().map(|text| text.as_str());
+        check(answer.error_code, || format!("topic {name}"), message)?;
+    }
+    wait_for_leaders(cluster, name).await?;
+    Ok(())
+}
+
+/// Deletes a topic and its records.
+pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
+    // Versions up to 5 use `topic_names`, later ones `topics`.
+    let connection = cluster.any().await?;
+    let request = if connection.version::<DeleteTopicsRequest>()? >= 6 {
+        DeleteTopicsRequest::default().with_topics(vec![
+            DeleteTopicState::default().with_name(Some(topic_name(name))),
+        ])
+    } else {
+        DeleteTopicsRequest::default().with_topic_names(vec![topic_name(name)])
+    };
+    let request = request.with_timeout_ms(timeout_ms(cluster));
+    for answer in cluster.call(&request).await?.responses {
+        let message = answer.error_message.as_ref().map(|text| text.as_str());
+        check(answer.error_code, || format!("topic {name}"), message)?;
+    }
+    Ok(())
+}

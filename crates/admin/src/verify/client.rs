@@ -1,0 +1,122 @@
+//! Sends the requests of `drave cluster verify` to single brokers.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use drave_base::verify_message::{self, Request, Response, ScanRequest};
+use drave_client::{ClientError, Cluster, check};
+use drave_storage::Unpoisoned;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeLogDirsRequest;
+
+use crate::operate::reassignments;
+
+/// The interval of checks whether a replica or a reassignment has made progress.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A partition and the brokers that it is assigned to, the preferred leader first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    pub topic: String,
+    pub partition: i32,
+    pub replicas: Vec<i32>,
+}
+
+/// Why a replica could not be compared.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Unavailable {
+    #[error(transparent)]
+    Unreachable(ClientError),
+    #[error("the broker runs a version without `drave cluster verify`")]
+    OlderVersion,
+    #[error("the partition is no longer assigned to the broker")]
+    Unassigned,
+    #[error("the replica is not ready to be read")]
+    NotReady,
+    #[error("the replica has not caught up with the others")]
+    Behind,
+    #[error("the replica has not finished the latest compaction round")]
+    CompactionBehind,
+}
+
+pub struct Client<'a> {
+    pub(super) cluster: &'a Cluster,
+    /// The limit of each wait for a broker or a replica, not of the whole command.
+    pub(super) timeout: Duration,
+    /// Brokers that stayed unreachable for the whole timeout. Other partitions don't wait for them.
+    unreachable: Mutex<BTreeMap<i32, ClientError>>,
+}
+
+impl<'a> Client<'a> {
+    pub fn new(cluster: &'a Cluster, timeout: Duration) -> Client<'a> {
+        Client {
+            cluster,
+            timeout,
+            unreachable: Mutex::default(),
+        }
+    }
+
+    /// The outer error ends the command, for example because it is not authorized. The inner error
+    /// concerns only this broker.
+    pub(super) async fn request(
+        &self,
+        broker: i32,
+        assignment: &Assignment,
+        scan: Option<ScanRequest>,
+    ) -> Result<Result<Response, Unavailable>, ClientError> {
+        if let Some(error) = self.unreachable.lock().unpoisoned().get(&broker) {
+            return Ok(Err(Unavailable::Unreachable(error.clone())));
+        }
+        let field = verify_message::encode(&Request {
+            topic: assignment.topic.clone(),
+            partition: assignment.partition,
+            scan,
+        });
+        let mut request = DescribeLogDirsRequest::default().with_topics(Some(Vec::new()));
+        request
+            .unknown_tagged_fields
+            .insert(verify_message::TAG, field);
+        let attempt = || async {
+            let connection = self.cluster.broker(broker).await;
+            if connection.is_err() {
+                // A broker that has restarted is missing from the cached metadata.
+                self.cluster.metadata(Some(&[]), false).await?;
+            }
+            connection?.call(&request, self.timeout).await
+        };
+        let response = match self.cluster.retry(self.timeout, attempt).await {
+            Ok(response) => response,
+            Err(error) if error.is_retriable() => {
+                (self.unreachable.lock().unpoisoned()).insert(broker, error.clone());
+                return Ok(Err(Unavailable::Unreachable(error)));
+            }
+            Err(error) => return Err(error),
+        };
+        let about = || format!("verifying topic {}", assignment.topic);
+        check(response.error_code, about, None)?;
+        let Some(field) = response.unknown_tagged_fields.get(&verify_message::TAG) else {
+            return Ok(Err(Unavailable::OlderVersion));
+        };
+        let decoded = verify_message::decode(field).map_err(|error| ClientError::Malformed {
+            address: format!("broker {broker}"),
+            reason: error.to_string(),
+        });
+        decoded.map(Ok)
+    }
+
+    /// Returns the present assignment of a partition; `None` if its topic was deleted.
+    pub(super) async fn refresh(&self, known: &Assignment) -> anyhow::Result<Option<Assignment>> {
+        let topic = known.topic.as_str();
+        let metadata = self.cluster.metadata_with_retry(Some(&[topic])).await?;
+        let unknown = ResponseError::UnknownTopicOrPartition.code();
+        if metadata.topics.iter().any(|it| it.error_code == unknown) {
+            return Ok(None);
+        }
+        let replicas = reassignments::replicas(&metadata, topic)?.remove(&known.partition);
+        Ok(replicas.map(|replicas| Assignment {
+            replicas,
+            ..known.clone()
+        }))
+    }
+}

@@ -1,0 +1,208 @@
+//! Audit events. Each event is one JSON object, whose fields are listed in docs/SECURING.md.
+//!
+//! An event never contains a secret: the code that builds it omits values that it does not
+//! recognise.
+
+use std::net::IpAddr;
+
+use chrono::{DateTime, SecondsFormat};
+use drave_base::limits::AUDIT_TEXT_BYTES_MAX;
+use serde::Serialize;
+use serde_json::Value;
+
+/// A text that may come from a client, without the rest of one that is very long.
+pub fn text(text: &str) -> String {
+    let kept = &text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)];
+    let rest = if kept.len() < text.len() { "…" } else { "" };
+    format!("{kept}{rest}")
+}
+
+/// What can happen again and again. Equal ones are summed up.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Repeated {
+    Login {
+        principal: String,
+        client: IpAddr,
+        mechanism: String,
+    },
+    LoginRefused {
+        /// Who the client says it is.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        principal: Option<String>,
+        client: IpAddr,
+        mechanism: String,
+        reason: String,
+    },
+    Denied {
+        principal: String,
+        client: IpAddr,
+        operation: &'static str,
+        resource_type: &'static str,
+        resource: String,
+        /// The ACL that denies it, or that there is none.
+        because: String,
+        /// It was allowed, since ACLs are only tried.
+        #[serde(skip_serializing_if = "is_false")]
+        only_tried: bool,
+    },
+    PeerRefused {
+        client: IpAddr,
+        reason: String,
+    },
+}
+
+/// For serde.
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_false(value: &bool) -> bool {
+    !value
+}
+
+/// Who changes something, and from where.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Author {
+    pub principal: String,
+    pub client: IpAddr,
+    pub client_id: String,
+    pub listener: String,
+}
+
+/// A change of one thing.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Change {
+    #[serde(flatten)]
+    pub by: Author,
+    pub api: String,
+    pub resource_type: &'static str,
+    pub resource: String,
+    /// The ACL that allows it, or why none is needed.
+    pub allowed_by: String,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub before: Value,
+    #[serde(skip_serializing_if = "Value::is_null")]
+    pub after: Value,
+}
+
+/// Everything that is recorded.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(tag = "event", rename_all = "snake_case")]
+pub enum Event {
+    /// The broker has started.
+    Start,
+    /// It stops in good order.
+    Stop,
+    /// Somebody wants a change, which is not made yet. Only where nothing may be changed without a record.
+    ChangeRequested(Change),
+    Change {
+        #[serde(flatten)]
+        change: Change,
+        /// `NONE`, or Kafka's names of the errors.
+        result: String,
+    },
+    /// So many records are missing here.
+    Gap { records: u64 },
+    /// So many others of a kind, which were too different to be told one by one.
+    Others { kind: &'static str, count: u64 },
+    #[serde(untagged)]
+    Repeated {
+        #[serde(flatten)]
+        first: Repeated,
+        /// How often it has happened since `since`, the time of an earlier record.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        count: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        since: Option<String>,
+    },
+}
+
+/// Milliseconds since 1970, as in records.
+pub(super) fn time(ms: i64) -> String {
+    let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
+    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+}
+
+impl Event {
+    /// The value of its record.
+    pub(super) fn to_json(&self, broker: u32, now_ms: i64) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Record<'a> {
+            time: String,
+            broker: u32,
+            #[serde(flatten)]
+            event: &'a Event,
+        }
+        let record = Record {
+            time: time(now_ms),
+            broker,
+            event: self,
+        };
+        serde_json::to_vec(&record).expect("an audit event is serializable as JSON")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn json(event: &Event) -> String {
+        String::from_utf8(event.to_json(2, 1_766_400_000_123)).unwrap()
+    }
+
+    #[test]
+    fn every_event_is_a_flat_object() {
+        let denied = Repeated::Denied {
+            principal: "User:eve".to_owned(),
+            client: [10, 0, 0, 7].into(),
+            operation: "READ",
+            resource_type: "TOPIC",
+            resource: "bills".to_owned(),
+            because: "no ACL allows it".to_owned(),
+            only_tried: false,
+        };
+        let event = Event::Repeated {
+            first: denied,
+            count: None,
+            since: None,
+        };
+        assert_eq!(
+            json(&event),
+            r#"{"time":"2025-12-22T10:40:00.123Z","broker":2,"event":"denied","principal":"User:eve","client":"10.0.0.7","operation":"READ","resource_type":"TOPIC","resource":"bills","because":"no ACL allows it"}"#
+        );
+        assert_eq!(
+            json(&Event::Gap { records: 7 }),
+            r#"{"time":"2025-12-22T10:40:00.123Z","broker":2,"event":"gap","records":7}"#
+        );
+        assert!(json(&Event::Start).ends_with(r#""event":"start"}"#));
+        let change = Change {
+            by: Author {
+                principal: "User:admin".to_owned(),
+                client: [10, 0, 0, 7].into(),
+                client_id: "drave-cli".to_owned(),
+                listener: "SASL_SSL".to_owned(),
+            },
+            api: "CreateTopics".to_owned(),
+            resource_type: "TOPIC",
+            resource: "bills".to_owned(),
+            allowed_by: "super user".to_owned(),
+            before: Value::Null,
+            after: serde_json::json!({"partitions": 6}),
+        };
+        let result = "NONE".to_owned();
+        let text = json(&Event::Change { change, result });
+        let read: Value = serde_json::from_str(&text).unwrap();
+        assert_eq!(read["event"], "change");
+        assert_eq!(read["principal"], "User:admin");
+        assert_eq!(read["after"]["partitions"], 6);
+        assert_eq!(read.get("before"), None);
+    }
+
+    #[test]
+    fn what_clients_choose_has_a_bound() {
+        assert_eq!(text("short"), "short");
+        let long = text(&"ü".repeat(AUDIT_TEXT_BYTES_MAX));
+        assert!(long.ends_with("ü…") && long.len() < AUDIT_TEXT_BYTES_MAX + 4);
+    }
+}

@@ -1,0 +1,338 @@
+//! Queues the broker's audit events for [`drave_broker::audit_writer`].
+//!
+//! The lock is held briefly, and only for infrequent events: authentications, denials and changes.
+//! When the queue is full, records are dropped and counted. The first record after such a gap
+//! reports the count.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_base::limits::AUDIT_QUEUED_BYTES_MAX;
+use drave_metadata::state::acls::{Operation, ResourceType, Subject};
+use drave_storage::Unpoisoned;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
+
+use super::event::{Event, Repeated, text};
+use super::repeats::Repeats;
+
+/// Time for a record without which nothing may be changed.
+const WRITE_MAX: Duration = Duration::from_secs(10);
+
+/// Milliseconds since 1970.
+pub(crate) type Now = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// A record that is to be written.
+pub struct Queued {
+    pub value: Vec<u8>,
+    /// Who waits for it.
+    written: Option<oneshot::Sender<()>>,
+}
+
+impl Queued {
+    /// Tells who waits that it is written.
+    pub(super) fn confirm(self) {
+        if let Some(written) = self.written {
+            // Who waited may have given up.
+            written.send(()).ok();
+        }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    records: VecDeque<Queued>,
+    bytes: usize,
+    /// Records that are missing behind the last one.
+    gap: u64,
+    repeats: Repeats,
+}
+
+/// What this broker records.
+pub struct Recorder {
+    broker: u32,
+    /// Whether it records anything.
+    is_on: bool,
+    /// Whether nothing may be changed without a record.
+    is_strict: bool,
+    now: Now,
+    queue: Mutex<Queue>,
+    pub arrived: Notify,
+    written: AtomicU64,
+    lost: AtomicU64,
+}
+
+impl Recorder {
+    pub fn new(broker: u32, is_on: bool, is_strict: bool, now: Now) -> Arc<Recorder> {
+        Arc::new(Recorder {
+            broker,
+            is_on,
+            is_strict,
+            now,
+            queue: Mutex::default(),
+            arrived: Notify::new(),
+            written: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
+        })
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// Whether a change has to be recorded before it is made.
+    pub fn is_strict(&self) -> bool {
+        self.is_on && self.is_strict
+    }
+
+    /// Records that are in the topic, and that are not since they could not be written.
+    pub fn counts(&self) -> (u64, u64) {
+        let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        (count(&self.written), count(&self.lost))
+    }
+
+    /// Notes a login; `refused` says why it failed.
+    pub fn login(
+        &self,
+        principal: Option<&str>,
+        client: IpAddr,
+        mechanism: &str,
+        refused: Option<&str>,
+    ) {
+        if !self.is_on {
+            return;
+        }
+        let (client, mechanism) = (client.to_canonical(), mechanism.to_owned());
+        let principal = principal.map(text);
+        self.repeated(match refused {
+            None => Repeated::Login {
+                principal: principal.unwrap_or_default(),
+                client,
+                mechanism,
+            },
+            Some(reason) => Repeated::LoginRefused {
+                principal,
+                client,
+                mechanism,
+                reason: text(reason),
+            },
+        });
+    }
+
+    /// Notes that somebody who passes for a broker is refused.
+    pub(crate) fn peer_refused(&self, client: IpAddr, reason: &str) {
+        if self.is_on {
+            self.repeated(Repeated::PeerRefused {
+                client: client.to_canonical(),
+                reason: text(reason),
+            });
+        }
+    }
+
+    /// Notes that an ACL, or the lack of one, is against what somebody wants.
+    pub fn denied(
+        &self,
+        subject: &Subject,
+        operation: Operation,
+        (resource_type, resource): (ResourceType, &str),
+        because: &str,
+        only_tried: bool,
+    ) {
+        if self.is_on {
+            self.repeated(Repeated::Denied {
+                principal: text(&subject.principal),
+                client: subject.host,
+                operation: operation.name(),
+                resource_type: resource_type.name(),
+                resource: text(resource),
+                because: text(because),
+                only_tried,
+            });
+        }
+    }
+
+    /// Notes what can happen again and again.
+    fn repeated(&self, event: Repeated) {
+        let now_ms = (self.now)();
+        let mut queue = self.queue.lock().unpoisoned();
+        if let Some(event) = queue.repeats.note(event, now_ms) {
+            self.push(&mut queue, &event, now_ms, None);
+        }
+    }
+
+    pub fn add(&self, event: &Event) {
+        if self.is_on {
+            let now_ms = (self.now)();
+            self.push(&mut self.queue.lock().unpoisoned(), event, now_ms, None);
+        }
+    }
+
+    /// Records events and waits until all are in the topic. Returns whether they are.
+    pub async fn write(&self, events: &[Event]) -> bool {
+        let Some((last, others)) = events.split_last().filter(|_| self.is_on) else {
+            return true;
+        };
+        let (written, wait) = oneshot::channel();
+        {
+            let now_ms = (self.now)();
+            let mut queue = self.queue.lock().unpoisoned();
+            let mut have_room = true;
+            for event in others {
+                have_room &= self.push(&mut queue, event, now_ms, None);
+            }
+            have_room &= self.push(&mut queue, last, now_ms, Some(written));
+            if !have_room {
+                return false;
+            }
+        }
+        matches!(timeout(WRITE_MAX, wait).await, Ok(Ok(())))
+    }
+
+    /// Returns whether there is room for it.
+    fn push(
+        &self,
+        queue: &mut Queue,
+        event: &Event,
+        now_ms: i64,
+        written: Option<oneshot::Sender<()>>,
+    ) -> bool {
+        let value = event.to_json(self.broker, now_ms);
+        if queue.bytes + value.len() > AUDIT_QUEUED_BYTES_MAX {
+            queue.gap += 1;
+            self.lost.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        self.close_gap(queue, now_ms);
+        queue.bytes += value.len();
+        queue.records.push_back(Queued { value, written });
+        self.arrived.notify_one();
+        true
+    }
+
+    fn close_gap(&self, queue: &mut Queue, now_ms: i64) {
+        let records = std::mem::take(&mut queue.gap);
+        if records > 0 {
+            let value = Event::Gap { records }.to_json(self.broker, now_ms);
+            queue.bytes += value.len();
+            let written = None;
+            queue.records.push_back(Queued { value, written });
+        }
+    }
+
+    /// Sums up what has happened again and again, if it is time for that.
+    pub fn sum_up(&self, is_end: bool) {
+        let now_ms = (self.now)();
+        let mut queue = self.queue.lock().unpoisoned();
+        let sums = if is_end {
+            queue.repeats.all(now_ms)
+        } else {
+            queue.repeats.due(now_ms)
+        };
+        for sum in sums {
+            self.push(&mut queue, &sum, now_ms, None);
+        }
+    }
+
+    /// Takes the oldest records, with so many bytes at most, but at least one. Empty if there are none.
+    pub fn take(&self, bytes_max: usize) -> Vec<Queued> {
+        let mut queue = self.queue.lock().unpoisoned();
+        if queue.records.is_empty() {
+            self.close_gap(&mut queue, (self.now)());
+        }
+        let mut taken: Vec<Queued> = Vec::new();
+        let mut bytes = 0;
+        while let Some(next) = queue.records.front()
+            && (taken.is_empty() || bytes + next.value.len() <= bytes_max)
+        {
+            bytes += next.value.len();
+            taken.extend(queue.records.pop_front());
+        }
+        queue.bytes -= bytes;
+        taken
+    }
+
+    /// Whether anything waits to be written.
+    #[cfg(test)]
+    pub(crate) fn has_any(&self) -> bool {
+        !self.queue.lock().unpoisoned().records.is_empty()
+    }
+
+    /// Notes that records are written.
+    pub fn confirm(&self, records: Vec<Queued>) {
+        let count = records.len() as u64;
+        self.written.fetch_add(count, Ordering::Relaxed);
+        records.into_iter().for_each(Queued::confirm);
+    }
+
+    /// Notes that the topic refuses records, for good.
+    pub fn lose(&self, records: usize) {
+        self.lost.fetch_add(records as u64, Ordering::Relaxed);
+        self.queue.lock().unpoisoned().gap += records as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn recorder(is_on: bool) -> Arc<Recorder> {
+        Recorder::new(1, is_on, true, Arc::new(|| 0))
+    }
+
+    fn values(records: &[Queued]) -> Vec<serde_json::Value> {
+        let values = records.iter();
+        values
+            .map(|it| serde_json::from_slice(&it.value).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn what_finds_no_room_is_a_gap_with_its_number() {
+        let recorder = recorder(true);
+        let mut accepted = 0;
+        for _ in 0..200_000 {
+            recorder.add(&Event::Start);
+            accepted += 1;
+        }
+        let (mut records, mut kept) = (Vec::new(), 0);
+        loop {
+            let taken = recorder.take(1 << 20);
+            if taken.is_empty() {
+                break;
+            }
+            kept += taken.len();
+            records = taken;
+        }
+        let last = values(&records).pop().unwrap();
+        assert_eq!(last["event"], "gap");
+        assert_eq!(last["records"], accepted - (kept - 1));
+        assert_eq!(recorder.counts().1, (accepted - (kept - 1)) as u64);
+        recorder.add(&Event::Stop);
+        assert_eq!(values(&recorder.take(9))[0]["event"], "stop");
+    }
+
+    #[tokio::test]
+    async fn who_needs_a_record_waits_until_it_is_written() {
+        let recorder = recorder(true);
+        let events = [Event::Start, Event::Stop];
+        let writing = recorder.write(&events);
+        let writer = async {
+            recorder.arrived.notified().await;
+            recorder.confirm(recorder.take(1 << 20));
+        };
+        let (is_written, ()) = tokio::join!(writing, writer);
+        assert!(is_written);
+        assert_eq!(recorder.counts(), (2, 0));
+    }
+
+    #[test]
+    fn nothing_is_kept_where_nothing_is_recorded() {
+        let recorder = recorder(false);
+        recorder.add(&Event::Start);
+        recorder.login(Some("User:a"), [10, 0, 0, 1].into(), "PLAIN", None);
+        assert!(recorder.take(100).is_empty() && !recorder.is_strict());
+    }
+}

@@ -1,0 +1,466 @@
+//! The authorizer: checks operations against the cluster's ACLs. Super users bypass the ACLs.
+
+use std::collections::{BTreeSet, HashSet};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use drave_base::limits::DENIALS_REMEMBERED_MAX;
+use drave_config::authorization::mode_of;
+use drave_config::{AuthorizerMode, Config};
+use drave_metadata::state::acls::{Answer, CLUSTER, Operation, ResourceType, Subject};
+use drave_metadata::state::image::Image;
+use drave_storage::Unpoisoned;
+use tokio::sync::watch;
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::accounts::ADMIN;
+use super::login::Roles;
+use crate::audit::recorder::Recorder;
+
+/// The type of principal that brokers have.
+const BROKER: &str = "Broker:";
+/// The same denial is logged once in this time.
+const DENIAL_LOGGED_AGAIN: Duration = Duration::from_secs(60);
+
+/// Something that somebody does something to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+    TransactionalId(&'a str),
+    /// By its id.
+    DelegationToken(&'a str),
+    /// Type and name, as `User:alice`.
+    User(&'a str),
+    Cluster,
+}
+
+impl<'a> Resource<'a> {
+    fn name(self) -> (ResourceType, &'a str) {
+        match self {
+            Resource::Topic(name) => (ResourceType::Topic, name),
+            Resource::Group(name) => (ResourceType::Group, name),
+            Resource::TransactionalId(name) => (ResourceType::TransactionalId, name),
+            Resource::DelegationToken(id) => (ResourceType::DelegationToken, id),
+            Resource::User(principal) => (ResourceType::User, principal),
+            Resource::Cluster => (ResourceType::Cluster, CLUSTER),
+        }
+    }
+}
+
+/// The principal of a broker. Clients are users, whatever they log in with.
+pub fn broker_principal(id: u32) -> Arc<str> {
+    format!("{BROKER}{id}").into()
+}
+
+/// Decides by the ACLs in the newest metadata image.
+pub struct Authorizer {
+    mode: AuthorizerMode,
+    /// Type and name, as `User:alice`.
+    super_users: BTreeSet<String>,
+    /// Whether everybody may do everything to resources without ACLs.
+    allows_without_acls: bool,
+    /// Whether topics are created when they are first used.
+    creates_topics: bool,
+    image: watch::Receiver<Arc<Image>>,
+    denials: Denials,
+    audit: Option<Arc<Recorder>>,
+}
+
+impl Authorizer {
+    pub fn new(config: &Config, image: watch::Receiver<Arc<Image>>) -> Authorizer {
+        let super_users = config.super_users.as_deref().unwrap_or_default().split(';');
+        let super_users = super_users.map(str::trim).filter(|it| !it.is_empty());
+        let super_users = super_users.map(str::to_owned);
+        Authorizer {
+            mode: mode_of(config),
+            super_users: super_users.chain([format!("User:{ADMIN}")]).collect(),
+            allows_without_acls: config.allow_everyone_if_no_acl_found,
+            creates_topics: config.auto_create_topics_enable,
+            image,
+            denials: Denials::default(),
+            audit: None,
+        }
+    }
+
+    /// Records denials in the audit log.
+    pub fn with_audit(self, audit: Arc<Recorder>) -> Authorizer {
+        let audit = Some(audit);
+        Authorizer { audit, ..self }
+    }
+
+    pub fn mode(&self) -> AuthorizerMode {
+        self.mode
+    }
+
+    /// Requests that were denied, or would have been.
+    pub fn denied(&self) -> u64 {
+        self.denials.count.load(Ordering::Relaxed)
+    }
+
+    /// What a client may do. `principal` is type and name, as `User:alice`.
+    pub fn rights_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Rights {
+        self.rights_with(principal, host, Roles::default())
+    }
+
+    /// The same of one to whom an identity provider gives roles.
+    pub fn rights_with(
+        self: &Arc<Self>,
+        principal: Arc<str>,
+        host: IpAddr,
+        roles: Roles,
+    ) -> Rights {
+        let is_super = principal.starts_with(BROKER) || self.super_users.contains(&*principal);
+        if self.mode == AuthorizerMode::Off || is_super {
+            return Rights::everything();
+        }
+        let host = host.to_canonical();
+        Rights(Some(Limited {
+            authorizer: self.clone(),
+            subject: Subject {
+                principal,
+                host,
+                roles,
+            },
+        }))
+    }
+
+    /// Denials that a client has asked for are noted.
+    fn allows(
+        &self,
+        subject: &Subject,
+        operation: Operation,
+        resource: Resource<'_>,
+        is_asked: bool,
+    ) -> bool {
+        let image = self.image.borrow();
+        let roles = image.roles.of(&subject.principal);
+        let answer = (image.acls).decide(subject, roles, operation, resource.name());
+        let because = match answer {
+            Answer::Allowed(_) => return true,
+            Answer::WithoutAcls if self.allows_without_acls => return true,
+            _ if !is_asked => return false,
+            Answer::Denied(acl) => acl.to_string(),
+            Answer::Unmentioned | Answer::WithoutAcls => "no ACL allows it".to_owned(),
+        };
+        drop(image);
+        let (of, name) = resource.name();
+        let what = format!("{} on {} {name}", operation.name(), of.name());
+        if let Some(audit) = &self.audit {
+            let only_tried = self.mode == AuthorizerMode::Audit;
+            audit.denied(subject, operation, (of, name), &because, only_tried);
+        }
+        self.denials.note(self.mode, subject, &what, &because);
+        false
+    }
+
+    /// Whether an ACL allows it in so many words.
+    fn has_acl(&self, subject: &Subject, operation: Operation, resource: Resource<'_>) -> bool {
+        let image = self.image.borrow();
+        let roles = image.roles.of(&subject.principal);
+        let answer = (image.acls).decide(subject, roles, operation, resource.name());
+        matches!(answer, Answer::Allowed(_))
+    }
+
+    /// Whether there may be a topic to which the operation is allowed.
+    fn allows_any_topic(&self, subject: &Subject, operation: Operation) -> bool {
+        // Kafka asks for a name that nobody has.
+        self.allows(subject, operation, Resource::Topic("hardcode"), false) || {
+            let image = self.image.borrow();
+            let roles = image.roles.of(&subject.principal);
+            (image.acls).allow_any(subject, roles, operation, ResourceType::Topic)
+        }
+    }
+}
+
+/// What the client of a request may do; by default everything.
+#[derive(Clone, Default)]
+pub struct Rights(Option<Limited>);
+
+#[derive(Clone)]
+struct Limited {
+    authorizer: Arc<Authorizer>,
+    subject: Subject,
+}
+
+impl std::fmt::Debug for Rights {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let subject = self.0.as_ref().map(|limited| &limited.subject);
+        write!(f, "Rights({subject:?})")
+    }
+}
+
+impl Rights {
+    pub fn everything() -> Rights {
+        Rights(None)
+    }
+
+    /// Whether there is nothing to ask.
+    pub fn are_all(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// The client, if it may not do everything.
+    pub fn subject(&self) -> Option<&Subject> {
+        self.0.as_ref().map(|limited| &limited.subject)
+    }
+
+    /// Whether the client may do what it asks for.
+    pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.decide(operation, resource, true)
+    }
+
+    /// The same where the client has not asked for this resource, but for all, or could have another right.
+    pub fn have(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.decide(operation, resource, false)
+    }
+
+    /// The same for what outlives the moment, such as another's token: that nobody forbids it, or that ACLs are only tried, is not
+    /// enough.
+    pub fn have_by_acl(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let Some(Limited {
+            authorizer,
+            subject,
+        }) = &self.0
+        else {
+            return true;
+        };
+        authorizer.has_acl(subject, operation, resource)
+    }
+
+    pub fn have_any_topic(&self, operation: Operation) -> bool {
+        let Some(Limited {
+            authorizer,
+            subject,
+        }) = &self.0
+        else {
+            return true;
+        };
+        authorizer.mode == AuthorizerMode::Audit || authorizer.allows_any_topic(subject, operation)
+    }
+
+    /// Whether the operation is allowed to all topics that there are, or may be.
+    pub fn have_every_topic(&self, operation: Operation) -> bool {
+        let Some(Limited {
+            authorizer,
+            subject,
+        }) = &self.0
+        else {
+            return true;
+        };
+        let image = authorizer.image.borrow();
+        let roles = image.roles.of(&subject.principal);
+        authorizer.mode == AuthorizerMode::Audit
+            || (image.acls).allow_every(subject, roles, operation, ResourceType::Topic)
+    }
+
+    fn decide(&self, operation: Operation, resource: Resource<'_>, is_asked: bool) -> bool {
+        let Some(Limited {
+            authorizer,
+            subject,
+        }) = &self.0
+        else {
+            return true;
+        };
+        authorizer.allows(subject, operation, resource, is_asked)
+            || authorizer.mode == AuthorizerMode::Audit
+    }
+
+    /// Those of `operations`, Kafka's bit field, that the client may do.
+    pub fn among(&self, operations: i32, resource: Resource<'_>) -> i32 {
+        let all = Operation::ALL.iter();
+        let allowed =
+            all.filter(|it| operations & (1 << it.number()) != 0 && self.have(**it, resource));
+        allowed.map(|it| 1 << it.number()).sum()
+    }
+
+    /// The name of a topic with this id.
+    pub fn topic_name(&self, id: &Uuid) -> Option<String> {
+        let limited = self.0.as_ref()?;
+        let image = limited.authorizer.image.borrow();
+        image.topic_by_id(id).map(|topic| topic.name.clone())
+    }
+
+    /// Whether the client may do something to the topic with this id. One that no topic has is left to the handler.
+    pub fn may_to_id(&self, operation: Operation, id: &Uuid) -> bool {
+        let name = self.topic_name(id);
+        name.is_none_or(|name| self.may(operation, Resource::Topic(&name)))
+    }
+
+    /// All topics to which the operation is allowed.
+    pub fn topics(&self, operation: Operation) -> Vec<String> {
+        let Some(limited) = &self.0 else {
+            return Vec::new();
+        };
+        let image = limited.authorizer.image.borrow().clone();
+        let names = image.all_topics().map(|topic| topic.name.clone());
+        names
+            .filter(|name| self.have(operation, Resource::Topic(name)))
+            .collect()
+    }
+
+    /// Whether the broker creates topics when somebody who may do so first uses them.
+    pub fn create_topics(&self) -> bool {
+        let limited = self.0.as_ref();
+        limited.is_none_or(|limited| limited.authorizer.creates_topics)
+    }
+
+    pub fn is_topic(&self, name: &str) -> bool {
+        let limited = self.0.as_ref();
+        limited.is_none_or(|limited| limited.authorizer.image.borrow().topic(name).is_some())
+    }
+}
+
+/// Counts and logs denials, each once in [`DENIAL_LOGGED_AGAIN`].
+#[derive(Default)]
+struct Denials {
+    count: AtomicU64,
+    logged: Mutex<Logged>,
+}
+
+#[derive(Default)]
+struct Logged {
+    since: Option<Instant>,
+    denials: HashSet<String>,
+    /// Others in the same time.
+    withheld: u64,
+}
+
+impl Denials {
+    fn note(&self, mode: AuthorizerMode, subject: &Subject, what: &str, because: &str) {
+        self.count.fetch_add(1, Ordering::Relaxed);
+        let (principal, host) = (&*subject.principal, subject.host);
+        let key = format!("{principal} {host} {what}");
+        let now = Instant::now();
+        let mut logged = self.logged.lock().unpoisoned();
+        let mut withheld = 0;
+        if (logged.since).is_none_or(|since| now - since >= DENIAL_LOGGED_AGAIN) {
+            withheld = logged.withheld;
+            *logged = Logged {
+                since: Some(now),
+                ..Logged::default()
+            };
+        }
+        let is_new = if logged.denials.contains(&key) {
+            false
+        } else if logged.denials.len() < DENIALS_REMEMBERED_MAX {
+            logged.denials.insert(key)
+        } else {
+            logged.withheld += 1;
+            false
+        };
+        drop(logged);
+        if withheld > 0 {
+            warn!(
+                withheld,
+                "suppressed log lines for too many distinct authorization denials"
+            );
+        }
+        if !is_new {
+            return;
+        }
+        if mode == AuthorizerMode::Audit {
+            info!(principal, %host, what, because, "ACLs would deny this operation: authorizer=audit");
+        } else {
+            info!(principal, %host, what, because, "authorization denied");
+        }
+    }
+}
+
+#[cfg(test)]
+mod decision_tests;
+
+#[cfg(test)]
+mod tests {
+    use drave_config::ClientAuth;
+    use drave_config::protocol::SecurityProtocol;
+    use drave_metadata::state::acls::{ANY, Acl, PatternType, Permission};
+
+    use super::*;
+
+    /// The authorizer of a cluster in which alice may read `orders`.
+    fn authorizer(mode: AuthorizerMode, change: impl FnOnce(&mut Config)) -> Arc<Authorizer> {
+        let mut config = Config {
+            authorizer: Some(mode),
+            ..Config::default()
+        };
+        change(&mut config);
+        let acl = Acl {
+            resource_type: ResourceType::Topic,
+            pattern: PatternType::Literal,
+            name: "orders".to_owned(),
+            principal: "User:alice".to_owned(),
+            host: ANY.to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        let image = Image {
+            acls: [acl].into_iter().collect(),
+            ..Image::default()
+        };
+        let (_, image) = watch::channel(Arc::new(image));
+        Arc::new(Authorizer::new(&config, image))
+    }
+
+    fn rights(authorizer: &Arc<Authorizer>, user: &str) -> Rights {
+        authorizer.rights_of(format!("User:{user}").into(), [10, 0, 0, 1].into())
+    }
+
+    const ORDERS: Resource<'_> = Resource::Topic("orders");
+    const BILLS: Resource<'_> = Resource::Topic("bills");
+
+    #[test]
+    fn what_no_acl_allows_is_denied_to_all_but_super_users() {
+        let authorizer = authorizer(AuthorizerMode::On, |config| {
+            config.super_users = Some("User:root; User:bob".to_owned());
+        });
+        let alice = rights(&authorizer, "alice");
+        assert!(alice.may(Operation::Read, ORDERS) && !alice.may(Operation::Write, ORDERS));
+        assert!(!alice.may(Operation::Read, BILLS));
+        assert_eq!(authorizer.denied(), 2);
+        assert!(alice.have_any_topic(Operation::Read) && !alice.have_any_topic(Operation::Write));
+        assert_eq!(alice.among(0b1_0001_1000, ORDERS), 0b1_0000_1000);
+        assert!(!rights(&authorizer, "eve").may(Operation::Read, ORDERS));
+        for user in ["admin", "root", "bob"] {
+            assert!(rights(&authorizer, user).are_all(), "{user}");
+        }
+    }
+
+    #[test]
+    fn acls_count_where_clients_have_to_prove_who_they_are() {
+        let mode = |client_auth| {
+            mode_of(&Config {
+                listener_security_protocol: SecurityProtocol::Ssl,
+                ssl_keystore_location: Some("key.pem".to_owned()),
+                ssl_truststore_location: Some("ca.pem".to_owned()),
+                ssl_client_auth: client_auth,
+                ..Config::default()
+            })
+        };
+        assert_eq!(mode(ClientAuth::None), AuthorizerMode::Off);
+        assert_eq!(mode(ClientAuth::Requested), AuthorizerMode::Off);
+        assert_eq!(mode(ClientAuth::Required), AuthorizerMode::On);
+    }
+
+    #[test]
+    fn an_audit_denies_nothing_and_counts() {
+        let audit = authorizer(AuthorizerMode::Audit, |_| ());
+        assert!(rights(&audit, "eve").may(Operation::Read, ORDERS));
+        assert_eq!(audit.denied(), 1);
+        let off = authorizer(AuthorizerMode::Off, |_| ());
+        assert!(rights(&off, "eve").are_all());
+    }
+
+    #[test]
+    fn resources_without_acls_can_be_open() {
+        let open = authorizer(AuthorizerMode::On, |config| {
+            config.allow_everyone_if_no_acl_found = true;
+        });
+        let eve = rights(&open, "eve");
+        assert!(eve.may(Operation::Read, BILLS) && !eve.may(Operation::Read, ORDERS));
+        assert!(eve.have_any_topic(Operation::Write));
+    }
+}

@@ -1,0 +1,120 @@
+//! Files that contain secrets: checks their permissions, and detects changes so that they are
+//! reloaded.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use drave_tls::{Certificate, Identity, Keystore};
+use rustls::pki_types::UnixTime;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::warn;
+
+/// How often files are checked for changes.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Refuses a file with a secret that other users of the machine can read.
+pub fn check_private(path: &Path) -> anyhow::Result<()> {
+    let shown = path.display();
+    let mode = fs::metadata(path)
+        .with_context(|| shown.to_string())?
+        .mode();
+    ensure!(
+        mode & 0o004 == 0,
+        "{shown} is world-readable: run chmod 600 {shown}"
+    );
+    Ok(())
+}
+
+/// Reads a keystore. It may be world-readable only if a password protects the key, which is how
+/// containers usually mount one.
+pub(crate) fn identity(keystore: &Keystore) -> anyhow::Result<Identity> {
+    let identity = keystore.load()?;
+    if let Some(Err(error)) = keystore.source.path().map(check_private) {
+        ensure!(identity.is_encrypted(), error);
+        warn!(%error, "the keystore is protected only by its password");
+    }
+    Ok(identity)
+}
+
+/// Counts the requests to reload all files.
+static ASKED: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::channel(0).0);
+
+/// Reloads all files, whether or not they look changed.
+pub fn read_again() {
+    ASKED.send_modify(|asked| *asked += 1);
+}
+
+/// Reloads all files when a certificate becomes valid, if that is in the future. The clock of a CA
+/// may be ahead, and nothing will touch the file again.
+pub(crate) fn read_again_when_valid(certificate: &Certificate) {
+    let valid_s = u64::try_from(certificate.not_before_s()).unwrap_or(0);
+    let wait_s = valid_s.saturating_sub(UnixTime::now().as_secs());
+    if let (1.., Ok(runtime)) = (wait_s, tokio::runtime::Handle::try_current()) {
+        runtime.spawn(async move {
+            tokio::time::sleep(Duration::from_secs(wait_s + 1)).await;
+            read_again();
+        });
+    }
+}
+
+/// The change time and inode of each file that exists. The change time covers permissions too.
+type Stamps = Vec<Option<(i64, i64, u64)>>;
+
+/// Files and their state at one moment.
+#[derive(Clone)]
+pub(crate) struct Watched {
+    files: Vec<PathBuf>,
+    seen: Stamps,
+}
+
+impl Watched {
+    /// Call this before the files are first read, so that no later change is missed.
+    pub(crate) fn new(files: Vec<PathBuf>) -> Watched {
+        let stamp = |file: &PathBuf| fs::metadata(file).ok().map(|it| stamp(&it));
+        Watched {
+            seen: files.iter().map(stamp).collect(),
+            files,
+        }
+    }
+
+    /// Calls `reread` whenever a file has been written or replaced, and on [`read_again`]. `reread`
+    /// may block.
+    pub(crate) async fn follow(
+        mut self,
+        interval: Duration,
+        reread: impl Fn() + Send + Sync + 'static,
+    ) {
+        let reread = Arc::new(reread);
+        let mut asked = ASKED.subscribe();
+        loop {
+            let mut is_due = timeout(interval, asked.changed()).await.is_ok();
+            for (file, seen) in self.files.iter().zip(&mut self.seen) {
+                let now = tokio::fs::metadata(file).await.ok().map(|it| stamp(&it));
+                is_due |= now.is_some() && now != *seen;
+                *seen = now;
+            }
+            let reread = Arc::clone(&reread);
+            if is_due && tokio::task::spawn_blocking(move || reread()).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn stamp(metadata: &fs::Metadata) -> (i64, i64, u64) {
+    (metadata.ctime(), metadata.ctime_nsec(), metadata.ino())
+}
+
+/// Follows files from their present state on.
+pub(crate) async fn follow(
+    files: Vec<PathBuf>,
+    interval: Duration,
+    reread: impl Fn() + Send + Sync + 'static,
+) {
+    Watched::new(files).follow(interval, reread).await;
+}

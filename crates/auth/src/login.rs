@@ -1,0 +1,403 @@
+//! The authentication state of a client connection.
+
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+pub use drave_config::sasl::Mechanism;
+use drave_storage::Unpoisoned;
+use kafka_protocol::messages::ApiKey;
+use tokio::sync::Notify;
+
+use super::scram;
+
+/// A client may log in again after this time, as in Kafka.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether an API is for clients that have still to log in.
+pub fn is_before_login(api_key: i16) -> bool {
+    const BEFORE: [ApiKey; 3] = [
+        ApiKey::ApiVersions,
+        ApiKey::SaslHandshake,
+        ApiKey::SaslAuthenticate,
+    ];
+    BEFORE.iter().any(|api| *api as i16 == api_key)
+}
+
+/// The mechanism that the doctor asks for, to learn which there are. It is none.
+pub const ANY_MECHANISM: &str = "?";
+
+/// How a connection's client logs in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// It does not.
+    Nobody,
+    /// By any mechanism.
+    Private,
+    /// The connection can be read by others: by any that does not show a secret.
+    Readable,
+    /// By the mechanisms of `sasl.enabled.mechanisms`, whether or not the connection is private.
+    Only([Option<Mechanism>; Mechanism::ALL.len()]),
+}
+
+impl Rule {
+    pub fn only(enabled: &[Mechanism]) -> Rule {
+        Rule::Only(Mechanism::ALL.map(|it| enabled.contains(&it).then_some(it)))
+    }
+}
+
+/// How far a client has come.
+pub enum Step {
+    /// It has not said how.
+    Silent,
+    Chosen(Mechanism),
+    /// It has sent its name.
+    Named(Box<scram::Exchange>),
+    /// It is this user.
+    Proven(Proof),
+    /// It was told what is wrong with its token, and has to confirm that.
+    Told,
+    Failed,
+}
+
+/// Who a client has shown to be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proof {
+    pub user: Arc<str>,
+    /// Id of the delegation token that took the place of a password.
+    pub token: Option<Arc<str>>,
+    /// As ACLs name them: those that the identity provider gives the user.
+    pub roles: Roles,
+}
+
+/// Principals of roles, as `Role:billing`.
+pub(crate) type Roles = Arc<[String]>;
+
+impl Proof {
+    pub fn of(user: impl Into<Arc<str>>) -> Proof {
+        Proof {
+            user: user.into(),
+            token: None,
+            roles: Roles::default(),
+        }
+    }
+}
+
+impl From<&str> for Proof {
+    fn from(user: &str) -> Proof {
+        Proof::of(user)
+    }
+}
+
+/// A login counts as long as this is there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Basis {
+    /// The password of this user.
+    Password(Arc<str>),
+    /// The delegation token with this id.
+    Token(Arc<str>),
+}
+
+/// Somebody who has logged in.
+struct Session {
+    proof: Proof,
+    /// With Kafka's type, as ACLs name it.
+    principal: Arc<str>,
+    mechanism: Option<Mechanism>,
+    since: Instant,
+    /// When the client has to prove it again (KIP-368).
+    until: Option<Instant>,
+}
+
+/// The login of one connection.
+pub struct Login {
+    rule: Rule,
+    /// Who the client is by its certificate.
+    certified: Option<Arc<str>>,
+    progress: Mutex<Progress>,
+    proven: Notify,
+}
+
+struct Progress {
+    step: Step,
+    /// What the client has chosen last.
+    mechanism: Option<Mechanism>,
+    /// Whether its messages come without Kafka's headers.
+    is_bare: bool,
+    session: Option<Session>,
+}
+
+impl Progress {
+    /// Whether the client has logged in, is not about to do so again, and needs not.
+    fn is_current(&self, now: Instant) -> bool {
+        let session = self.session.as_ref();
+        let is_over = session
+            .and_then(|it| it.until)
+            .is_some_and(|until| now >= until);
+        matches!(self.step, Step::Proven(_)) && !is_over
+    }
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Login({:?}, {:?})", self.rule, self.user())
+    }
+}
+
+impl Login {
+    pub fn new(rule: Rule) -> Login {
+        Login {
+            rule,
+            certified: None,
+            progress: Mutex::new(Progress {
+                step: Step::Silent,
+                mechanism: None,
+                is_bare: false,
+                session: None,
+            }),
+            proven: Notify::new(),
+        }
+    }
+
+    /// Notes who the client is by its certificate. That counts if it does not log in.
+    pub fn certify(&mut self, principal: Option<Arc<str>>) {
+        self.certified = principal;
+    }
+
+    /// The mechanisms that the client may choose; none if it has nothing to prove.
+    pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
+        let rule = self.rule;
+        let allowed = move |mechanism: &Mechanism| match rule {
+            Rule::Nobody => false,
+            Rule::Private => true,
+            Rule::Readable => !mechanism.shows_secret(),
+            Rule::Only(enabled) => enabled.contains(&Some(*mechanism)),
+        };
+        Mechanism::ALL.into_iter().filter(allowed)
+    }
+
+    /// Whether the client has still to log in, or to do so again.
+    pub fn is_missing(&self) -> bool {
+        // The clock is only asked where somebody logs in: this is on the way of every request.
+        self.rule != Rule::Nobody && !(self.progress.lock().unpoisoned()).is_current(Instant::now())
+    }
+
+    /// Why a request can't be handled now.
+    pub fn refuses(&self, api_key: i16) -> Option<&'static str> {
+        if !self.is_missing() {
+            return None;
+        }
+        if !is_before_login(api_key) {
+            return Some(
+                "the client sent a request before authenticating: this listener requires SASL",
+            );
+        }
+        let progress = self.progress.lock().unpoisoned();
+        let is_under_way = matches!(progress.step, Step::Chosen(_) | Step::Named(_));
+        (is_under_way && api_key == ApiKey::ApiVersions as i16)
+            .then_some("the client sent an unexpected request during SASL authentication")
+    }
+
+    /// The user who has logged in.
+    pub fn user(&self) -> Option<Arc<str>> {
+        if self.rule == Rule::Nobody {
+            return None;
+        }
+        let progress = self.progress.lock().unpoisoned();
+        progress
+            .session
+            .as_ref()
+            .map(|session| session.proof.user.clone())
+    }
+
+    /// What the client has logged in with, if the cluster knows it.
+    pub fn basis(&self) -> Option<Basis> {
+        if self.rule == Rule::Nobody {
+            return None;
+        }
+        let progress = self.progress.lock().unpoisoned();
+        let session = progress.session.as_ref();
+        let session = session.filter(|it| it.mechanism != Some(Mechanism::OAuthBearer))?;
+        let proof = &session.proof;
+        Some(match &proof.token {
+            Some(token) => Basis::Token(token.clone()),
+            None => Basis::Password(proof.user.clone()),
+        })
+    }
+
+    /// Who the client has proven to be, as ACLs name it, if it has proven that.
+    pub fn proven_principal(&self) -> Option<Arc<str>> {
+        match self.rule {
+            Rule::Nobody => self.certified.clone(),
+            _ => self.user().map(|_| self.principal()),
+        }
+    }
+
+    /// Who the client is, with Kafka's type, as ACLs name it.
+    pub fn principal(&self) -> Arc<str> {
+        self.principal_and_roles().0
+    }
+
+    /// The same, with the roles that the client's identity provider gives it.
+    pub fn principal_and_roles(&self) -> (Arc<str>, Roles) {
+        static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| "User:ANONYMOUS".into());
+        if self.rule == Rule::Nobody {
+            let certified = self.certified.as_ref().unwrap_or(&ANONYMOUS);
+            return (certified.clone(), Roles::default());
+        }
+        let progress = self.progress.lock().unpoisoned();
+        match &progress.session {
+            Some(session) => (session.principal.clone(), session.proof.roles.clone()),
+            None => (ANONYMOUS.clone(), Roles::default()),
+        }
+    }
+
+    /// Whether the client may say how it wants to log in. It may say that once, and again where logins end: who fails has to
+    /// connect again.
+    pub fn may_begin(&self) -> bool {
+        let progress = self.progress.lock().unpoisoned();
+        match (&progress.step, &progress.session) {
+            (Step::Silent, _) => self.rule != Rule::Nobody,
+            (Step::Proven(_), Some(session)) => {
+                session.until.is_some() && session.since.elapsed() >= AGAIN_AFTER
+            }
+            _ => false,
+        }
+    }
+
+    /// Notes how the client wants to log in: again only as before.
+    pub fn choose(&self, mechanism: Mechanism) -> bool {
+        if !self.may_begin() {
+            return false;
+        }
+        let mut progress = self.progress.lock().unpoisoned();
+        let before = progress
+            .session
+            .as_ref()
+            .and_then(|session| session.mechanism);
+        let is_allowed = before.is_none_or(|before| before == mechanism);
+        if is_allowed {
+            progress.step = Step::Chosen(mechanism);
+            progress.mechanism = Some(mechanism);
+        }
+        is_allowed
+    }
+
+    /// Notes that the client sends the messages of its mechanism as they are, as before Kafka 1.0.
+    pub fn speak_bare(&self) {
+        self.progress.lock().unpoisoned().is_bare = true;
+    }
+
+    /// Whether the next thing that the client sends is such a message.
+    pub fn is_bare(&self) -> bool {
+        if self.rule == Rule::Nobody {
+            return false;
+        }
+        let progress = self.progress.lock().unpoisoned();
+        progress.is_bare && !matches!(progress.step, Step::Proven(_))
+    }
+
+    /// Takes the step that the client is at. Until [`Login::put`], it is one that has failed.
+    pub fn take(&self) -> Step {
+        std::mem::replace(&mut self.progress.lock().unpoisoned().step, Step::Failed)
+    }
+
+    /// Notes the next step; `lifetime` is how long a login counts, if it ends. Returns `false` if the client was somebody else
+    /// before.
+    pub fn put(&self, step: Step, lifetime: Option<Duration>) -> bool {
+        let mut progress = self.progress.lock().unpoisoned();
+        if let Step::Proven(proof) = &step {
+            let before = progress.session.as_ref();
+            if before.is_some_and(|before| before.proof.user != proof.user) {
+                return false;
+            }
+            let now = Instant::now();
+            progress.session = Some(Session {
+                principal: format!("User:{}", proof.user).into(),
+                proof: proof.clone(),
+                mechanism: progress.mechanism,
+                since: now,
+                until: lifetime.map(|lifetime| now + lifetime),
+            });
+            self.proven.notify_one();
+        }
+        progress.step = step;
+        true
+    }
+
+    /// Waits until the client has logged in, or has nothing to prove.
+    pub async fn proven(&self) {
+        while self.rule != Rule::Nobody && self.user().is_none() {
+            self.proven.notified().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_enabled_mechanisms_are_offered() {
+        let enabled = [Mechanism::Plain, Mechanism::Scram(scram::Mechanism::Sha512)];
+        let login = Login::new(Rule::only(&enabled));
+        let offered: Vec<_> = login.mechanisms().map(|it| it.name()).collect();
+        assert_eq!(offered, ["SCRAM-SHA-512", "PLAIN"]);
+    }
+
+    #[test]
+    fn before_a_login_only_the_login_is_handled() {
+        let login = Login::new(Rule::Private);
+        let allowed = |api: ApiKey| login.refuses(api as i16).is_none();
+        assert!(allowed(ApiKey::ApiVersions) && allowed(ApiKey::SaslAuthenticate));
+        assert!(!allowed(ApiKey::Metadata) && !allowed(ApiKey::Produce));
+        assert!(login.choose(Mechanism::Plain));
+        assert!(!allowed(ApiKey::ApiVersions) && allowed(ApiKey::SaslAuthenticate));
+        drop(login.take());
+        assert!(!login.choose(Mechanism::Plain), "one try for a connection");
+        assert!(
+            !allowed(ApiKey::Metadata),
+            "a login that is under way is none"
+        );
+        assert!(login.put(Step::Proven(Proof::of("alice")), None));
+        assert!(allowed(ApiKey::Metadata));
+        assert_eq!(login.user().as_deref(), Some("alice"));
+        assert_eq!(&*login.principal(), "User:alice");
+        let nobody = Login::new(Rule::Nobody);
+        assert_eq!(nobody.refuses(ApiKey::Metadata as i16), None);
+    }
+
+    #[test]
+    fn a_login_that_ends_can_be_renewed_by_the_same_user() {
+        let login = Login::new(Rule::Private);
+        assert!(login.choose(Mechanism::Plain));
+        let lifetime = Some(AGAIN_AFTER + Duration::from_millis(300));
+        let proven = |user: &str| Step::Proven(Proof::of(user));
+        assert!(login.put(proven("alice"), lifetime));
+        assert!(!login.is_missing());
+        assert!(!login.choose(Mechanism::Plain), "too early");
+        std::thread::sleep(AGAIN_AFTER);
+        assert!(!login.choose(Mechanism::Scram(scram::Mechanism::Sha256)));
+        assert!(login.choose(Mechanism::Plain) && login.is_missing());
+        assert!(!login.put(proven("bob"), lifetime), "somebody else");
+        assert!(login.put(proven("alice"), lifetime) && !login.is_missing());
+        std::thread::sleep(AGAIN_AFTER + Duration::from_millis(400));
+        assert!(login.is_missing(), "it has ended");
+        assert_eq!(&*login.principal(), "User:alice");
+    }
+
+    #[test]
+    fn no_password_is_asked_for_where_others_can_read_it() {
+        let names = |rule| {
+            Login::new(rule)
+                .mechanisms()
+                .map(Mechanism::name)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            names(Rule::Private),
+            ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "OAUTHBEARER"]
+        );
+        assert_eq!(names(Rule::Readable), ["SCRAM-SHA-512", "SCRAM-SHA-256"]);
+        assert!(names(Rule::Nobody).is_empty());
+    }
+}

@@ -1,0 +1,381 @@
+//! Brokers on loopback with good and bad certificates, and without any.
+
+use std::fs::{self, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_raft::{Guest, Levels, NodeConfig, RaftNode, ReplicaId};
+use drave_storage::MemoryDisk;
+use drave_storage::memory::Sync;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{sleep, timeout};
+
+use super::*;
+use crate::authority::Authority;
+
+const SOON: Duration = Duration::from_secs(20);
+const SERVICE: u8 = 200;
+
+/// The files of some brokers.
+struct Keys {
+    folder: tempfile::TempDir,
+    authority: Authority,
+}
+
+impl Keys {
+    fn new() -> Keys {
+        let keys = Keys {
+            folder: tempfile::tempdir().unwrap(),
+            authority: Authority::new("test", 1).unwrap(),
+        };
+        keys.write("ca.pem", keys.authority.certificate());
+        keys
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        let path = self.folder.path().join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        path.display().to_string()
+    }
+
+    fn issue(&self, uri: String) -> String {
+        self.authority.issue(&[], Some(uri), 1).unwrap()
+    }
+
+    /// Settings of a broker that has the certificate in `pem`.
+    fn config(&self, broker: u32, pem: &str) -> Config {
+        let file = self.write(&format!("broker-{broker}.pem"), pem);
+        let trusted = self.folder.path().join("ca.pem").display().to_string();
+        Config {
+            node_id: broker,
+            peer_ssl_keystore_location: Some(file),
+            peer_ssl_truststore_location: Some(trusted),
+            ..Config::default()
+        }
+    }
+
+    fn good(&self, broker: u32) -> Config {
+        self.config(broker, &self.issue(uri(broker, None)))
+    }
+}
+
+fn tls(config: &Config) -> Option<Arc<dyn Security>> {
+    let tls = PeerTls::of(config).unwrap();
+    tls.map(|tls| -> Arc<dyn Security> { tls })
+}
+
+async fn bind() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
+}
+
+async fn start(
+    broker: u32,
+    listener: TcpListener,
+    peers: &[(u32, SocketAddr)],
+    security: Option<Arc<dyn Security>>,
+) -> Arc<RaftNode> {
+    let config = NodeConfig {
+        replica: ReplicaId {
+            broker,
+            directory: u128::from(broker),
+        },
+        directory: None,
+        cluster_id: Some(7),
+        peers: peers.iter().map(|(id, at)| (*id, (*at).into())).collect(),
+        listener,
+        peer_dead_after: Duration::from_secs(1),
+        peers_max: 16,
+        levels: Levels::default(),
+        security,
+    };
+    let store = Arc::new(MemoryDisk::new(Sync::Always));
+    RaftNode::start(config, store).await.unwrap()
+}
+
+/// Broker 1, alone.
+async fn one(security: Option<Arc<dyn Security>>) -> (Arc<RaftNode>, SocketAddr) {
+    let (listener, address) = bind().await;
+    (start(1, listener, &[(1, address)], security).await, address)
+}
+
+/// What broker 2 hears when it asks broker 1 something.
+async fn ask(address: SocketAddr, security: Option<Arc<dyn Security>>) -> String {
+    let guest = Guest {
+        broker: 2,
+        cluster_id: Some(7),
+        levels: Levels::default(),
+        security,
+    };
+    let one = (1, address.into());
+    let answer = guest.call(&one, SERVICE, Bytes::new()).await;
+    answer.map_or_else(|error| error.to_string(), |_| "answered".to_owned())
+}
+
+/// Nobody has the service, but only a peer learns that.
+const LET_IN: &str = "the peer refused the request";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_certificate_of_a_broker_speaks_for_it() {
+    let (keys, foreign) = (Keys::new(), Keys::new());
+    let (_node, address) = one(tls(&keys.good(1))).await;
+    assert_eq!(ask(address, tls(&keys.good(2))).await, LET_IN);
+    let cluster = BASE64_URL_SAFE_NO_PAD.encode(7u128.to_be_bytes());
+    let here = keys.config(2, &keys.issue(uri(2, Some(&cluster))));
+    assert_eq!(ask(address, tls(&here)).await, LET_IN);
+
+    let another = ask(address, tls(&keys.good(3))).await;
+    assert!(another.contains("certificate is for another"), "{another}");
+    let cluster = BASE64_URL_SAFE_NO_PAD.encode(8u128.to_be_bytes());
+    let elsewhere = keys.config(2, &keys.issue(uri(2, Some(&cluster))));
+    let elsewhere = ask(address, tls(&elsewhere)).await;
+    assert!(
+        elsewhere.contains("certificate is for another"),
+        "{elsewhere}"
+    );
+    let plaintext = ask(address, None).await;
+    assert_ne!(plaintext, LET_IN);
+
+    // One that has expired since its broker started.
+    let config = keys.good(2);
+    let expired = keys.write(
+        "expired.pem",
+        &keys.authority.issue(&[], Some(uri(2, None)), 0).unwrap(),
+    );
+    let identity = Keystore::file(expired).load().unwrap();
+    let expired = PeerTls::of(&config).unwrap().unwrap();
+    let stale = super::Keys::new(identity, expired.stores.trust().unwrap());
+    expired.keys.store(Arc::new(stale.unwrap()));
+    let expired = ask(address, Some(expired)).await;
+    assert!(expired.contains("CertificateExpired"), "{expired}");
+
+    // Each side finds out by itself.
+    let stranger = ask(address, tls(&foreign.good(2))).await;
+    assert!(stranger.contains("unknown issuer"), "{stranger}");
+    let trusting = foreign.good(2);
+    foreign.write(
+        "ca.pem",
+        &[
+            keys.authority.certificate(),
+            foreign.authority.certificate(),
+        ]
+        .concat(),
+    );
+    let refused = ask(address, tls(&trusting)).await;
+    assert!(refused.contains("UnknownCA"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brokers_with_and_without_certificates_go_together_until_plaintext_is_refused() {
+    let keys = Keys::new();
+    let optional = |broker| Config {
+        peer_ssl_optional: true,
+        ..keys.good(broker)
+    };
+    for (first, second, is_let_in) in [
+        (Some(optional(1)), None, true),
+        (None, Some(optional(2)), true),
+        (Some(optional(1)), Some(keys.good(2)), true),
+        (Some(keys.good(1)), Some(optional(2)), true),
+        (Some(keys.good(1)), None, false),
+        (None, Some(keys.good(2)), false),
+    ] {
+        let (node, address) = one(first.as_ref().and_then(tls)).await;
+        let answer = ask(address, second.as_ref().and_then(tls)).await;
+        assert_eq!(
+            answer == LET_IN,
+            is_let_in,
+            "{first:?} {second:?}: {answer}"
+        );
+        node.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn peers_talk_over_tls_and_not_a_word_is_readable() {
+    let keys = Keys::new();
+    let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
+    let (relay, at_relay) = bind().await;
+    // Broker 1 finds broker 2 behind a wire that is listened to.
+    let heard = tokio::spawn(async move {
+        let (mut near, _) = relay.accept().await.unwrap();
+        let mut far = TcpStream::connect(at_two).await.unwrap();
+        let mut heard = Vec::new();
+        let mut bytes = [0; 4096];
+        while heard.len() < 4096 {
+            tokio::select! {
+                read = near.read(&mut bytes) => {
+                    let read = read.unwrap();
+                    heard.extend_from_slice(&bytes[..read]);
+                    far.write_all(&bytes[..read]).await.unwrap();
+                }
+                read = async { let mut bytes = vec![0; 4096]; let read = far.read(&mut bytes).await.unwrap(); bytes.truncate(read); bytes } => {
+                    heard.extend_from_slice(&read);
+                    near.write_all(&read).await.unwrap();
+                }
+            }
+        }
+        heard
+    });
+    let one = start(1, one, &[(1, at_one), (2, at_relay)], tls(&keys.good(1))).await;
+    let two = start(2, two, &[(1, at_one), (2, at_two)], tls(&keys.good(2))).await;
+    let both_up = async {
+        while ![&one, &two]
+            .iter()
+            .all(|node| node.peers().iter().filter(|peer| peer.alive).count() == 2)
+        {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(SOON, both_up).await.expect("they meet");
+    let heard = timeout(SOON, heard).await.expect("enough").unwrap();
+    assert_eq!(heard[0], 0x16, "TLS from the first byte on");
+    assert!(!heard.windows(8).any(|bytes| bytes == b"dravpeer"));
+}
+
+#[test]
+fn a_changed_keystore_is_used_and_a_bad_one_is_not() {
+    let keys = Keys::new();
+    let tls = PeerTls::of(&keys.good(1)).unwrap().unwrap();
+    let used = || tls.keys.load().identity.chain()[0].clone();
+    let first = used();
+    for bad in [
+        "no key",
+        &keys.issue(uri(2, None)),
+        &Keys::new().issue(uri(1, None)),
+        &keys.authority.issue(&[], Some(uri(1, None)), 0).unwrap(),
+    ] {
+        keys.write("broker-1.pem", bad);
+        tls.reload().unwrap();
+        assert_eq!(used(), first);
+    }
+    keys.write("broker-1.pem", &keys.issue(uri(1, None)));
+    tls.reload().unwrap();
+    assert_ne!(used(), first);
+}
+
+#[test]
+fn a_revocation_applies_despite_a_bad_keystore_and_a_truststore_without_the_own_ca_does_not() {
+    let keys = Keys::new();
+    let crl =
+        |revoked: &[&str]| keys.write("crl.pem", &keys.authority.revoke(None, revoked, 1).unwrap());
+    let config = Config {
+        peer_ssl_crl_location: Some(crl(&[])),
+        ..keys.good(1)
+    };
+    let tls = PeerTls::of(&config).unwrap().unwrap();
+    let pem = keys.issue(uri(2, None));
+    let two = Keystore::file(keys.write("two.pem", &pem)).load().unwrap();
+    let verify = || two.verify(&tls.keys.load().trust, Purpose::Client);
+
+    keys.write("ca.pem", Keys::new().authority.certificate());
+    tls.reload().unwrap_err();
+    verify().unwrap();
+
+    keys.write("ca.pem", keys.authority.certificate());
+    keys.write("broker-1.pem", "no key");
+    crl(&[&pem]);
+    tls.reload().unwrap();
+    assert!(matches!(verify().unwrap_err().reason, Reason::Revoked(_)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_certificate_in_the_truststore_cannot_vouch_for_another_broker() {
+    let keys = Keys::new();
+    let (first, second) = (keys.issue(uri(1, None)), keys.issue(uri(2, None)));
+    let third = keys.issue(uri(3, None));
+    keys.write("ca.pem", &[&*first, &second, &third].concat());
+    let (_node, address) = one(tls(&keys.config(1, &first))).await;
+    let config = keys.config(2, &second);
+    assert_eq!(ask(address, tls(&config)).await, LET_IN);
+
+    let (key, certificate) = third.split_at(third.find("-----BEGIN CERTIFICATE").unwrap());
+    let third = Authority::read(certificate.to_owned(), key).unwrap();
+    let forged = keys.write(
+        "forged.pem",
+        &third.issue(&[], Some(uri(2, None)), 1).unwrap(),
+    );
+    let peer = PeerTls::of(&config).unwrap().unwrap();
+    let forged = super::Keys::new(
+        Keystore::file(forged).load().unwrap(),
+        peer.stores.trust().unwrap(),
+    );
+    peer.keys.store(Arc::new(forged.unwrap()));
+    let refused = ask(address, Some(peer)).await;
+    assert!(refused.contains("UnknownCA"), "{refused}");
+}
+
+#[test]
+fn files_that_the_others_would_refuse_are_refused_at_the_start() {
+    let keys = Keys::new();
+    let refused =
+        |config: &Config| format!("{:#}", PeerTls::of(config).map(drop).expect_err("refused"));
+    let other = refused(&keys.config(1, &keys.issue(uri(2, None))));
+    assert!(
+        other.contains("not for broker 1") && other.contains("URI:drave:broker/1"),
+        "{other}"
+    );
+    let expired = keys.authority.issue(&[], Some(uri(1, None)), 0).unwrap();
+    let expired = refused(&keys.config(1, &expired));
+    assert!(expired.contains("expired"), "{expired}");
+    let foreign = refused(&keys.config(1, &Keys::new().issue(uri(1, None))));
+    assert!(foreign.contains("unknown issuer"), "{foreign}");
+    let config = keys.good(1);
+    let file = config.peer_ssl_keystore_location.clone().unwrap();
+    fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
+    assert!(refused(&config).contains(&format!("chmod 600 {file}")));
+}
+
+#[test]
+fn a_uri_names_a_broker_and_perhaps_its_cluster() {
+    let cluster = BASE64_URL_SAFE_NO_PAD.encode(7u128.to_be_bytes());
+    for cluster_id in [None, Some(7)] {
+        let written = uri(12, cluster_id.map(|_| cluster.as_str()));
+        let broker = 12;
+        assert_eq!(parse_uri(&written), Some(Proved { broker, cluster_id }));
+    }
+    for other in [
+        "drave:broker/",
+        "drave:broker/-1",
+        "drave:broker/1/2",
+        "drave:cluster/x/broker/1",
+        "drave:broker/1 ",
+        "https://drave/broker/1",
+        "spiffe://broker/1",
+    ] {
+        assert_eq!(parse_uri(other), None, "{other}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_whose_certificate_is_revoked_is_refused_and_noted() {
+    let keys = Keys::new();
+    let two = keys.good(2);
+    let revoked = fs::read_to_string(two.peer_ssl_keystore_location.as_ref().unwrap()).unwrap();
+    let list = keys.authority.revoke(None, &[&revoked], 1).unwrap();
+    let one = Config {
+        peer_ssl_crl_location: Some(keys.write("revoked.pem", &list)),
+        ..keys.good(1)
+    };
+    let security = PeerTls::of(&one).unwrap().unwrap();
+    let audit = Recorder::new(1, true, false, Arc::new(|| 0));
+    let mut auditing = Box::pin(security.audit_refusals(audit.clone()));
+    let (_node, address) = super::tests::one(Some(security)).await;
+    let refused = ask(address, tls(&two)).await;
+    assert!(refused.contains("CertificateRevoked"), "{refused}");
+    assert_eq!(ask(address, tls(&keys.good(2))).await, LET_IN);
+    assert!(futures_util::FutureExt::now_or_never(&mut auditing).is_none());
+    assert!(audit.has_any(), "it is recorded");
+
+    // It could not even start where it knows that.
+    let knows = Config {
+        peer_ssl_crl_location: one.peer_ssl_crl_location,
+        ..keys.config(2, &revoked)
+    };
+    assert!(PeerTls::of(&knows).is_err());
+}

@@ -1,0 +1,198 @@
+//! The quotas that apply to the client of a connection, and the client's usage of them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use drave_storage::Unpoisoned;
+
+use super::quota;
+use super::rate::{BURST_SECONDS, Bucket, Rate};
+
+/// Kafka has nobody wait longer for the time that its requests took.
+const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// How long a quota has a client wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delay {
+    pub quota: &'static str,
+    pub time: Duration,
+}
+
+impl Delay {
+    pub fn or_longer(self, other: Delay) -> Delay {
+        if other.time > self.time { other } else { self }
+    }
+}
+
+/// A quota, and what is used of it by all who share it.
+#[derive(Debug)]
+pub(super) struct Limited<U> {
+    pub quota: f64,
+    pub usage: Arc<Mutex<U>>,
+}
+
+impl Limited<Rate> {
+    pub(super) fn add(&self, used: f64, now: Instant) -> Duration {
+        let mut usage = self.usage.lock().unpoisoned();
+        usage.add(used, self.quota, now)
+    }
+}
+
+/// What a client may use. Each request notes what it does.
+#[derive(Debug)]
+pub struct Client {
+    pub user: Arc<str>,
+    pub(super) produced: Option<Limited<Rate>>,
+    pub(super) fetched: Option<Limited<Rate>>,
+    pub(super) worked: Option<Limited<Rate>>,
+    pub(super) changed: Option<Limited<Bucket>>,
+    /// What the handler of the connection's present request has decided. Only Produce requests run side by side, whose handler
+    /// decides nothing.
+    pub(super) decided: Mutex<Delay>,
+}
+
+impl Client {
+    pub(super) fn is_limited(&self) -> bool {
+        let rates = [&self.produced, &self.fetched, &self.worked];
+        rates.into_iter().any(Option::is_some) || self.changed.is_some()
+    }
+
+    /// Notes a Produce request of so many bytes.
+    pub fn produce(&self, bytes: usize, now: Instant) -> Delay {
+        let wait = |limited: &Limited<Rate>| limited.add(bytes as f64, now);
+        Delay {
+            quota: quota::PRODUCER,
+            time: self.produced.as_ref().map(wait).unwrap_or_default(),
+        }
+    }
+
+    /// Notes records that are sent, whatever the quota says.
+    pub fn send(&self, bytes: usize, now: Instant) -> Delay {
+        let wait = |limited: &Limited<Rate>| limited.add(bytes as f64, now);
+        Delay {
+            quota: quota::CONSUMER,
+            time: self.fetched.as_ref().map(wait).unwrap_or_default(),
+        }
+    }
+
+    /// Notes how long a request kept threads busy.
+    pub fn work(&self, time: Duration, now: Instant) -> Delay {
+        let percent = time.as_secs_f64() * 100.0;
+        let wait = |limited: &Limited<Rate>| limited.add(percent, now).min(REQUEST_WAIT_MAX);
+        Delay {
+            quota: quota::REQUEST,
+            time: self.worked.as_ref().map(wait).unwrap_or_default(),
+        }
+    }
+
+    /// Record bytes of a Fetch response. More could never be sent.
+    pub fn fetch_bytes_max(&self) -> usize {
+        let fetched = self.fetched.as_ref();
+        fetched.map_or(usize::MAX, |limited| {
+            (limited.quota * BURST_SECONDS) as usize
+        })
+    }
+
+    /// Whether a Fetch may be answered with so many bytes of records. If not, it is answered without any, and the client waits.
+    pub fn may_fetch(&self, bytes: usize, now: Instant) -> bool {
+        let Some(Limited { quota, usage }) = &self.fetched else {
+            return true;
+        };
+        let (mut usage, bytes) = (usage.lock().unpoisoned(), bytes as f64);
+        let time = usage.add(bytes, *quota, now);
+        // One batch can be more than the quota ever allows at once. Its turn is when nothing else was sent.
+        if time.is_zero() || usage.total() <= bytes {
+            return true;
+        }
+        usage.take_back(bytes);
+        self.decide(quota::CONSUMER, time);
+        false
+    }
+
+    /// Whether so many partitions may be created or deleted. Clients that don't know the error may, and wait afterwards.
+    pub fn may_change(&self, partitions: usize, knows_error: bool, now: Instant) -> bool {
+        let Some(Limited { quota, usage }) = &self.changed else {
+            return true;
+        };
+        let mut usage = usage.lock().unpoisoned();
+        let mut time = usage.wait(*quota, now);
+        let may = time.is_zero() || !knows_error;
+        if may {
+            usage.take(partitions as f64);
+        }
+        if !knows_error {
+            time = usage.wait(*quota, now);
+        }
+        self.decide(quota::MUTATION, time);
+        may
+    }
+
+    fn decide(&self, quota: &'static str, time: Duration) {
+        let mut decided = self.decided.lock().unpoisoned();
+        *decided = decided.or_longer(Delay { quota, time });
+    }
+
+    /// How long the handler of a request has the client wait.
+    pub fn decided(&self) -> Delay {
+        std::mem::take(&mut *self.decided.lock().unpoisoned())
+    }
+}
+
+/// The client of a connection's last request, until its quotas change.
+#[derive(Debug, Default)]
+pub struct Cached {
+    is_limited: AtomicBool,
+    found: Mutex<Option<Found>>,
+}
+
+#[derive(Debug)]
+struct Found {
+    version: u64,
+    client_id: Box<str>,
+    client: Arc<Client>,
+}
+
+impl Cached {
+    /// The client, if it has any quota.
+    pub fn client(&self) -> Option<Arc<Client>> {
+        if !self.is_limited.load(Ordering::Relaxed) {
+            return None;
+        }
+        let found = self.found.lock().unpoisoned();
+        found.as_ref().map(|found| found.client.clone())
+    }
+
+    /// The same, after it was looked up if anything differs.
+    pub(super) fn client_of(
+        &self,
+        version: u64,
+        (user, client_id): (&str, &str),
+        look_up: impl FnOnce() -> Client,
+    ) -> Option<Arc<Client>> {
+        let mut found = self.found.lock().unpoisoned();
+        let is_current = |found: &Found| {
+            found.version == version
+                && *found.client_id == *client_id
+                && *found.client.user == *user
+        };
+        if !found.as_ref().is_some_and(is_current) {
+            let client = Arc::new(look_up());
+            (self.is_limited).store(client.is_limited(), Ordering::Relaxed);
+            *found = Some(Found {
+                version,
+                client_id: client_id.into(),
+                client,
+            });
+        }
+        drop(found);
+        self.client()
+    }
+
+    pub(super) fn forget(&self) {
+        if self.is_limited.load(Ordering::Relaxed) {
+            self.is_limited.store(false, Ordering::Relaxed);
+            *self.found.lock().unpoisoned() = None;
+        }
+    }
+}

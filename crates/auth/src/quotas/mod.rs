@@ -1,0 +1,215 @@
+//! Client quotas. As in Kafka, each broker enforces them independently.
+//!
+//! [`ClientQuotas::follow`] loads the quotas from the metadata. `handlers::throttling` looks up the
+//! [`Client`] of each request, and throttles it if it exceeds a quota. Without any quotas, the
+//! lookup is one integer comparison. With quotas, a connection caches its client until the quotas
+//! change.
+//!
+//! Memory is bounded: once [`USAGES_MAX`] entities are tracked, further clients that fall under a
+//! default quota share that quota.
+
+mod client;
+mod levels;
+mod rate;
+mod throttled;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use drave_base::limits::{CLIENT_ID_BYTES_TRACKED, USAGES_MAX};
+use drave_metadata::state::clients::{Entity, Quotas};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::roles::{self, Roles};
+use drave_storage::Unpoisoned;
+use imbl::OrdMap;
+use tokio::sync::watch;
+
+use self::client::Limited;
+pub use self::client::{Cached, Client, Delay};
+use self::levels::Levels;
+use self::rate::{Bucket, Rate, Usage};
+pub use self::throttled::{Throttled, ThrottledUser};
+
+/// How often usages are looked through for those that can be forgotten.
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest that an address waits before it may connect.
+const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Kafka's names of the quotas.
+pub mod quota {
+    pub const PRODUCER: &str = "producer_byte_rate";
+    pub(crate) const CONSUMER: &str = "consumer_byte_rate";
+    pub(crate) const REQUEST: &str = "request_percentage";
+    pub(crate) const MUTATION: &str = "controller_mutation_rate";
+    pub const CONNECTION: &str = "connection_creation_rate";
+}
+
+/// The quotas of the cluster, and what this broker's clients use of them.
+#[derive(Debug, Default)]
+pub struct ClientQuotas {
+    /// Number of [`Known::changes`]; 0 while there are no quotas.
+    version: AtomicU64,
+    known: Mutex<Known>,
+    produced: Usages<Rate>,
+    fetched: Usages<Rate>,
+    worked: Usages<Rate>,
+    changed: Usages<Bucket>,
+    connected: Usages<Rate>,
+    pub throttled: Throttled,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    quotas: OrdMap<Entity, Quotas>,
+    roles: Roles,
+    changes: u64,
+}
+
+impl ClientQuotas {
+    /// Takes over each change of the quotas, until the task is aborted.
+    pub async fn follow(self: Arc<Self>, mut images: watch::Receiver<Arc<Image>>) {
+        let mut forgotten = Instant::now();
+        loop {
+            let (quotas, roles) = {
+                let image = images.borrow_and_update();
+                (image.clients.quotas.clone(), image.roles.clone())
+            };
+            self.set(quotas, roles);
+            if forgotten.elapsed() >= FORGET_INTERVAL {
+                forgotten = Instant::now();
+                self.forget(forgotten);
+            }
+            let changed = tokio::time::timeout(FORGET_INTERVAL, images.changed());
+            if let Ok(Err(_)) = changed.await {
+                return;
+            }
+        }
+    }
+
+    pub fn set(&self, quotas: OrdMap<Entity, Quotas>, roles: Roles) {
+        let mut known = self.known.lock().unpoisoned();
+        let are_same_quotas = known.quotas.ptr_eq(&quotas) || known.quotas == quotas;
+        if are_same_quotas && (known.roles.are_as(&roles) || known.roles == roles) {
+            return;
+        }
+        known.changes += 1;
+        known.quotas = quotas;
+        known.roles = roles;
+        let version = if known.quotas.is_empty() {
+            0
+        } else {
+            known.changes
+        };
+        self.version.store(version, Ordering::Release);
+    }
+
+    fn forget(&self, now: Instant) {
+        for usages in [&self.produced, &self.fetched, &self.worked, &self.connected] {
+            usages.forget(now);
+        }
+        self.changed.forget(now);
+    }
+
+    /// Whether anybody has a quota. `cached` is of the connection that asks.
+    pub fn are_set(&self, cached: &Cached) -> bool {
+        let are_set = self.version.load(Ordering::Acquire) != 0;
+        if !are_set {
+            cached.forget();
+        }
+        are_set
+    }
+
+    /// The client with these names, if it has any quota. `roles` are the principals of those that an identity provider gives it.
+    pub fn client(
+        &self,
+        cached: &Cached,
+        (user, roles): (&str, &[String]),
+        client_id: &str,
+    ) -> Option<Arc<Client>> {
+        let version = self.version.load(Ordering::Acquire);
+        let client_id = &client_id[..client_id.floor_char_boundary(CLIENT_ID_BYTES_TRACKED)];
+        cached.client_of(version, (user, client_id), || {
+            let known = self.known.lock().unpoisoned();
+            let roles = roles.iter().chain(known.roles.of(&format!("User:{user}")));
+            let roles: Vec<&str> = roles.filter_map(|it| roles::name(it)).collect();
+            let levels = Levels::of_client(user, &roles, client_id);
+            let quotas = &known.quotas;
+            Client {
+                produced: self.produced.limited(&levels, quotas, quota::PRODUCER),
+                fetched: self.fetched.limited(&levels, quotas, quota::CONSUMER),
+                worked: self.worked.limited(&levels, quotas, quota::REQUEST),
+                changed: self.changed.limited(&levels, quotas, quota::MUTATION),
+                decided: Mutex::default(),
+                user: user.into(),
+            }
+        })
+    }
+
+    /// How long the address has to wait before it may connect; 0 if it may, which counts as a connection.
+    pub fn connect(&self, address: IpAddr, now: Instant) -> Duration {
+        if self.version.load(Ordering::Acquire) == 0 {
+            return Duration::ZERO;
+        }
+        let name = levels::name(address);
+        let limited = {
+            let quotas = &self.known.lock().unpoisoned().quotas;
+            let levels = Levels::of_address(&name);
+            self.connected.limited(&levels, quotas, quota::CONNECTION)
+        };
+        let Some(Limited { quota, usage }) = limited else {
+            return Duration::ZERO;
+        };
+        let mut usage = usage.lock().unpoisoned();
+        let time = usage.add(1.0, quota, now).min(CONNECTION_WAIT_MAX);
+        if !time.is_zero() {
+            usage.take_back(1.0);
+            let delay = Delay {
+                quota: quota::CONNECTION,
+                time,
+            };
+            self.throttled.count(&"".into(), delay);
+        }
+        time
+    }
+}
+
+/// What is used of one quota, by those who share it.
+#[derive(Debug, Default)]
+struct Usages<U>(Mutex<HashMap<Entity, Arc<Mutex<U>>>>);
+
+impl<U: Usage> Usages<U> {
+    fn limited(
+        &self,
+        levels: &Levels,
+        quotas: &OrdMap<Entity, Quotas>,
+        name: &str,
+    ) -> Option<Limited<U>> {
+        let found = levels.find(quotas, name)?;
+        let mut usages = self.0.lock().unpoisoned();
+        let has_room = usages.len() < USAGES_MAX || usages.contains_key(&found.used_by);
+        let who = if has_room {
+            found.used_by
+        } else {
+            found.set_for
+        };
+        Some(Limited {
+            quota: found.quota,
+            usage: usages.entry(who).or_default().clone(),
+        })
+    }
+
+    /// Forgets those that no connection has any more and that would count for nothing.
+    fn forget(&self, now: Instant) {
+        let mut usages = self.0.lock().unpoisoned();
+        usages.retain(|_, usage| {
+            Arc::get_mut(usage).is_none_or(|usage| !usage.get_mut().unpoisoned().is_over(now))
+        });
+        usages.shrink_to(USAGES_MAX / 10);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,176 @@
+//! Tests of client quotas with simulated time.
+
+use drave_metadata::state::clients::{CLIENT_ID, IP, USER};
+
+use super::*;
+
+fn entity(parts: &[(&str, Option<&str>)]) -> Entity {
+    let parts = parts.iter();
+    let parts = parts.map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));
+    parts.collect()
+}
+
+/// Names by type, a quota and its value.
+type Rule<'a> = (&'a [(&'a str, Option<&'a str>)], &'static str, f64);
+
+fn set(quotas: &ClientQuotas, all: &[Rule]) {
+    let all = all.iter();
+    let all = all.map(|(parts, name, value)| (entity(parts), Quotas::from([(*name, *value)])));
+    quotas.set(all.collect(), Roles::default());
+}
+
+fn client(quotas: &ClientQuotas, user: &str, client_id: &str) -> Option<Arc<Client>> {
+    quotas.client(&Cached::default(), (user, &[]), client_id)
+}
+
+const fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+#[test]
+fn those_who_share_a_quota_wait_for_each_other_and_nobody_else_does() {
+    let quotas = ClientQuotas::default();
+    set(&quotas, &[(&[(USER, None)], quota::PRODUCER, 100.0)]);
+    let now = Instant::now();
+    let produce = |user, client_id| {
+        let client = client(&quotas, user, client_id).unwrap();
+        client.produce(800, now).time
+    };
+    assert_eq!(produce("alice", "one"), seconds(0));
+    assert_eq!(produce("alice", "two"), seconds(6));
+    assert_eq!(produce("bob", "one"), seconds(0));
+}
+
+#[test]
+fn a_change_holds_for_the_next_request_of_an_open_connection() {
+    let quotas = ClientQuotas::default();
+    let (connection, now) = (Cached::default(), Instant::now());
+    let produce = || {
+        let are_set = quotas.are_set(&connection);
+        let client = are_set.then(|| quotas.client(&connection, ("alice", &[]), "app"));
+        client.flatten().map(|client| client.produce(500, now).time)
+    };
+    assert_eq!(produce(), None);
+    set(
+        &quotas,
+        &[(&[(CLIENT_ID, Some("app"))], quota::PRODUCER, 50.0)],
+    );
+    assert_eq!(produce(), Some(seconds(0)));
+    assert_eq!(produce(), Some(seconds(10)));
+    // What was used counts on.
+    set(
+        &quotas,
+        &[(&[(CLIENT_ID, Some("app"))], quota::PRODUCER, 75.0)],
+    );
+    assert_eq!(produce(), Some(seconds(10)));
+    set(
+        &quotas,
+        &[(&[(CLIENT_ID, Some("other"))], quota::PRODUCER, 1.0)],
+    );
+    assert_eq!(produce(), None);
+    assert!(connection.client().is_none());
+    set(
+        &quotas,
+        &[(&[(CLIENT_ID, Some("app"))], quota::PRODUCER, 1e9)],
+    );
+    assert!(produce().is_some() && connection.client().is_some());
+    set(&quotas, &[]);
+    assert_eq!(produce(), None);
+    assert!(connection.client().is_none());
+}
+
+#[test]
+fn a_fetch_gets_its_records_or_waits_and_one_large_batch_has_its_turn() {
+    let quotas = ClientQuotas::default();
+    set(
+        &quotas,
+        &[(&[(USER, Some("alice"))], quota::CONSUMER, 100.0)],
+    );
+    let (alice, now) = (client(&quotas, "alice", "").unwrap(), Instant::now());
+    assert_eq!(alice.fetch_bytes_max(), 1_000);
+    assert!(alice.may_fetch(900, now));
+    assert!(!alice.may_fetch(600, now));
+    let expected = Delay {
+        quota: quota::CONSUMER,
+        time: seconds(5),
+    };
+    assert_eq!(alice.decided(), expected);
+    assert_eq!(alice.decided(), Delay::default(), "it is decided once");
+    assert!(
+        alice.may_fetch(100, now),
+        "what was not sent does not count"
+    );
+    assert!(alice.may_fetch(5_000, now + seconds(11)));
+    assert!(!alice.may_fetch(1, now + seconds(12)));
+}
+
+#[test]
+fn partitions_are_changed_until_the_quota_is_used_up() {
+    let quotas = ClientQuotas::default();
+    set(&quotas, &[(&[(USER, None)], quota::MUTATION, 1.0)]);
+    let (alice, now) = (client(&quotas, "alice", "").unwrap(), Instant::now());
+    assert!(alice.may_change(13, true, now));
+    assert_eq!(alice.decided().time, seconds(0));
+    assert!(!alice.may_change(1, true, now));
+    assert_eq!(alice.decided().time, seconds(2));
+    assert!(alice.may_change(1, false, now), "an old client only waits");
+    assert_eq!(alice.decided().time, seconds(3));
+    assert!(alice.may_change(1, true, now + seconds(3)));
+}
+
+#[test]
+fn time_of_threads_is_a_percentage_and_has_nobody_wait_for_long() {
+    let quotas = ClientQuotas::default();
+    set(&quotas, &[(&[(USER, None)], quota::REQUEST, 10.0)]);
+    let (alice, now) = (client(&quotas, "alice", "").unwrap(), Instant::now());
+    assert_eq!(alice.work(seconds(1), now).time, seconds(0));
+    let more = alice.work(Duration::from_millis(50), now);
+    assert_eq!(more.time, Duration::from_millis(500));
+    assert_eq!(alice.work(seconds(9), now).time, seconds(1));
+}
+
+#[test]
+fn an_address_connects_as_often_as_it_may() {
+    let quotas = ClientQuotas::default();
+    let (address, now) = (IpAddr::from([192, 0, 2, 1]), Instant::now());
+    assert_eq!(quotas.connect(address, now), seconds(0));
+    set(&quotas, &[(&[(IP, None)], quota::CONNECTION, 2.0)]);
+    for _ in 0..20 {
+        assert_eq!(quotas.connect(address, now), seconds(0));
+    }
+    for _ in 0..3 {
+        let wait = quotas.connect(address, now);
+        assert_eq!(wait, Duration::from_millis(500), "refused ones don't count");
+    }
+    assert_eq!(quotas.connect([192, 0, 2, 2].into(), now), seconds(0));
+    let throttled = quotas.throttled.by_user();
+    assert_eq!((throttled.len(), throttled[0].times), (1, 3));
+}
+
+#[test]
+fn names_are_bounded_and_forgotten_after_their_time() {
+    let quotas = ClientQuotas::default();
+    let rules = [
+        (&[(CLIENT_ID, None)][..], quota::PRODUCER, 1.0),
+        (&[(CLIENT_ID, Some("known"))][..], quota::PRODUCER, 1.0),
+    ];
+    set(&quotas, &rules);
+    let now = Instant::now();
+    for number in 0..USAGES_MAX {
+        let client = client(&quotas, "", &number.to_string()).unwrap();
+        client.produce(1, now);
+    }
+    let produce = |client_id| client(&quotas, "", client_id).unwrap().produce(10, now);
+    assert_eq!(produce("late").time, seconds(0));
+    assert_eq!(produce("later").time, seconds(10), "they share the default");
+    assert_eq!(produce("known").time, seconds(0));
+    let long = "x".repeat(2 * CLIENT_ID_BYTES_TRACKED);
+    assert_eq!(produce(&long).time, seconds(20));
+
+    let held = client(&quotas, "", "7").unwrap();
+    quotas.forget(now + seconds(10));
+    assert_eq!(quotas.produced.0.lock().unpoisoned().len(), USAGES_MAX + 2);
+    quotas.forget(now + seconds(11));
+    assert_eq!(quotas.produced.0.lock().unpoisoned().len(), 1);
+    drop(held);
+}

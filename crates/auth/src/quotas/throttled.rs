@@ -1,0 +1,83 @@
+//! Throttling statistics for `/metrics`. They are kept per user, because there are too many client
+//! ids.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_base::limits::THROTTLED_USERS_MAX;
+use drave_storage::Unpoisoned;
+
+use super::Delay;
+
+/// Stands for the users beyond [`THROTTLED_USERS_MAX`].
+const OTHERS: &str = "<others>";
+
+/// Since the broker's start, by quota and user.
+#[derive(Debug, Default)]
+pub struct Throttled(Mutex<BTreeMap<(&'static str, Arc<str>), Waited>>);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Waited {
+    times: u64,
+    time: Duration,
+}
+
+/// How often a quota has had the clients of a user wait, and for how long.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ThrottledUser {
+    pub quota: &'static str,
+    /// Empty for a quota of addresses.
+    pub user: Arc<str>,
+    pub times: u64,
+    pub time: Duration,
+}
+
+impl Throttled {
+    pub fn count(&self, user: &Arc<str>, delay: Delay) {
+        let mut waited = self.0.lock().unpoisoned();
+        let mut key = (delay.quota, user.clone());
+        if waited.len() >= THROTTLED_USERS_MAX && !waited.contains_key(&key) {
+            key.1 = OTHERS.into();
+        }
+        let waited = waited.entry(key).or_default();
+        waited.times += 1;
+        waited.time += delay.time;
+    }
+
+    pub fn by_user(&self) -> Vec<ThrottledUser> {
+        let waited = self.0.lock().unpoisoned();
+        let users = waited.iter().map(|((quota, user), waited)| ThrottledUser {
+            quota,
+            user: user.clone(),
+            times: waited.times,
+            time: waited.time,
+        });
+        users.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quotas::quota;
+
+    #[test]
+    fn users_are_counted_apart_until_they_are_too_many() {
+        let throttled = Throttled::default();
+        let delay = Delay {
+            quota: quota::PRODUCER,
+            time: Duration::from_millis(500),
+        };
+        for number in 0..THROTTLED_USERS_MAX + 2 {
+            throttled.count(&number.to_string().into(), delay);
+        }
+        throttled.count(&"7".into(), delay);
+        let users = throttled.by_user();
+        assert_eq!(users.len(), THROTTLED_USERS_MAX + 1);
+        for name in ["7", OTHERS] {
+            let user = users.iter().find(|user| &*user.user == name).unwrap();
+            assert_eq!((user.times, user.time), (2, Duration::from_secs(1)));
+        }
+    }
+}

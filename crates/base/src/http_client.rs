@@ -1,0 +1,180 @@
+//! A minimal HTTP client for the servers that the broker's configuration names. It uses no proxy
+//! and follows no redirects, which could lead anywhere.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use axum::body::{Body, to_bytes};
+use axum::http::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
+use axum::http::{HeaderValue, Request, StatusCode, Uri};
+use drave_tls::{Connector, Trust, Truststore};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+const BYTES_MAX: usize = 1 << 20;
+/// For the whole of an answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// A URL with its connection settings.
+pub struct Site {
+    uri: Uri,
+    /// `None` without TLS.
+    tls: Option<Connector>,
+    /// The media types for the `Accept` header.
+    accept: &'static str,
+    /// The `Authorization` header.
+    pub authorization: Option<HeaderValue>,
+}
+
+impl Site {
+    /// `truststore` is a file that replaces the system's CAs.
+    pub fn new(uri: Uri, truststore: Option<&str>, accept: &'static str) -> anyhow::Result<Site> {
+        let trust = match truststore {
+            Some(file) => Trust::load(&Truststore::file(file), None)?,
+            None => Trust::system(),
+        };
+        ensure!(uri.host().is_some(), "no host in {uri}");
+        let tls = match uri.scheme_str() {
+            Some("http") => None,
+            Some("https") => Some(Connector::trusting(trust)),
+            _ => bail!("invalid URL {uri}: expected http://HOST or https://HOST"),
+        };
+        Ok(Site {
+            uri,
+            tls,
+            accept,
+            authorization: None,
+        })
+    }
+
+    /// Fetches the URL.
+    pub async fn read(&self) -> anyhow::Result<Vec<u8>> {
+        self.get("").await
+    }
+
+    /// Fetches a path relative to the URL.
+    pub async fn get(&self, below: &str) -> anyhow::Result<Vec<u8>> {
+        let answer = tokio::time::timeout(ANSWER_MAX, self.ask(below)).await;
+        answer.context("the request timed out")?
+    }
+
+    async fn ask(&self, below: &str) -> anyhow::Result<Vec<u8>> {
+        let authority = self.uri.authority().context("no host")?;
+        let host = authority.host().trim_matches(['[', ']']);
+        let default = if self.tls.is_some() { 443 } else { 80 };
+        let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(default))).await?;
+        let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
+        let path = if below.is_empty() {
+            path.to_owned()
+        } else {
+            format!("{}/{below}", path.trim_end_matches('/'))
+        };
+        let mut request = Request::get(path)
+            .header(HOST, authority.as_str())
+            .header(ACCEPT, self.accept)
+            // Some firewalls in front of identity providers refuse requests without one.
+            .header(USER_AGENT, "drave")
+            .body(Body::empty())?;
+        if let Some(authorization) = &self.authorization {
+            let headers = request.headers_mut();
+            headers.insert(AUTHORIZATION, authorization.clone());
+        }
+        match &self.tls {
+            Some(tls) => send(tls.connect(host, stream).await?, request).await,
+            None => send(stream, request).await,
+        }
+    }
+}
+
+async fn send(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<Body>,
+) -> anyhow::Result<Vec<u8>> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let answer = async move {
+        let answer = sender.send_request(request).await?;
+        let status = answer.status();
+        ensure!(status == StatusCode::OK, "HTTP status {status}");
+        let bytes = to_bytes(Body::new(answer.into_body()), BYTES_MAX).await;
+        Ok(bytes
+            .context("the response is cut off or too large")?
+            .into())
+    };
+    // What goes wrong with the connection, the answer says too.
+    let (answer, _) = tokio::join!(answer, connection);
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+    use rustls::ServerConfig;
+    use rustls::crypto::aws_lc_rs;
+    use rustls::pki_types::PrivateKeyDer;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+
+    /// Reads from a server that answers so.
+    async fn read(answer: String) -> anyhow::Result<Vec<u8>> {
+        let mut ca = CertificateParams::default();
+        ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        ca.distinguished_name.push(DnType::CommonName, "CA");
+        let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().unwrap()).unwrap();
+        let signing_key = KeyPair::generate().unwrap();
+        let cert = CertificateParams::new(["localhost".to_owned()]).unwrap();
+        let cert = cert.signed_by(&signing_key, &ca).unwrap();
+        let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![cert.der().clone()], key)
+            .unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let serving = tokio::spawn(async move {
+            let (stream, _) = listener.accept().await.unwrap();
+            let acceptor = TlsAcceptor::from(Arc::new(config));
+            let mut stream = acceptor.accept(stream).await.unwrap();
+            let mut request = [0; 1024];
+            let bytes = stream.read(&mut request).await.unwrap();
+            assert!(
+                request[..bytes].starts_with(b"GET /keys?for=kafka HTTP/1.1\r\nhost: localhost")
+            );
+            assert!(String::from_utf8_lossy(&request).contains("\r\naccept: a/b\r\n"));
+            // The client may have heard enough.
+            drop(stream.write_all(answer.as_bytes()).await);
+            drop(stream.shutdown().await);
+        });
+        let truststore = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&truststore, ca.pem()).unwrap();
+        let uri = format!("https://localhost:{port}/keys?for=kafka");
+        let site = Site::new(uri.parse().unwrap(), truststore.path().to_str(), "a/b").unwrap();
+        let read = site.read().await;
+        serving.await.unwrap();
+        read
+    }
+
+    fn ok(length: usize, body: &str) -> String {
+        format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n{body}")
+    }
+
+    #[tokio::test]
+    async fn only_a_whole_answer_of_the_address_itself_counts() {
+        assert_eq!(read(ok(4, "keys")).await.unwrap(), b"keys");
+        let refused = async |answer| format!("{:#}", read(answer).await.unwrap_err());
+        let moved = "HTTP/1.1 302 Found\r\nlocation: /other\r\ncontent-length: 0\r\n\r\n";
+        assert!(refused(moved.to_owned()).await.contains("302"));
+        assert!(refused(ok(5, "keys")).await.contains("cut off"));
+        let large = "x".repeat(BYTES_MAX + 1);
+        assert!(refused(ok(large.len(), &large)).await.contains("too large"));
+    }
+}

@@ -1,0 +1,163 @@
+//! Per-module log levels. They are initialized from the setting `log` and can be changed at
+//! runtime. Changes last until the broker exits.
+//!
+//! The levels are global to the process, like the logger.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use drave_storage::Unpoisoned;
+use tracing::info;
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::{LevelFilter, ParseError};
+
+use crate::log_targets::with_current_paths;
+
+/// Stands for all modules without a level of their own.
+pub const ROOT: &str = "root";
+/// Crates of the broker that log.
+const CRATES: [&str; 5] = [
+    "drave",
+    "drave_protocol",
+    "drave_raft",
+    "drave_storage",
+    OPENRAFT,
+];
+const OPENRAFT: &str = "openraft";
+
+/// Puts another filter in force.
+type Reload = Box<dyn Fn(EnvFilter) + Send>;
+
+static LEVELS: Mutex<Option<(Levels, Reload)>> = Mutex::new(None);
+
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Levels {
+    /// What the setting says about spans: the whole filter, whose levels are not known then.
+    spans: String,
+    by_module: BTreeMap<String, LevelFilter>,
+}
+
+impl Levels {
+    fn parse(filter: &str) -> Levels {
+        let mut levels = Levels::default();
+        if filter.contains('[') {
+            levels.spans = filter.to_owned();
+            return levels;
+        }
+        for word in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+            let (module, level) = match (word.parse(), word.split_once('=')) {
+                (Ok(level), _) => (ROOT, level),
+                (_, Some((module, level))) => (module, level.parse().unwrap_or(LevelFilter::TRACE)),
+                _ => (word, LevelFilter::TRACE),
+            };
+            levels.by_module.insert(module.to_owned(), level);
+        }
+        levels
+    }
+
+    /// The later of two words about the same module counts.
+    fn filter(&self) -> String {
+        let words = self
+            .by_module
+            .iter()
+            .map(|(module, level)| match module.as_str() {
+                ROOT => level.to_string(),
+                module => format!("{module}={level}"),
+            });
+        let spans = Some(self.spans.clone()).filter(|it| !it.is_empty());
+        spans.into_iter().chain(words).collect::<Vec<_>>().join(",")
+    }
+
+    fn of(&self, module: &str) -> LevelFilter {
+        let mut named = self.by_module.iter().rev();
+        let named = named.find(|(name, _)| module.starts_with(name.as_str()));
+        let level = named.or_else(|| self.by_module.get_key_value(ROOT));
+        // That of a filter without levels.
+        level.map_or(LevelFilter::ERROR, |(_, level)| *level)
+    }
+
+    fn all(&self) -> BTreeMap<String, LevelFilter> {
+        let names = CRATES.iter().copied().chain([ROOT]);
+        let names = names.chain(self.by_module.keys().map(String::as_str));
+        names.map(|name| (name.to_owned(), self.of(name))).collect()
+    }
+}
+
+/// Parses the text of a log filter.
+pub fn parse_filter(text: &str) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(with_current_paths(text)).map(without_false_errors)
+}
+
+/// Suppresses the errors that openraft logs for calls that are under way when a replica closes, as
+/// at a shutdown, a topic deletion or a reassignment. The callers receive these errors.
+fn without_false_errors(filter: EnvFilter) -> EnvFilter {
+    let modules = ["stream_append", "raft_inner"].into_iter();
+    let directives = modules.map(|module| format!("{OPENRAFT}::raft::{module}=off").parse());
+    directives.fold(filter, |filter, directive| {
+        filter.add_directive(directive.expect("a valid directive"))
+    })
+}
+
+/// Notes the filter that is in force, and how to replace it.
+pub fn start(filter: &str, reload: Reload) {
+    *LEVELS.lock().unpoisoned() = Some((Levels::parse(filter), reload));
+}
+
+/// The level of each crate, and of each module that has one of its own.
+pub fn all() -> BTreeMap<String, LevelFilter> {
+    let levels = LEVELS.lock().unpoisoned();
+    levels
+        .as_ref()
+        .map_or_else(BTreeMap::new, |(levels, _)| levels.all())
+}
+
+/// Sets levels of modules that [`all`] names; one with `None` has no level of its own any more.
+pub fn alter(changes: Vec<(String, Option<LevelFilter>)>) {
+    let mut levels = LEVELS.lock().unpoisoned();
+    let Some((levels, reload)) = levels.as_mut() else {
+        return;
+    };
+    for (module, level) in changes {
+        match level {
+            Some(level) => levels.by_module.insert(module, level),
+            None => levels.by_module.remove(&module),
+        };
+    }
+    let filter = levels.filter();
+    reload(without_false_errors(EnvFilter::new(with_current_paths(
+        &filter,
+    ))));
+    info!(filter, "log levels changed");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_are_those_of_the_filter_and_make_the_same_one() {
+        let levels = Levels::parse("info, openraft=error,drave::node=debug,drave_raft");
+        assert_eq!(
+            levels.filter(),
+            "drave::node=debug,drave_raft=trace,openraft=error,info"
+        );
+        assert_eq!(Levels::parse(&levels.filter()), levels);
+        for (module, level) in [
+            ("drave::node::start", LevelFilter::DEBUG),
+            ("drave::server", LevelFilter::INFO),
+            ("drave_raft::node", LevelFilter::TRACE),
+            (ROOT, LevelFilter::INFO),
+        ] {
+            assert_eq!(levels.of(module), level, "{module}");
+        }
+        assert_eq!(levels.all().len(), 7);
+        assert_eq!(Levels::parse("").of(ROOT), LevelFilter::ERROR);
+    }
+
+    #[test]
+    fn a_filter_about_spans_stays_as_it_is_and_levels_come_after_it() {
+        let mut levels = Levels::parse("[request{api=1}]=debug,warn");
+        levels.by_module.insert(ROOT.to_owned(), LevelFilter::INFO);
+        assert_eq!(levels.filter(), "[request{api=1}]=debug,warn,info");
+    }
+}

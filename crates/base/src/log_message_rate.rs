@@ -1,0 +1,46 @@
+//! Rate-limits log messages that clients or peers can trigger, to one per second for each kind.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use drave_storage::Unpoisoned;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// By kind: time of the last message, and number of events withheld since.
+static LOGGED: Mutex<BTreeMap<&str, (Instant, u64)>> = Mutex::new(BTreeMap::new());
+
+/// Returns the number of events withheld since the last message of this kind; `None` if this one is to be
+/// withheld too.
+pub fn pass(kind: &'static str) -> Option<u64> {
+    let mut logged = LOGGED.lock().unpoisoned();
+    let now = Instant::now();
+    match logged.get_mut(kind) {
+        Some((last, withheld)) if now - *last < INTERVAL => {
+            *withheld += 1;
+            None
+        }
+        known => {
+            let withheld = known.map_or(0, |(_, withheld)| *withheld);
+            logged.insert(kind, (now, 0));
+            Some(withheld)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_has_one_message_a_second_with_the_number_of_those_withheld() {
+        assert_eq!(pass("one"), Some(0));
+        assert_eq!(pass("one"), None);
+        assert_eq!(pass("another"), Some(0));
+        assert_eq!(pass("one"), None);
+        std::thread::sleep(INTERVAL);
+        assert_eq!(pass("one"), Some(2));
+        assert_eq!(pass("one"), None);
+    }
+}

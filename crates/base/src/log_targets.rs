@@ -1,0 +1,82 @@
+//! Keeps log filters working that name modules by their paths in release 5ac9468, when the broker
+//! was one crate.
+
+/// The former and the current path of every moved module that logs.
+#[rustfmt::skip]
+const MOVED: &[(&str, &str)] = &[
+    ("drave::audit", "drave_broker::audit_writer"),
+    ("drave::audit::writer", "drave_broker::audit_writer"),
+    ("drave::console", "drave_console"),
+    ("drave::dead_letters", "drave_broker::dead_letters"),
+    ("drave::disk", "drave_partition::disk"),
+    ("drave::groups", "drave_groups"),
+    ("drave::handlers", "drave_broker::handlers"),
+    ("drave::handlers::api_versions", "drave_broker::handlers::admin::api_versions"),
+    ("drave::handlers::authentication", "drave_broker::handlers::security::authentication"),
+    ("drave::handlers::delegation_tokens", "drave_broker::handlers::security::delegation_tokens"),
+    ("drave::handlers::group_admin", "drave_broker::handlers::groups::group_admin"),
+    ("drave::handlers::offset_lookup", "drave_broker::handlers::records::offset_lookup"),
+    ("drave::handlers::producer_ids", "drave_broker::handlers::transactions::producer_ids"),
+    ("drave::handlers::reassignments", "drave_broker::handlers::admin::reassignments"),
+    ("drave::handlers::record_reads", "drave_broker::handlers::records::record_reads"),
+    ("drave::handlers::scram_credentials", "drave_broker::handlers::security::scram_credentials"),
+    ("drave::http", "drave_broker::http_server"),
+    ("drave::log_levels", "drave_base::log_levels"),
+    ("drave::metadata", "drave_metadata"),
+    ("drave::partition", "drave_partition"),
+    ("drave::peer_calls", "drave_metadata::peer_calls"),
+    ("drave::security", "drave_auth"),
+    ("drave::server", "drave_kafka_server"),
+    ("drave::transactions", "drave_broker::transactions"),
+    ("drave_storage::blob_garbage", "drave_storage::legacy::blob_garbage"),
+    ("drave_storage::gather", "drave_storage::background::collector"),
+    ("drave_storage::housekeeper", "drave_storage::background::upkeep"),
+    ("drave_storage::reclaim", "drave_storage::background::reclaim"),
+    ("drave_storage::recovery", "drave_storage::engine::recovery"),
+    ("drave_storage::run_table", "drave_storage::index::run_table"),
+    ("drave_storage::unusable_directory", "drave_storage::directory::unusable_directory"),
+];
+
+/// Returns `filter` with each former module path replaced by the current one.
+pub(crate) fn with_current_paths(filter: &str) -> String {
+    let directives = filter.split(',').map(|directive| {
+        let moved = MOVED.iter().filter_map(|(former, current)| {
+            let rest = directive.trim_start().strip_prefix(former)?;
+            let is_whole = rest.is_empty() || rest.starts_with([':', '=', '[', ' ']);
+            is_whole.then_some((current, rest))
+        });
+        let longest = moved.min_by_key(|(_, rest)| rest.len());
+        longest.map_or_else(
+            || directive.to_owned(),
+            |(current, rest)| format!("{current}{rest}"),
+        )
+    });
+    directives.collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_paths_are_replaced_and_others_are_kept() {
+        for (filter, expected) in [
+            (
+                "info, drave::partition::purge=debug",
+                "info,drave_partition::purge=debug",
+            ),
+            ("drave::server", "drave_kafka_server"),
+            (
+                "drave::handlers::group_admin=off",
+                "drave_broker::handlers::groups::group_admin=off",
+            ),
+            ("drave::disk_reports=debug", "drave::disk_reports=debug"),
+            (
+                "drave=warn,[request{a=1,b=2}]=debug",
+                "drave=warn,[request{a=1,b=2}]=debug",
+            ),
+        ] {
+            assert_eq!(with_current_paths(filter), expected);
+        }
+    }
+}

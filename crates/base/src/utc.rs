@@ -1,0 +1,26 @@
+//! Reads the wall clock, and formats timestamps in UTC.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use chrono::DateTime;
+
+/// What this machine's clock says, in milliseconds since 1970.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the doctor checks this machine's clock"
+)]
+pub fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| {
+        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    })
+}
+
+/// Prints milliseconds since 1970; `-` if they say no time.
+pub fn text(ms: i64) -> String {
+    let time = DateTime::from_timestamp_millis(ms).filter(|_| ms > 0);
+    time.map_or_else(
+        || "-".to_owned(),
+        |time| time.format("%F %T UTC").to_string(),
+    )
+}

@@ -1,0 +1,124 @@
+//! The messages between `drave cluster verify` and a broker.
+//!
+//! They are tagged fields of a DescribeLogDirs request and its response. An older broker skips the
+//! field and responds without one. Never reorder fields or variants: add a version instead.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use drave_raft::{FormatError, codec};
+use serde::{Deserialize, Serialize};
+
+/// The tag in the request and in the response.
+pub const TAG: i32 = drave_protocol::extensions::VERIFY;
+const VERSION: u8 = 1;
+
+/// Requests the state of one replica, and optionally a scan of its records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    pub topic: String,
+    pub partition: i32,
+    pub scan: Option<ScanRequest>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanRequest {
+    /// The broker limits the work of one request, so the scan may end earlier.
+    pub offsets: Range<i64>,
+    /// Whether [`Scan::spans`] lists every batch, or only the unreadable offsets.
+    pub with_spans: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The partition is not assigned to this broker. `has_data`: its former replica is not deleted
+    /// yet.
+    Unassigned { has_data: bool },
+    /// The replica can't be read at the moment, for example while it is being opened.
+    NotReady,
+    /// `state` was read after the scan, and the compaction round did not change during the scan.
+    Replica {
+        state: ReplicaState,
+        scan: Option<Scan>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaState {
+    /// The Raft group; a topic that is created again has other groups.
+    pub group: u64,
+    /// The number of applied Raft entries.
+    pub applied: u64,
+    pub log_start: i64,
+    /// The offset after the last record of the applied entries.
+    pub log_end: i64,
+    pub high_watermark: i64,
+    /// The compaction round whose result readers get; 0 if there is none.
+    pub compaction_round: u64,
+    /// The offset before which the log is compacted.
+    pub compacted_end: i64,
+    /// Whether the cluster's feature level allows adding a replica to a broker.
+    pub can_add_replicas: bool,
+    /// Whether the broker refuses producers for lack of disk space.
+    pub is_disk_full: bool,
+}
+
+/// What a replica serves from the requested offset to `end`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scan {
+    pub end: i64,
+    /// Bytes of the batches that were read.
+    pub bytes: u64,
+    /// The digest of all batches; `None` if some offsets are unreadable.
+    pub digest: Option<u64>,
+    /// Ascending and disjoint. Offsets between spans were removed by compaction or retention.
+    pub spans: Vec<Span>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub offsets: Range<i64>,
+    pub content: Content,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Content {
+    /// The digest of one record batch.
+    Batch(u64),
+    Unreadable {
+        reason: String,
+        /// A log entry is corrupt, and the broker has started to repair it from another replica.
+        is_being_repaired: bool,
+    },
+}
+
+pub fn encode(message: &impl Serialize) -> Bytes {
+    codec::encode(VERSION, message)
+}
+
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FormatError> {
+    codec::decode(VERSION, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_fixed_and_truncated_input_is_rejected() {
+        let request = Request {
+            topic: "t".to_owned(),
+            partition: 1,
+            scan: Some(ScanRequest {
+                offsets: 2..3,
+                with_spans: true,
+            }),
+        };
+        let bytes = b"\x01\x01t\x02\x01\x04\x06\x01";
+        assert_eq!(encode(&request)[..], *bytes);
+        assert_eq!(decode(bytes), Ok(request));
+        assert!((0..bytes.len()).all(|end| decode::<Request>(&bytes[..end]).is_err()));
+        let response = Response::Unassigned { has_data: true };
+        assert_eq!(encode(&response)[..], [1, 0, 1]);
+    }
+}

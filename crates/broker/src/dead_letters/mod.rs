@@ -1,0 +1,82 @@
+//! Dead-letter queues of share groups (KIP-1191): topics for the records that a group could not
+//! process.
+//!
+//! The source partition's state lists the pending records; see
+//! [`drave_partition::share::undeliverable`]. The partition's leader writes them to the
+//! dead-letter topic and then archives them. If the leader fails between these steps, the next
+//! leader writes them again. Delivery is therefore at least once, and no consumer waits for it.
+//!
+//! - [`destination`]: finds the partition for a group's dead letters, or the reason why there is
+//!   none.
+//! - [`letters`]: builds the records.
+//! - [`writer`]: runs these steps for one group and one source partition.
+//!
+//! One task polls for pending records. It owns the writer tasks, which stop when it stops.
+
+mod destination;
+mod letters;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::DEAD_LETTER_WRITERS_MAX;
+use drave_metadata::state::group_configs::{self, DEAD_LETTER_TOPIC};
+use drave_partition::Partition;
+use drave_raft::GroupId;
+use tokio::task::{AbortHandle, JoinHandle, JoinSet};
+use tokio::time::sleep;
+
+use crate::broker::Broker;
+
+/// Pause between two searches for dead letters, which is how long one waits at most for its writer.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+/// Rounds between two searches where no group has a dead-letter queue any more: some letters may be left.
+const ROUNDS_WITHOUT_QUEUES: usize = 40;
+
+/// Spawns the task that looks for dead letters.
+pub(crate) fn start(broker: &Arc<Broker>) -> JoinHandle<()> {
+    tokio::spawn(run(Arc::clone(broker)))
+}
+
+async fn run(broker: Arc<Broker>) {
+    let mut writers = JoinSet::new();
+    let mut busy: HashMap<(GroupId, String), AbortHandle> = HashMap::new();
+    for round in 0.. {
+        sleep(SEARCH_INTERVAL).await;
+        let has_queues =
+            group_configs::is_set_anywhere(&broker.metadata.image(), DEAD_LETTER_TOPIC);
+        if !has_queues && round % ROUNDS_WITHOUT_QUEUES > 0 {
+            continue;
+        }
+        while writers.try_join_next().is_some() {}
+        busy.retain(|_, writer| !writer.is_finished());
+        let mut found = search(&broker);
+        found.retain(|(replica, group)| !busy.contains_key(&(replica.group(), group.clone())));
+        // Each has its turn, also while others find no leader for theirs.
+        let first = round % found.len().max(1);
+        found.rotate_left(first);
+        for (replica, group) in found {
+            if busy.len() >= DEAD_LETTER_WRITERS_MAX {
+                break;
+            }
+            let key = (replica.group(), group.clone());
+            let writing = writer::write(Arc::clone(&broker), replica, group);
+            busy.insert(key, writers.spawn(writing));
+        }
+    }
+}
+
+/// Partitions that are led here, with the share groups that have dead letters there.
+fn search(broker: &Broker) -> Vec<(Arc<Partition>, String)> {
+    let registry = broker.partitions.registry();
+    let slots = registry.topics().flat_map(|topic| &topic.partitions);
+    let replicas = slots.filter_map(|slot| slot.replica());
+    let found = replicas.flat_map(|replica| {
+        let groups = replica.shares.with_dead_letters().into_iter();
+        groups.map(move |group| (Arc::clone(&replica), group))
+    });
+    let led = found.filter(|(replica, _)| replica.serving_epoch().is_some());
+    led.collect()
+}

@@ -1,0 +1,147 @@
+//! Writes the dead letters of one share group and one source partition, in order.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use drave_base::limits::{DEAD_LETTERS_AT_ONCE_MAX, SHARE_READ_BYTES_MAX};
+use drave_base::log_message_rate;
+use drave_partition::Partition;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::ReadError;
+use drave_partition::log::read::ReadRange;
+use drave_partition::share::undeliverable::DeadLetter;
+use kafka_protocol::ResponseError;
+use tracing::{debug, warn};
+
+use super::destination::{Destination, Fault};
+use super::letters::{self, Originals, Source};
+use crate::broker::Broker;
+
+/// Writes dead letters until none is pending or a transient error occurs. The next poll retries.
+pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: String) {
+    let source = Source {
+        topic: replica.topic.clone(),
+        partition: replica.index,
+        group,
+    };
+    while let Some(epoch) = replica.serving_epoch()
+        && let Some(sharing) = replica.shares.get(&source.group, epoch)
+    {
+        let shares = &replica.shares;
+        let (revision, letters) = shares.dead_letters(&source.group, DEAD_LETTERS_AT_ONCE_MAX);
+        if letters.is_empty() {
+            return;
+        }
+        let written = write_some(&broker, &replica, &source, &letters).await;
+        let Some(count) = written else { return };
+        let archived = shares.archive(&sharing, revision, &letters[..count]);
+        if let Err(error) = archived.await {
+            debug!(
+                group = source.group, %error,
+                "can't archive dead letters; they will be written again"
+            );
+            return;
+        }
+    }
+}
+
+/// Writes the first of the `letters`. Returns how many are done with; `None` if it has to be tried again.
+async fn write_some(
+    broker: &Arc<Broker>,
+    replica: &Arc<Partition>,
+    source: &Source,
+    letters: &[DeadLetter],
+) -> Option<usize> {
+    let to = match broker.dead_letter_queue(&source.group, replica.index).await {
+        Ok(destination) => destination,
+        Err(Fault::Refused(reason)) => {
+            note_loss(broker, source, letters.len(), &reason);
+            return Some(letters.len());
+        }
+        Err(Fault::Missing(_) | Fault::Passing) => return None,
+    };
+    let originals = if to.has_copies {
+        Some(read(broker, replica, letters, &to).await?)
+    } else {
+        None
+    };
+    let now_ms = broker.partitions.now_ms();
+    let build =
+        |letters, originals| letters::write(source, letters, originals, to.batch_bytes_max, now_ms);
+    let (batch, count) = build(letters, originals.as_ref());
+    let mut appended = (broker.append_records(to.target, batch).await, count);
+    if appended.0 == Err(ResponseError::MessageTooLarge) {
+        // The leader of the queue has another limit, or `compression.type` has made the batch larger.
+        let (batch, count) = build(&letters[..1], None);
+        appended = (broker.append_records(to.target, batch).await, count);
+    }
+    match appended {
+        (Ok(()), count) => {
+            let written = &broker.partitions.dead_letters.written;
+            written.fetch_add(count as u64, Ordering::Relaxed);
+            Some(count)
+        }
+        (Err(error), _) if error.is_retriable() && error != ResponseError::CorruptMessage => {
+            debug!(group = source.group, %error, "can't write to the dead-letter queue, retrying");
+            None
+        }
+        (Err(error), count) => {
+            note_loss(broker, source, count, &error.to_string());
+            Some(count)
+        }
+    }
+}
+
+/// Reads the original records, some of them at least. `None` if they can't be read now.
+async fn read(
+    broker: &Broker,
+    replica: &Arc<Partition>,
+    letters: &[DeadLetter],
+    to: &Destination,
+) -> Option<Originals> {
+    let range = ReadRange {
+        offset: letters.first()?.offset,
+        bytes_max: SHARE_READ_BYTES_MAX,
+        at_least_one: true,
+        isolation: Isolation::ReadUncommitted,
+    };
+    let mut read = replica.log.read_cached(range);
+    if let Err(ReadError::NotInMemory) = read {
+        let log = Arc::clone(&replica.log);
+        read = (broker.partitions.run_blocking(move || log.read(range))).await;
+    }
+    let batches = match read {
+        Ok(records) => Bytes::from(records.chunks.concat()),
+        // They were deleted meanwhile.
+        Err(ReadError::OutOfRange { .. }) => return Some(Originals::default()),
+        Err(error) => {
+            debug!(%error, "can't read the source records of dead letters, retrying");
+            return None;
+        }
+    };
+    let (letters, bytes_max) = (letters.to_vec(), to.batch_bytes_max);
+    let read = move || Originals::read(&batches, &letters, bytes_max);
+    broker.partitions.run_cpu_bound(read).await
+}
+
+fn note_loss(broker: &Broker, source: &Source, records: usize, reason: &str) {
+    let dropped = &broker.partitions.dead_letters.dropped;
+    dropped.fetch_add(records as u64, Ordering::Relaxed);
+    if let Some(withheld) = log_message_rate::pass("dead letters lost") {
+        let Source {
+            group,
+            topic,
+            partition,
+        } = source;
+        warn!(
+            group,
+            topic,
+            partition,
+            records,
+            reason,
+            withheld,
+            "can't write to a share group's dead-letter queue; dropping the undeliverable records"
+        );
+    }
+}

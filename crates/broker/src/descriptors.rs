@@ -1,0 +1,119 @@
+//! The file descriptor budget: divides the process's limit among client connections, peers, HTTP
+//! and the store.
+//!
+//! The process exits if the store can't open a file. Each component therefore gets a limit at
+//! startup, and connections above the limit are refused.
+
+use std::io;
+
+use drave_base::limits::{HTTP_CONNECTIONS_MAX, PEERS_MAX};
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+/// Reserved for listeners, logs, threads, and files open for a moment.
+const OWN: usize = 64;
+/// With a lower limit of the process the shares would be too small.
+const LIMIT_MIN: usize = 192;
+/// One connection in each direction, and one that replaces either.
+const PER_PEER: usize = 3;
+/// RocksDB treats a higher limit as unlimited.
+const STORE_MAX: usize = 4_000_000;
+
+/// File descriptors of each part of the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shares {
+    /// Of the process.
+    pub limit: usize,
+    /// Connections of Kafka clients.
+    pub clients: usize,
+    /// Connections to the HTTP listener.
+    pub http: usize,
+    /// Other brokers that may be connected; each takes up to [`PER_PEER`] descriptors.
+    pub peers: usize,
+    /// Tables and files of the journal that are kept open.
+    pub store: usize,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DescriptorsError {
+    #[error("cannot raise the limit of open files: {0}")]
+    Limit(#[from] io::Error),
+    #[error(
+        "the limit of open files is {0}, but a broker needs {LIMIT_MIN}: raise the hard limit \
+         (LimitNOFILE= in systemd, ulimit -Hn in a shell)"
+    )]
+    TooFew(usize),
+}
+
+/// Raises the process's soft limit to its hard limit, and returns it.
+pub fn raise_limit() -> Result<usize, DescriptorsError> {
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.current != limit.maximum {
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit).map_err(io::Error::from)?;
+    }
+    let limit = limit.current.and_then(|limit| usize::try_from(limit).ok());
+    Ok(limit.unwrap_or(usize::MAX))
+}
+
+/// The process's limit, as it is now.
+pub(crate) fn limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+impl Shares {
+    /// Divides `limit`. Clients get up to `clients_max`, the store the rest, which is at least a
+    /// quarter of `limit`.
+    pub fn of(
+        limit: usize,
+        clients_max: usize,
+        brokers: usize,
+    ) -> Result<Shares, DescriptorsError> {
+        if limit < LIMIT_MIN {
+            return Err(DescriptorsError::TooFew(limit));
+        }
+        let peers = (limit / 32).clamp(8, PEERS_MAX).max(brokers);
+        let http = (limit / 32).clamp(8, HTTP_CONNECTIONS_MAX);
+        let strangers = peers.min(drave_raft::PEER_HANDSHAKES_MAX);
+        let kept = OWN + peers * PER_PEER + strangers + http;
+        let rest = limit.saturating_sub(kept);
+        let clients = rest.saturating_sub(limit / 4).min(clients_max);
+        if clients == 0 {
+            return Err(DescriptorsError::TooFew(limit));
+        }
+        let store = (rest - clients).min(STORE_MAX);
+        assert!(
+            kept + clients + store <= limit,
+            "the file descriptor budget exceeds the limit"
+        );
+        Ok(Shares {
+            limit,
+            clients,
+            http,
+            peers,
+            store,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_part_gets_descriptors_and_the_sum_fits_the_limit() {
+        for limit in [192, 256, 1_024, 4_096, 20_000, 65_536, 524_288, 1 << 30] {
+            let shares = Shares::of(limit, 10_000, 3).unwrap();
+            let strangers = shares.peers.min(drave_raft::PEER_HANDSHAKES_MAX);
+            let all = OWN + shares.peers * PER_PEER + strangers + shares.http;
+            assert!(all + shares.clients + shares.store <= limit, "{shares:?}");
+            assert!(shares.clients >= 32 && shares.http >= 8, "{shares:?}");
+            assert!(shares.store >= (limit / 4).min(STORE_MAX), "{shares:?}");
+            assert!(shares.clients == 10_000 || limit < 20_000, "{shares:?}");
+        }
+        assert!(Shares::of(191, 10_000, 3).is_err());
+        assert!(
+            Shares::of(256, 10_000, 60).is_err(),
+            "brokers that don't fit"
+        );
+    }
+}

@@ -1,0 +1,190 @@
+//! Forwards a Kafka request to another broker on behalf of a principal.
+//!
+//! An envelope carries the request as a client would encode it, together with the principal. The
+//! receiving broker authorizes the request as that principal. Kafka uses similar envelopes from
+//! brokers to the controller (KIP-590).
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use drave_auth::login::Rule;
+use drave_base::limits::{ENVELOPE_BYTES_MAX, ENVELOPE_PIPE_BYTES};
+use drave_client::{Cluster, Security, host_port};
+use drave_config::listeners;
+use drave_config::protocol::ClientListener;
+use drave_kafka_server::{Connection, Dispatch, Dispatched};
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_protocol::header;
+use drave_raft::{CallError, FormatError};
+use drave_storage::Unpoisoned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+
+use crate::broker::Broker;
+use crate::handlers::dispatch::Handlers;
+use crate::handlers::throttling::Throttling;
+
+/// For a request, with the time that a broker may hold it.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Who has used up a quota waits for it as long in one request.
+const MUTED_MAX: Duration = Duration::from_secs(5);
+/// How long errors are retried that pass by themselves.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// What this broker is called until it has registered; from then on all have the addresses that clients are told.
+const THIS_BROKER: &str = "this broker";
+
+/// A request of somebody. Sent between brokers.
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    /// With Kafka's type, as ACLs name it.
+    principal: String,
+    address: IpAddr,
+    /// Header and body.
+    request: Bytes,
+}
+
+impl PeerRequest for Envelope {
+    /// Header and body; `None` where a client's connection would be closed.
+    type Response = Option<Bytes>;
+    const SERVICE: Service = Service::Envelope;
+
+    fn refuse(_error: Option<FormatError>) -> Option<Bytes> {
+        None
+    }
+}
+
+/// Registers the service.
+pub fn serve(broker: &Arc<Broker>) {
+    peer_calls::serve(&broker.raft, broker, |broker, _, envelope: Envelope| {
+        answer(broker, envelope)
+    });
+}
+
+async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
+    let request = header::decode(&envelope.request).ok()?;
+    let from = SocketAddr::new(envelope.address, 0);
+    let mut connection = Connection::new(from).through(Arc::new(listener(&broker)), Rule::Nobody);
+    connection.login.certify(Some(envelope.principal.into()));
+    let handlers = Throttling {
+        quotas: broker.quotas.clone(),
+        handlers: Handlers(broker),
+    };
+    let connection = Arc::new(connection);
+    let pending = match handlers.dispatch(&connection, request) {
+        Dispatched::Running(pending) => pending,
+        Dispatched::Preparing(preparing) => preparing.await,
+    };
+    let outcome = pending.await;
+    handlers.closed(&connection);
+    // A client would not be read for that time.
+    tokio::time::sleep(connection.mute.rest().min(MUTED_MAX)).await;
+    let mut joined = BytesMut::new();
+    for chunk in outcome.ok().flatten()?.chunks {
+        joined.extend_from_slice(&chunk);
+    }
+    Some(joined.freeze())
+}
+
+/// The first listener for clients: it is told of the addresses there.
+fn listener(broker: &Broker) -> ClientListener {
+    let configured = listeners::of(&broker.config).unwrap_or_default();
+    let first = configured.into_iter().next();
+    first.map_or_else(ClientListener::default, |first| ClientListener {
+        name: first.name,
+        protocol: first.protocol,
+        is_like_first: true,
+    })
+}
+
+/// Brokers that run an older program, which knows no envelopes.
+pub type Older = Arc<Mutex<BTreeSet<u32>>>;
+
+/// In whose name brokers are asked.
+#[derive(Clone)]
+pub struct Sender {
+    /// With Kafka's type, as ACLs name it.
+    pub principal: Arc<str>,
+    pub address: IpAddr,
+    /// What the audit and quotas call the program.
+    pub client_id: &'static str,
+}
+
+/// The cluster, as somebody may see and change it.
+pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Cluster {
+    let (broker, older, client_id) = (broker.clone(), older.clone(), sender.client_id);
+    let own = address_of(&broker, broker.config.node_id).unwrap_or_else(|| THIS_BROKER.to_owned());
+    let bootstrap = own.clone();
+    let dial = move |address: &str| {
+        let here = (address == own).then_some(broker.config.node_id);
+        let id = here.or_else(|| broker_at(&broker, address));
+        let id = id.ok_or(io::ErrorKind::NotFound)?;
+        let (client, server) = tokio::io::duplex(ENVELOPE_PIPE_BYTES);
+        tokio::spawn(carry(
+            (broker.clone(), older.clone()),
+            sender.clone(),
+            id,
+            server,
+        ));
+        Ok(client)
+    };
+    let security = Security::dialed(Arc::new(dial));
+    Cluster::secured(&bootstrap, client_id, RETRY_TIMEOUT, security)
+}
+
+/// What clients are told.
+fn address_of(broker: &Broker, id: u32) -> Option<String> {
+    let image = broker.metadata.image();
+    let (host, port) = image.brokers.get(&id)?.endpoint(&listener(broker))?;
+    Some(host_port(host, i32::from(port)))
+}
+
+fn broker_at(broker: &Broker, address: &str) -> Option<u32> {
+    let image = broker.metadata.image();
+    let mut brokers = image.brokers.keys().copied();
+    brokers.find(|id| address_of(broker, *id).is_some_and(|it| it == address))
+}
+
+/// Passes on what is written to a connection, one request after the other, until the client closes it or the broker would.
+async fn carry(
+    (broker, older): (Arc<Broker>, Older),
+    sender: Sender,
+    to: u32,
+    mut stream: DuplexStream,
+) {
+    while let Ok(length) = stream.read_u32().await {
+        if length as usize > ENVELOPE_BYTES_MAX {
+            return;
+        }
+        let mut request = vec![0; length as usize];
+        if stream.read_exact(&mut request).await.is_err() {
+            return;
+        }
+        let envelope = Envelope {
+            principal: sender.principal.to_string(),
+            address: sender.address,
+            request: request.into(),
+        };
+        let answered = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
+        if let Err(CallError::UnknownService(..)) = answered {
+            older.lock().unpoisoned().insert(to);
+        } else if answered.is_ok() {
+            older.lock().unpoisoned().remove(&to);
+        }
+        let Ok(Some(answer)) = answered else {
+            return;
+        };
+        let length =
+            u32::try_from(answer.len()).expect("an inter-broker message is smaller than 4 GiB");
+        let written = async {
+            stream.write_u32(length).await?;
+            stream.write_all(&answer).await
+        };
+        if written.await.is_err() {
+            return;
+        }
+    }
+}

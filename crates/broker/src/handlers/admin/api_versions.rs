@@ -1,0 +1,317 @@
+//! ApiVersions: advertises the served APIs and versions, and the cluster's feature level.
+
+use std::future::ready;
+use std::net::SocketAddr;
+
+use drave_base::log_message_rate;
+use drave_kafka_server::{Outcome, Pending};
+use drave_metadata::state::feature_level::{
+    CONSUMER_PROTOCOL, DEAD_LETTERS, FEATURE, FeatureLevel, KNOWN, SHARE_GROUPS, STREAMS_GROUPS,
+    TRANSACTIONS,
+};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::kafka_uuid;
+use drave_protocol::api_key::ApiKey;
+use drave_protocol::api_versions::{APIS, Api, find};
+use drave_protocol::header::Request;
+use drave_protocol::newer_versions::meant_broker;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::protocol::StrBytes;
+use tracing::warn;
+
+use crate::handlers::control_calls::{decode, encode};
+
+/// Kafka's name for the protocol of transactions. In version 2 a producer gets another epoch with each transaction.
+pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
+const TRANSACTION_VERSION_MAX: i16 = 2;
+/// Kafka's name for the protocols of groups. From version 1 on there is the consumer protocol.
+pub(crate) const GROUP_VERSION: &str = "group.version";
+const GROUP_VERSION_MAX: i16 = 1;
+/// Kafka's name for the protocol of share groups. From version 2 on they have dead-letter queues.
+pub(crate) const SHARE_VERSION: &str = "share.version";
+const SHARE_VERSION_MAX: i16 = 2;
+/// Kafka's name for the protocol of streams groups.
+pub(crate) const STREAMS_VERSION: &str = "streams.version";
+const STREAMS_VERSION_MAX: i16 = 1;
+/// Kafka's features that follow [`FEATURE`].
+pub(crate) const PROTOCOLS: [&str; 4] = [
+    TRANSACTION_VERSION,
+    GROUP_VERSION,
+    SHARE_VERSION,
+    STREAMS_VERSION,
+];
+/// First version whose clients can read a feature that begins at 0.
+const FEATURES_FROM_ZERO: i16 = 4;
+/// Kafka's error code for a client that has reached another broker or cluster than it meant.
+const REBOOTSTRAP_REQUIRED: i16 = 129;
+/// First version with client software name and version.
+const SOFTWARE: i16 = 3;
+
+/// ApiVersions in any version. One that is not served gets UNSUPPORTED_VERSION in the layout of
+/// version 0, which every client can read.
+pub(crate) fn api_versions(
+    request: Request,
+    client: SocketAddr,
+    broker: u32,
+    image: &Image,
+) -> Pending {
+    Box::pin(ready(answer(request, client, broker, image)))
+}
+
+fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) -> Outcome {
+    let api = find(ApiKey::ApiVersions as i16).expect("ApiVersions is served");
+    if !api.serves(request.header.api_version) {
+        request.header.api_version = 0;
+        let response = ApiVersionsResponse::default()
+            .with_error_code(ResponseError::UnsupportedVersion.code())
+            .with_api_keys(vec![advertised(api)]);
+        return encode::<ApiVersionsRequest>(&request.header, &response);
+    }
+    let body: ApiVersionsRequest = decode(&request)?;
+    let mut response = ApiVersionsResponse::default();
+    if request.header.api_version >= SOFTWARE {
+        let (name, version) = (&body.client_software_name, &body.client_software_version);
+        if !is_software_name(name) || !is_software_name(version) {
+            response.error_code = ResponseError::InvalidRequest.code();
+            return encode::<ApiVersionsRequest>(&request.header, &response);
+        }
+    }
+    if !is_meant(&body, client, broker, image) {
+        response.error_code = REBOOTSTRAP_REQUIRED;
+        return encode::<ApiVersionsRequest>(&request.header, &response);
+    }
+    response.api_keys = APIS.iter().map(advertised).collect();
+    response.supported_features = vec![supported(FEATURE, KNOWN.min as i16, KNOWN.max as i16)];
+    if request.header.api_version >= FEATURES_FROM_ZERO {
+        let transactions = supported(TRANSACTION_VERSION, 0, TRANSACTION_VERSION_MAX);
+        let groups = supported(GROUP_VERSION, 0, GROUP_VERSION_MAX);
+        let shares = supported(SHARE_VERSION, 0, SHARE_VERSION_MAX);
+        let streams = supported(STREAMS_VERSION, 0, STREAMS_VERSION_MAX);
+        (response.supported_features).extend([transactions, groups, shares, streams]);
+    }
+    if !image.cluster_id.is_nil() {
+        let FeatureLevel(level) = image.feature_level;
+        response.finalized_features_epoch = image.applied_index as i64;
+        response.finalized_features = vec![finalized(FEATURE, KNOWN.min as i16, level as i16)];
+        for feature in PROTOCOLS {
+            if let Some(level) = level_of(image, feature) {
+                let feature = finalized(feature, level, level);
+                response.finalized_features.push(feature);
+            }
+        }
+    }
+    encode::<ApiVersionsRequest>(&request.header, &response)
+}
+
+/// Whether the client means this broker. One that does not has an address which leads elsewhere, and is sent back to
+/// its bootstrap servers.
+fn is_meant(body: &ApiVersionsRequest, client: SocketAddr, broker: u32, image: &Image) -> bool {
+    let Some((cluster_id, node_id)) = meant_broker(body) else {
+        return true;
+    };
+    let here = kafka_uuid(image.cluster_id);
+    if image.cluster_id.is_nil() || (cluster_id.as_str() == here && node_id == broker as i32) {
+        return true;
+    }
+    if let Some(withheld) = log_message_rate::pass("client meant another broker") {
+        warn!(
+            %client,
+            withheld,
+            "client expected broker {node_id} of cluster {}, but reached broker {broker} of \
+             cluster {here}: check the advertised addresses",
+            cluster_id.as_str()
+        );
+    }
+    false
+}
+
+/// The cluster's level of one of Kafka's own features; `None` if it is not in use, or unknown.
+pub(crate) fn level_of(image: &Image, feature: &str) -> Option<i16> {
+    match feature {
+        TRANSACTION_VERSION if image.feature_level >= TRANSACTIONS => Some(TRANSACTION_VERSION_MAX),
+        GROUP_VERSION if image.feature_level >= CONSUMER_PROTOCOL => Some(GROUP_VERSION_MAX),
+        SHARE_VERSION if image.feature_level >= DEAD_LETTERS => Some(SHARE_VERSION_MAX),
+        SHARE_VERSION if image.feature_level >= SHARE_GROUPS => Some(1),
+        STREAMS_VERSION if image.feature_level >= STREAMS_GROUPS => Some(STREAMS_VERSION_MAX),
+        _ => None,
+    }
+}
+
+fn supported(feature: &'static str, min: i16, max: i16) -> SupportedFeatureKey {
+    SupportedFeatureKey::default()
+        .with_name(StrBytes::from_static_str(feature))
+        .with_min_version(min)
+        .with_max_version(max)
+}
+
+fn finalized(feature: &'static str, min: i16, max: i16) -> FinalizedFeatureKey {
+    FinalizedFeatureKey::default()
+        .with_name(StrBytes::from_static_str(feature))
+        .with_min_version_level(min)
+        .with_max_version_level(max)
+}
+
+fn advertised(api: &Api) -> ApiVersion {
+    ApiVersion::default()
+        .with_api_key(api.key as i16)
+        .with_min_version(api.advertised_min())
+        .with_max_version(api.max)
+}
+
+/// Kafka's rule: letters and digits, with dots and dashes between them.
+fn is_software_name(text: &str) -> bool {
+    let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'.' || byte == b'-';
+    let (Some(first), Some(last)) = (text.bytes().next(), text.bytes().next_back()) else {
+        return false;
+    };
+    first.is_ascii_alphanumeric() && last.is_ascii_alphanumeric() && text.bytes().all(is_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::{Buf, Bytes, BytesMut};
+    use kafka_protocol::protocol::{Decodable, Encodable};
+
+    use super::*;
+    use drave_protocol::header::RequestHeader;
+
+    const CLIENT: &str = "127.0.0.1:9";
+
+    fn ask(version: i16, body: Bytes) -> Bytes {
+        ask_with(&Image::default(), version, body)
+    }
+
+    fn ask_with(image: &Image, version: i16, body: Bytes) -> Bytes {
+        let header = RequestHeader {
+            api_key: 18,
+            api_version: version,
+            correlation_id: 7,
+            client_id: None,
+        };
+        let response = answer(Request { header, body }, CLIENT.parse().unwrap(), 1, image)
+            .unwrap()
+            .unwrap();
+        let mut reply = Bytes::from(response.chunks.concat());
+        assert_eq!(
+            reply.get_i32(),
+            7,
+            "no tagged fields follow the correlation id"
+        );
+        reply
+    }
+
+    fn body(name: &'static str, version: i16) -> Bytes {
+        let mut buffer = BytesMut::new();
+        let mut request = ApiVersionsRequest::default();
+        if version >= SOFTWARE {
+            request.client_software_name = StrBytes::from_static_str(name);
+            request.client_software_version = StrBytes::from_static_str("1.2.3");
+        }
+        request.encode(&mut buffer, version).unwrap();
+        buffer.freeze()
+    }
+
+    #[test]
+    fn every_served_version_lists_the_table() {
+        for version in 0..=4 {
+            let mut reply = ask(version, body("kcat", version));
+            let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
+            assert!(reply.is_empty());
+            assert_eq!(
+                (response.error_code, response.api_keys.len()),
+                (0, APIS.len())
+            );
+            let produce = &response.api_keys[0];
+            assert_eq!((produce.min_version, produce.max_version), (0, 13));
+        }
+    }
+
+    #[test]
+    fn protocols_are_features_of_their_levels() {
+        let mut image = Image {
+            cluster_id: uuid::Uuid::from_u128(7),
+            ..Image::default()
+        };
+        for (level, version, supported, finalized) in [
+            (2, 4, 5, 1),
+            (3, 3, 1, 2),
+            (3, 4, 5, 2),
+            (4, 4, 5, 3),
+            (5, 4, 5, 5),
+            (6, 4, 5, 5),
+        ] {
+            image.feature_level = FeatureLevel(level);
+            let mut reply = ask_with(&image, version, body("kcat", version));
+            let response = ApiVersionsResponse::decode(&mut reply, version).unwrap();
+            assert_eq!(response.supported_features.len(), supported);
+            let features = response.finalized_features;
+            assert_eq!(features.len(), finalized, "at level {level}");
+            if let Some(transactions) = features.get(1) {
+                assert_eq!(&transactions.name[..], "transaction.version");
+                assert_eq!(transactions.max_version_level, 2);
+            }
+            if let Some(groups) = features.get(2) {
+                assert_eq!(
+                    (&groups.name[..], groups.max_version_level),
+                    ("group.version", 1)
+                );
+            }
+            if let Some(shares) = features.get(3) {
+                let newest = if level == 5 { 1 } else { 2 };
+                assert_eq!(
+                    (&shares.name[..], shares.max_version_level),
+                    ("share.version", newest)
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_unknown_version_is_answered_in_the_layout_of_version_0() {
+        for version in [6, 99, -1, i16::MAX] {
+            let reply = ask(version, Bytes::from_static(b"anything"));
+            assert_eq!(reply[..], [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
+        }
+    }
+
+    #[test]
+    fn a_client_that_meant_another_broker_is_sent_back_to_its_bootstrap_servers() {
+        let image = Image {
+            cluster_id: uuid::Uuid::from_u128(7),
+            ..Image::default()
+        };
+        let here = kafka_uuid(image.cluster_id);
+        let meant = |cluster_id: &str, node_id: i32| {
+            let mut body = b"\x02a\x021".to_vec();
+            body.push(cluster_id.len() as u8 + 1);
+            body.extend(cluster_id.as_bytes());
+            body.extend(node_id.to_be_bytes());
+            body.push(0);
+            let mut reply = ask_with(&image, 5, body.into());
+            ApiVersionsResponse::decode(&mut reply, 4)
+                .unwrap()
+                .error_code
+        };
+        assert_eq!(meant(&here, 1), 0);
+        assert_eq!((meant(&here, 2), meant("another", 1)), (129, 129));
+        let unknown = Bytes::from_static(b"\x02a\x021\0\xff\xff\xff\xff\0");
+        assert_eq!(ask_with(&image, 5, unknown)[..2], [0, 0]);
+    }
+
+    #[test]
+    fn a_client_without_a_proper_name_is_refused() {
+        for name in ["", "-x", "x y"] {
+            let mut reply = ask(3, body(name, 3));
+            assert_eq!(
+                ApiVersionsResponse::decode(&mut reply, 3)
+                    .unwrap()
+                    .error_code,
+                42
+            );
+        }
+    }
+}

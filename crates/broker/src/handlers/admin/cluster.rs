@@ -1,0 +1,250 @@
+//! DescribeCluster, DescribeLogDirs and AlterReplicaLogDirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_base::verify_message;
+use drave_auth::authorizer::Resource;
+use drave_kafka_server::CloseConnection;
+use drave_metadata::broker::progress;
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::names::kafka_uuid;
+use drave_protocol::stalled_replicas;
+use drave_protocol::{
+    cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
+    readers, refusals, replica_progress, report,
+};
+use drave_raft::GroupId;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use kafka_protocol::messages::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, BrokerId, DescribeClusterRequest,
+    DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::metadata::{check_listener, controller, wait_caught_up};
+use super::topics::CLUSTER_OPERATIONS;
+use crate::broker::Broker;
+use crate::descriptors;
+use crate::disk_reports;
+use crate::handlers::context::Context;
+
+/// Kafka's endpoint type BROKERS. The other type, CONTROLLERS, does not exist here.
+const ENDPOINT_BROKERS: i8 = 1;
+
+pub(crate) async fn describe_cluster(
+    broker: Arc<Broker>,
+    context: Context,
+    request: DescribeClusterRequest,
+) -> Result<DescribeClusterResponse, CloseConnection> {
+    if context.version >= 1 && request.endpoint_type != ENDPOINT_BROKERS {
+        return Ok(DescribeClusterResponse::default()
+            .with_error_code(ResponseError::MismatchedEndpointType.code())
+            .with_error_message(Some(StrBytes::from_static_str(
+                "The request was sent to an endpoint of type BROKERS, but we wanted another type.",
+            ))));
+    }
+    let include_fenced = context.version >= 2 && request.include_fenced_brokers;
+    // `drave cluster` asks for fenced brokers, and reads below that this one has just started.
+    if !include_fenced {
+        wait_caught_up(&broker).await?;
+    }
+    check_listener(&broker, &context)?;
+    let view = broker.metadata.view();
+    let brokers = (view.image.brokers.values())
+        .filter(|broker| include_fenced || !broker.fenced)
+        .filter(|broker| include_fenced || view.image.broker_here(broker.replica.broker).is_some())
+        .filter_map(|broker| {
+            let (host, port) = broker.endpoint(&context.listener)?;
+            let described = DescribeClusterBroker::default()
+                .with_broker_id(BrokerId(broker.replica.broker as i32))
+                .with_host(StrBytes::from_string(host.to_owned()))
+                .with_port(i32::from(port))
+                .with_rack(broker.rack.clone().map(StrBytes::from_string))
+                .with_is_fenced(!view.is_up(broker));
+            Some(described)
+        })
+        .collect();
+    let controller = if include_fenced {
+        BrokerId(view.controller())
+    } else {
+        controller(&view, &context, broker.config.node_id)
+    };
+    let mut response = DescribeClusterResponse::default()
+        .with_error_message(None)
+        .with_cluster_id(StrBytes::from_string(kafka_uuid(view.image.cluster_id)))
+        .with_controller_id(controller)
+        .with_brokers(brokers);
+    // For `drave cluster`; other tools skip these fields. They take time in proportion to the partitions.
+    if include_fenced && (context.rights).have(Operation::Describe, Resource::Cluster) {
+        let fields = &mut response.unknown_tagged_fields;
+        fields.insert(metadata_state::TAG, broker.metadata.state().encode());
+        fields.insert(
+            refusals::TAG,
+            refusals::encode(&broker.partitions.refusal_reasons()),
+        );
+        let is_disk_full = refusals::encode_disk_full(broker.partitions.disk.refusal().is_some());
+        fields.insert(drave_protocol::extensions::DISK_FULL, is_disk_full);
+        fields.insert(
+            internal_groups::TAG,
+            broker.metadata.internal_groups().encode(),
+        );
+        let stalled = stalled_replicas::encode(&broker.metadata.stalled_replicas());
+        fields.insert(stalled_replicas::TAG, stalled);
+        if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {
+            fields.insert(replica_progress::TAG, progress.encode());
+        }
+        let machine = machine::Machine {
+            now_ms: drave_base::utc::now_ms(),
+            open_files_max: descriptors::limit(),
+        };
+        fields.insert(machine::TAG, machine.encode());
+        let placement = disk_reports::placement_state(&broker);
+        fields.insert(placement_state::TAG, placement.encode());
+        let is_hidden =
+            |name: &&String| !(context.rights).have(Operation::Describe, Resource::Topic(name));
+        let hidden = view.image.topics.keys().filter(is_hidden).count();
+        let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
+        fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
+    }
+    if request.unknown_tagged_fields.contains_key(&report::TAG)
+        && (context.rights).may(Operation::DescribeConfigs, Resource::Cluster)
+    {
+        let files = crate::diagnostics::of(&broker).await;
+        (response.unknown_tagged_fields).insert(report::TAG, report::encode(&files));
+    }
+    if request.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    Ok(response)
+}
+
+/// Reports the one data directory: bytes of each partition, and free and total bytes of its disk.
+pub(crate) async fn describe_log_dirs(
+    broker: Arc<Broker>,
+    context: Context,
+    request: DescribeLogDirsRequest,
+) -> DescribeLogDirsResponse {
+    if let Some(field) = request.unknown_tagged_fields.get(&verify_message::TAG) {
+        return super::verify::digests(&broker, &context, field).await;
+    }
+    let image = broker.metadata.image();
+    let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
+        topics
+            .into_iter()
+            .map(|topic| {
+                (
+                    topic.topic.to_string(),
+                    topic.partitions.into_iter().collect(),
+                )
+            })
+            .collect()
+    });
+    let me = broker.raft.replica();
+    let mut groups: Vec<(String, i32, GroupId)> = Vec::new();
+    for topic in image.all_topics() {
+        let listed = match requested.as_ref().map(|topics| topics.get(&topic.name)) {
+            Some(None) => continue,
+            listed => listed.flatten(),
+        };
+        for (index, placement) in topic.partitions.iter().enumerate() {
+            let is_requested = listed.is_none_or(|listed| listed.contains(&(index as i32)));
+            if is_requested && placement.replica_on(me).is_some() {
+                groups.push((topic.name.clone(), index as i32, GroupId(placement.group)));
+            }
+        }
+    }
+    let measured = broker.clone();
+    let sizes = broker.partitions.run_blocking(move || {
+        let size = |(topic, index, group): (String, i32, GroupId)| {
+            let size = disk_reports::replica_size(&measured, &topic, index, group);
+            (topic, index, i64::try_from(size).unwrap_or(i64::MAX))
+        };
+        Ok(groups.into_iter().map(size).collect())
+    });
+    let sizes: Vec<(String, i32, i64)> = match sizes.await {
+        Ok(sizes) => sizes,
+        Err(_) => {
+            return DescribeLogDirsResponse::default()
+                .with_error_code(ResponseError::UnknownServerError.code());
+        }
+    };
+    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    for (topic, index, size) in sizes {
+        let mut partition = DescribeLogDirsPartition::default()
+            .with_partition_index(index)
+            .with_partition_size(size);
+        // `drave topic describe` reads it.
+        if let Some(status) = broker.partitions.cleaning_status(&topic, index) {
+            (partition.unknown_tagged_fields).insert(cleaning_status::TAG, status.encode());
+        }
+        // `drave group describe` reads it.
+        let readers = requested
+            .as_ref()
+            .and_then(|_| broker.partitions.readers(&topic, index));
+        if let Some(readers) = readers {
+            (partition.unknown_tagged_fields).insert(readers::TAG, readers::encode(&readers));
+        }
+        topics.entry(topic).or_default().push(partition);
+    }
+    let topics = (topics.into_iter())
+        .map(|(name, partitions)| {
+            DescribeLogDirsTopic::default()
+                .with_name(TopicName(StrBytes::from_string(name)))
+                .with_partitions(partitions)
+        })
+        .collect();
+    let directory = DescribeLogDirsResult::default()
+        .with_log_dir(StrBytes::from_string(
+            broker.config.data.display().to_string(),
+        ))
+        .with_topics(topics);
+    let room = broker.partitions.disk.room();
+    let bytes = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let directory = directory
+        .with_total_bytes(bytes(room.total))
+        .with_usable_bytes(bytes(room.free));
+    DescribeLogDirsResponse::default().with_results(vec![directory])
+}
+
+/// A broker has one data directory: its replicas are there, and can't be moved to another.
+pub(crate) async fn alter_replica_log_dirs(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let (image, here) = (broker.metadata.image(), broker.raft.replica());
+    let directory = broker.config.data.display().to_string();
+    let check = |path: &str, topic: &str, partition: i32| {
+        let index = usize::try_from(partition).ok();
+        let placed = image
+            .topic(topic)
+            .and_then(|topic| topic.partitions.get(index?));
+        match placed {
+            _ if path != directory => ResponseError::LogDirNotFound.code(),
+            Some(placed) if placed.replicas.iter().any(|it| it.is_on(here)) => 0,
+            _ => ResponseError::ReplicaNotAvailable.code(),
+        }
+    };
+    let mut results = Vec::new();
+    for wanted in request.dirs {
+        results.extend(wanted.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|partition| {
+                AlterReplicaLogDirPartitionResult::default()
+                    .with_partition_index(*partition)
+                    .with_error_code(check(&wanted.path, &topic.name, *partition))
+            });
+            AlterReplicaLogDirTopicResult::default()
+                .with_partitions(partitions.collect())
+                .with_topic_name(topic.name)
+        }));
+    }
+    AlterReplicaLogDirsResponse::default().with_results(results)
+}

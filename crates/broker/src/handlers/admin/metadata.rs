@@ -1,0 +1,427 @@
+//! Metadata and DescribeTopicPartitions: brokers, topics and partition leaders, from this broker's
+//! metadata image.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_auth::authorizer::Resource;
+use drave_base::limits::DESCRIBE_PARTITIONS_MAX;
+use drave_config::protocol::ClientListener;
+use drave_kafka_server::CloseConnection;
+use drave_metadata::audit_topic::is_protected;
+use drave_metadata::broker::view::{ClusterView, PartitionInfo};
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::feature_level::LISTENERS;
+use drave_metadata::state::image::{BrokerRegistration, Topic};
+use drave_metadata::state::names::kafka_uuid;
+use drave_protocol::starting_broker;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_topic_partitions_response::{
+    Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
+};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, MetadataRequest,
+    MetadataResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use super::topics::{CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
+use crate::broker::Broker;
+use crate::handlers::changes::Operator;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+use crate::handlers::guards::may_create;
+use crate::handlers::lookup::{missing_topic, not_hosted};
+use crate::handlers::throttling::check_mutation;
+
+/// First version of Metadata that tells a leader without the client's listener from none.
+const MISSING_LISTENERS: i16 = 6;
+/// How long a Metadata request waits for leaders of the topics that it creates.
+const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a Metadata request waits for a broker that has just started, until its connection is closed and the client asks
+/// another one.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+
+fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().map(|&id| BrokerId(id)).collect()
+}
+
+fn leader_fields(
+    view: &ClusterView<'_>,
+    context: &Context,
+    partition: &PartitionInfo,
+) -> (i16, BrokerId, i32) {
+    match partition.leader {
+        Some((broker, epoch)) if is_told(view, context, broker) => {
+            (0, BrokerId(broker as i32), epoch)
+        }
+        Some((_, epoch)) if context.version >= MISSING_LISTENERS => {
+            (ResponseError::ListenerNotFound.code(), BrokerId(-1), epoch)
+        }
+        _ => (ResponseError::LeaderNotAvailable.code(), BrokerId(-1), -1),
+    }
+}
+
+/// Whether the client can be told where a broker is: it has such a listener as the client came in by.
+fn is_told(view: &ClusterView<'_>, context: &Context, broker: u32) -> bool {
+    let known = view.image.broker_here(broker);
+    known.is_some_and(|known| known.endpoint(&context.listener).is_some())
+}
+
+/// Replicas that the client can't reach, which are offline to it.
+fn offline(view: &ClusterView<'_>, context: &Context, partition: &PartitionInfo) -> Vec<BrokerId> {
+    let replicas = partition.replicas.iter().copied();
+    let is_offline =
+        |id: &i32| partition.offline.contains(id) || !is_told(view, context, *id as u32);
+    replicas.filter(is_offline).map(BrokerId).collect()
+}
+
+/// The controller, or for clients that can't be told where it is this broker: every one takes changes of the metadata.
+pub(crate) fn controller(view: &ClusterView<'_>, context: &Context, here: u32) -> BrokerId {
+    BrokerId(match view.controller() {
+        known @ 0.. if !is_told(view, context, known as u32) => here as i32,
+        known => known,
+    })
+}
+
+/// Refuses clients of a listener that the cluster does not know of.
+pub(crate) fn check_listener(broker: &Broker, context: &Context) -> Result<(), CloseConnection> {
+    let image = broker.metadata.image();
+    let here = image.brokers.get(&broker.config.node_id);
+    if here.is_none_or(|here| here.endpoint(&context.listener).is_some()) {
+        return Ok(());
+    }
+    Err(CloseConnection::because(format_args!(
+        "listener {} needs feature level {} of the cluster: run `drave cluster upgrade finalize`",
+        context.listener.name, LISTENERS.0
+    )))
+}
+
+/// A requested topic.
+enum RequestedTopic {
+    Name(TopicName),
+    Id(Uuid),
+}
+
+/// Has a client wait until a broker that has just started knows the cluster. If that takes long, its connection is closed.
+pub(crate) async fn wait_caught_up(broker: &Broker) -> Result<(), CloseConnection> {
+    if broker.metadata.wait_caught_up(CATCH_UP_TIMEOUT).await {
+        Ok(())
+    } else {
+        Err(CloseConnection::because(
+            "this broker has not caught up with the cluster's metadata",
+        ))
+    }
+}
+
+pub(crate) async fn metadata(
+    broker: Arc<Broker>,
+    operator: Operator,
+    context: Context,
+    request: MetadataRequest,
+) -> Result<MetadataResponse, CloseConnection> {
+    // An empty list means every topic in version 0, and none later.
+    let all = match &request.topics {
+        None => true,
+        Some(topics) => topics.is_empty() && context.version == 0,
+    };
+    let topics = distinct_by(request.topics.unwrap_or_default(), |topic| {
+        (topic.name.clone(), topic.topic_id)
+    });
+    let asked: Vec<RequestedTopic> = (topics.into_iter())
+        .map(|topic| match topic.name {
+            Some(name) if topic.topic_id.is_nil() || !name.is_empty() => RequestedTopic::Name(name),
+            _ => RequestedTopic::Id(topic.topic_id),
+        })
+        .collect();
+    if !broker.metadata.has_caught_up() {
+        let tags = &request.unknown_tagged_fields;
+        if tags.contains_key(&starting_broker::TAG) {
+            return Ok(not_caught_up(context.version, asked));
+        }
+        wait_caught_up(&broker).await?;
+    }
+    check_listener(&broker, &context)?;
+    let mut refused = BTreeMap::new();
+    if request.allow_auto_topic_creation && broker.config.auto_create_topics_enable {
+        let image = broker.metadata.image();
+        let mut missing: BTreeSet<String> = (asked.iter())
+            .filter_map(|asked| match asked {
+                RequestedTopic::Name(name) if image.topic(name).is_none() => Some(name.to_string()),
+                _ => None,
+            })
+            .collect();
+        if !missing.is_empty() && !context.rights.are_all() {
+            // The right to create them may have been taken away, and this broker be the last to hear. Without a controller there
+            // will be no topic.
+            broker.metadata.catch_up(AUTO_CREATE_TIMEOUT).await.ok();
+            missing.retain(|name| may_create(&context.rights, name));
+        }
+        if !missing.is_empty() {
+            // Clients only wait: they don't know the error here.
+            let partitions = missing.len() * broker.config.num_partitions as usize;
+            check_mutation(&context, partitions, i16::MAX).ok();
+            refused = create(&broker, &operator, &context, &missing).await;
+        }
+    }
+    let view = broker.metadata.view();
+    let operations = request.include_topic_authorized_operations;
+    let describe = |topic: &Topic| {
+        describe_topic(&view, &context, topic, operations)
+            .with_is_internal(is_internal(&broker, topic))
+    };
+    let topics = if all {
+        // The guard would drop the others: a tenant's request costs what the tenant has.
+        let is_seen =
+            |name: &str| (context.rights).have(Operation::Describe, Resource::Topic(name));
+        (view.image.all_topics())
+            .filter(|topic| is_seen(&topic.name))
+            .map(|topic| describe(topic))
+            .collect()
+    } else {
+        (asked.into_iter())
+            .map(|asked| match asked {
+                RequestedTopic::Name(name) => match view.image.topic(&name) {
+                    Some(topic) => describe(topic),
+                    None => {
+                        let code = refused.get(name.as_str()).copied();
+                        let code = code.unwrap_or_else(|| missing(&broker, &name));
+                        MetadataResponseTopic::default()
+                            .with_error_code(code)
+                            .with_name(Some(name))
+                    }
+                },
+                RequestedTopic::Id(id) => match view.image.topic_by_id(&id) {
+                    Some(topic) => describe(topic),
+                    None => MetadataResponseTopic::default()
+                        .with_error_code(ResponseError::UnknownTopicId.code())
+                        .with_topic_id(id)
+                        .with_name((context.version < 12).then(TopicName::default)),
+                },
+            })
+            .collect()
+    };
+    let brokers = view.brokers();
+    let brokers = brokers.filter_map(|it| describe_broker(it, &context.listener));
+    let mut response = MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(StrBytes::from_string(kafka_uuid(
+            view.image.cluster_id,
+        ))))
+        .with_controller_id(controller(&view, &context, broker.config.node_id))
+        .with_topics(topics);
+    if request.include_cluster_authorized_operations && (8..=10).contains(&context.version) {
+        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+    }
+    Ok(response)
+}
+
+/// Creates topics that a client only names. Returns error codes of those that there are not.
+async fn create(
+    broker: &Broker,
+    operator: &Operator,
+    context: &Context,
+    names: &BTreeSet<String>,
+) -> BTreeMap<String, i16> {
+    let mut refused = BTreeMap::new();
+    let config = &broker.config;
+    let create = async {
+        refused = (broker.metadata)
+            .auto_create_topics(config, names.clone(), AUTO_CREATE_TIMEOUT)
+            .await;
+        let codes = names.iter().map(|name| refused.get(name).copied());
+        codes.map(Option::unwrap_or_default).collect()
+    };
+    let topics = names
+        .iter()
+        .map(|name| (&**name, config.num_partitions as usize));
+    let created = operator.create_used(context, "Metadata", topics.collect(), create);
+    if created.await.is_err() {
+        // They can't be recorded: clients try again.
+        let again = ResponseError::LeaderNotAvailable.code();
+        return names.iter().map(|name| (name.clone(), again)).collect();
+    }
+    refused
+}
+
+/// Response for drave's own client while this broker's image is older than the broker's start. It lists no brokers: others
+/// would forget all that they know, and librdkafka never finds one again.
+fn not_caught_up(version: i16, asked: Vec<RequestedTopic>) -> MetadataResponse {
+    let topics = asked.into_iter().map(|asked| {
+        let topic = MetadataResponseTopic::default()
+            .with_error_code(ResponseError::LeaderNotAvailable.code());
+        match asked {
+            RequestedTopic::Name(name) => topic.with_name(Some(name)),
+            RequestedTopic::Id(id) => topic
+                .with_topic_id(id)
+                .with_name((version < 12).then(TopicName::default)),
+        }
+    });
+    MetadataResponse::default()
+        .with_controller_id(BrokerId(-1))
+        .with_topics(topics.collect())
+}
+
+/// Error code of a topic that the image lacks.
+fn missing(broker: &Broker, name: &TopicName) -> i16 {
+    match drave_metadata::state::names::topic_name_fault(name.as_str()) {
+        Some(_) => ResponseError::InvalidTopicException.code(),
+        None => missing_topic(broker, not_hosted()).code,
+    }
+}
+
+fn describe_broker(
+    broker: &BrokerRegistration,
+    listener: &ClientListener,
+) -> Option<MetadataResponseBroker> {
+    let (host, port) = broker.endpoint(listener)?;
+    let described = MetadataResponseBroker::default()
+        .with_node_id(BrokerId(broker.replica.broker as i32))
+        .with_host(StrBytes::from_string(host.to_owned()))
+        .with_port(i32::from(port))
+        .with_rack(broker.rack.clone().map(StrBytes::from_string));
+    Some(described)
+}
+
+/// Whether the brokers alone write to a topic: clients that subscribe to a pattern leave it out.
+fn is_internal(broker: &Broker, topic: &Topic) -> bool {
+    topic.is_internal() || is_protected(&broker.config, &topic.name)
+}
+
+fn describe_topic(
+    view: &ClusterView<'_>,
+    context: &Context,
+    topic: &Topic,
+    operations: bool,
+) -> MetadataResponseTopic {
+    let partitions = (topic.partitions.iter().enumerate())
+        .map(|(index, placement)| {
+            let partition = view.partition(placement);
+            let (error, leader, epoch) = leader_fields(view, context, &partition);
+            MetadataResponsePartition::default()
+                .with_error_code(error)
+                .with_partition_index(index as i32)
+                .with_leader_id(leader)
+                .with_leader_epoch(epoch)
+                .with_replica_nodes(broker_ids(&partition.replicas))
+                .with_isr_nodes(broker_ids(&partition.in_sync))
+                .with_offline_replicas(offline(view, context, &partition))
+        })
+        .collect();
+    let mut described = MetadataResponseTopic::default()
+        .with_name(Some(TopicName(StrBytes::from_string(topic.name.clone()))))
+        .with_topic_id(topic.id)
+        .with_partitions(partitions);
+    if operations {
+        described.topic_authorized_operations = TOPIC_OPERATIONS;
+    }
+    described
+}
+
+/// Describes topics in order of their names, up to the request's limit of partitions; the next
+/// request continues at the returned cursor.
+pub(crate) async fn describe_topic_partitions(
+    broker: Arc<Broker>,
+    context: Context,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let view = broker.metadata.view();
+    let mut names: Vec<String> = if request.topics.is_empty() {
+        (view.image.all_topics())
+            .map(|topic| topic.name.clone())
+            .collect()
+    } else {
+        request
+            .topics
+            .iter()
+            .map(|topic| topic.name.to_string())
+            .collect()
+    };
+    names.sort();
+    names.dedup();
+    let (first_name, first_partition) = match &request.cursor {
+        Some(cursor) => (
+            cursor.topic_name.to_string(),
+            cursor.partition_index.max(0) as usize,
+        ),
+        None => (String::new(), 0),
+    };
+    let mut left = match request.response_partition_limit {
+        limit if limit > 0 => limit.min(DESCRIBE_PARTITIONS_MAX) as usize,
+        _ => DESCRIBE_PARTITIONS_MAX as usize,
+    };
+    let mut response = DescribeTopicPartitionsResponse::default();
+    for name in names.into_iter().filter(|name| *name >= first_name) {
+        let wire_name = TopicName(StrBytes::from_string(name.clone()));
+        let start = if name == first_name {
+            first_partition
+        } else {
+            0
+        };
+        let topic = view.image.topic(&name);
+        if left == 0 {
+            let cursor = Cursor::default()
+                .with_topic_name(wire_name)
+                .with_partition_index(start as i32);
+            response.next_cursor = Some(cursor);
+            break;
+        }
+        let Some(topic) = topic else {
+            response.topics.push(
+                DescribeTopicPartitionsResponseTopic::default()
+                    .with_error_code(missing(&broker, &wire_name))
+                    .with_name(Some(wire_name)),
+            );
+            continue;
+        };
+        let partitions: Vec<_> = (topic.partitions.iter().enumerate())
+            .skip(start)
+            .take(left)
+            .map(|(index, placement)| {
+                describe_partition(&view, &context, index, &view.partition(placement))
+            })
+            .collect();
+        left -= partitions.len();
+        let next = start + partitions.len();
+        response.topics.push(
+            DescribeTopicPartitionsResponseTopic::default()
+                .with_name(Some(wire_name.clone()))
+                .with_topic_id(topic.id)
+                .with_is_internal(is_internal(&broker, topic))
+                .with_topic_authorized_operations(TOPIC_OPERATIONS)
+                .with_partitions(partitions),
+        );
+        if next < topic.partitions.len() {
+            let cursor = Cursor::default()
+                .with_topic_name(wire_name)
+                .with_partition_index(next as i32);
+            response.next_cursor = Some(cursor);
+            break;
+        }
+    }
+    response
+}
+
+fn describe_partition(
+    view: &ClusterView<'_>,
+    context: &Context,
+    index: usize,
+    partition: &PartitionInfo,
+) -> DescribeTopicPartitionsResponsePartition {
+    let (error, leader, epoch) = leader_fields(view, context, partition);
+    DescribeTopicPartitionsResponsePartition::default()
+        .with_error_code(error)
+        .with_partition_index(index as i32)
+        .with_leader_id(leader)
+        .with_leader_epoch(epoch)
+        .with_replica_nodes(broker_ids(&partition.replicas))
+        .with_isr_nodes(broker_ids(&partition.in_sync))
+        .with_eligible_leader_replicas(Some(Vec::new()))
+        .with_last_known_elr(Some(Vec::new()))
+        .with_offline_replicas(offline(view, context, partition))
+}

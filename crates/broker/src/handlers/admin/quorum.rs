@@ -1,0 +1,176 @@
+//! DescribeQuorum, AddRaftVoter, RemoveRaftVoter: the voters of the metadata group.
+//! UnregisterBroker: the brokers of the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::SUBMIT_TIMEOUT;
+use drave_metadata::broker::replica_ends;
+use drave_metadata::controller::request::MemberChange;
+use drave_metadata::state::command::{Refusal, Reply};
+use drave_metadata::state::names::{METADATA_TOPIC, kafka_uuid};
+use drave_raft::ReplicaId;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
+};
+use kafka_protocol::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, BrokerId, DescribeQuorumRequest,
+    DescribeQuorumResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+
+/// Kafka's usual name of the listener of metadata voters.
+const LISTENER: &str = "CONTROLLER";
+
+/// Ignores the listeners in the request: the broker registered its peer address.
+pub(crate) async fn add_raft_voter(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: AddRaftVoterRequest,
+) -> AddRaftVoterResponse {
+    let wanted = voter(request.voter_id, request.voter_directory_id);
+    let wanted = wanted.map(|(broker, directory)| MemberChange::AddVoter { broker, directory });
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let cluster_id = request.cluster_id.as_ref();
+    let outcome = change(&broker, cluster_id, wanted, timeout.min(SUBMIT_TIMEOUT)).await;
+    AddRaftVoterResponse::default()
+        .with_error_code(code(&outcome))
+        .with_error_message(message(outcome))
+}
+
+pub(crate) async fn remove_raft_voter(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: RemoveRaftVoterRequest,
+) -> RemoveRaftVoterResponse {
+    let wanted = voter(request.voter_id, request.voter_directory_id);
+    let wanted = wanted.map(|(broker, directory)| MemberChange::RemoveVoter { broker, directory });
+    let cluster_id = request.cluster_id.as_ref();
+    let outcome = change(&broker, cluster_id, wanted, SUBMIT_TIMEOUT).await;
+    RemoveRaftVoterResponse::default()
+        .with_error_code(code(&outcome))
+        .with_error_message(message(outcome))
+}
+
+pub(crate) async fn unregister_broker(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: UnregisterBrokerRequest,
+) -> UnregisterBrokerResponse {
+    let wanted = voter(*request.broker_id, Uuid::nil());
+    let wanted = wanted.map(|(broker, _)| MemberChange::ForgetBroker { broker });
+    let outcome = change(&broker, None, wanted, SUBMIT_TIMEOUT).await;
+    UnregisterBrokerResponse::default()
+        .with_error_code(code(&outcome))
+        .with_error_message(message(outcome))
+}
+
+/// Broker and directory id of a voter. `None` for an invalid broker id; a nil directory id means
+/// the broker's current directory.
+fn voter(id: i32, directory: Uuid) -> Option<(u32, Option<u128>)> {
+    let directory = Some(directory.as_u128()).filter(|id| *id != 0);
+    Some((u32::try_from(id).ok()?, directory))
+}
+
+async fn change(
+    broker: &Broker,
+    cluster_id: Option<&StrBytes>,
+    change: Option<MemberChange>,
+    timeout: Duration,
+) -> Result<(), Refusal> {
+    let here = kafka_uuid(broker.metadata.image().cluster_id);
+    if cluster_id.is_some_and(|id| id.as_str() != here) {
+        let message =
+            format!("the cluster id in the request does not match this cluster's id {here}");
+        return Err(Refusal::new(ResponseError::InconsistentClusterId, message));
+    }
+    let Some(change) = change else {
+        let message = "the broker id must not be negative";
+        return Err(Refusal::new(ResponseError::InvalidRequest, message));
+    };
+    match broker.metadata.change_members(change, timeout).await {
+        Ok(Reply::Done) => Ok(()),
+        Ok(Reply::Refused(refusal)) => Err(refusal),
+        Ok(reply) => Err(Refusal::unexpected(&reply)),
+        Err(error) => Err(error.refusal()),
+    }
+}
+
+fn code(outcome: &Result<(), Refusal>) -> i16 {
+    outcome.as_ref().err().map_or(0, |refusal| refusal.code)
+}
+
+fn message(outcome: Result<(), Refusal>) -> Option<StrBytes> {
+    let refusal = outcome.err()?;
+    Some(StrBytes::from_string(refusal.message))
+}
+
+/// Describes the metadata group as this broker knows it, with log end offsets as its leader does.
+pub(crate) async fn describe_quorum(
+    broker: Arc<Broker>,
+    context: Context,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    let ends = replica_ends::ask(&broker.metadata).await;
+    let quorum = broker.metadata.quorum();
+    let end = |last: Option<u64>| last.map_or(0, |index| index as i64 + 1);
+    let state = |replica: &ReplicaId| {
+        // Versions below 2 have no directory id, nor nodes.
+        let directory = Some(replica.directory).filter(|_| context.version >= 2);
+        let end = ends.get(replica).map_or(-1, |last| end(*last));
+        ReplicaState::default()
+            .with_replica_id(BrokerId(replica.broker as i32))
+            .with_replica_directory_id(Uuid::from_u128(directory.unwrap_or(0)))
+            .with_log_end_offset(end)
+            .with_last_fetch_timestamp(-1)
+            .with_last_caught_up_timestamp(-1)
+    };
+    let known = PartitionData::default()
+        .with_error_message(None)
+        .with_leader_id(BrokerId(
+            (quorum.leadership).map_or(-1, |known| known.leader.broker as i32),
+        ))
+        .with_leader_epoch(quorum.leadership.map_or(-1, |known| known.term as i32))
+        .with_high_watermark(end(quorum.applied))
+        .with_current_voters(quorum.voters.iter().map(state).collect())
+        .with_observers(quorum.learners.iter().map(state).collect());
+    let topics = distinct_by(request.topics, |topic| topic.topic_name.clone());
+    let topics = topics.into_iter().map(|topic| {
+        let partitions = distinct_by(topic.partitions, |asked| asked.partition_index);
+        let partitions = partitions.iter().map(|asked| {
+            let index = asked.partition_index;
+            if topic.topic_name.as_str() == METADATA_TOPIC && index == 0 {
+                return known.clone();
+            }
+            PartitionData::default()
+                .with_error_message(None)
+                .with_partition_index(index)
+                .with_error_code(ResponseError::UnknownTopicOrPartition.code())
+        });
+        TopicData::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name.clone())
+    });
+    let image = broker.metadata.image();
+    let nodes = image.brokers.values().filter(|_| context.version >= 2);
+    let nodes = nodes.map(|known| {
+        let listener = Listener::default()
+            .with_name(StrBytes::from_static_str(LISTENER))
+            .with_host(StrBytes::from_string(known.peer_address.host.clone()))
+            .with_port(known.peer_address.port);
+        Node::default()
+            .with_node_id(BrokerId(known.replica.broker as i32))
+            .with_listeners(vec![listener])
+    });
+    DescribeQuorumResponse::default()
+        .with_error_message(None)
+        .with_topics(topics.collect())
+        .with_nodes(nodes.collect())
+}

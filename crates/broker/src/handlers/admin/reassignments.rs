@@ -1,0 +1,240 @@
+//! AlterPartitionReassignments and ListPartitionReassignments: starts, cancels and lists
+//! reassignments.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drave_metadata::controller::planning::RequestedMove;
+use drave_metadata::state::command::{Command, Refusal, Reply};
+use drave_metadata::state::image::{Image, Place, Placement, Topic};
+use drave_protocol::drain;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_partition_reassignments_request::ReassignablePartition;
+use kafka_protocol::messages::alter_partition_reassignments_response::{
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use kafka_protocol::messages::list_partition_reassignments_response::{
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use tracing::warn;
+
+use super::topics::timeout;
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+use crate::handlers::lookup::{missing_topic, not_hosted};
+use crate::handlers::outcome::nullable_text;
+
+/// Client id of the balancer, whose reassignments express no intent of an operator.
+pub const BALANCER_CLIENT_ID: &str = "drave-balancer";
+/// First version with `allow_replication_factor_change`; before, the factor may always change.
+const FACTOR_IS_GUARDED: i16 = 1;
+
+/// Partitions of a topic in a request, with the refusals that are known before the controller is asked.
+type Asked = (TopicName, Vec<(i32, Option<Refusal>)>);
+
+/// Answers when the moves have begun. Each partition is accepted or refused on its own.
+pub(crate) async fn alter(
+    broker: Arc<Broker>,
+    context: Context,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let drained = request.unknown_tagged_fields.get(&drain::TAG);
+    if let Some(drained) = drained.and_then(|field| drain::decode(field)) {
+        return drain(&broker, drained, request.timeout_ms).await;
+    }
+    let changes_factor =
+        context.version < FACTOR_IS_GUARDED || request.allow_replication_factor_change;
+    let topics = distinct_by(request.topics, |topic| topic.name.clone());
+    let image = broker.metadata.image();
+    let mut moves = Vec::new();
+    // In the order of the request; those without a refusal are in `moves`.
+    let mut asked: Vec<Asked> = Vec::new();
+    for topic in topics {
+        let known = image.topic(&topic.name);
+        let partitions = distinct_by(topic.partitions, |partition| partition.partition_index);
+        let partitions = partitions.into_iter().map(|partition| {
+            let index = partition.partition_index;
+            match known.and_then(|topic| place(topic, index)) {
+                Some(place) => {
+                    moves.push(requested(place, partition, changes_factor));
+                    (index, None)
+                }
+                None => (index, Some(missing_topic(&broker, not_hosted()))),
+            }
+        });
+        asked.push((topic.name, partitions.collect()));
+    }
+    let mut response = AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(request.allow_replication_factor_change)
+        .with_error_message(None);
+    let sources = sources(&image, &moves);
+    let outcomes = if moves.is_empty() {
+        Ok(Vec::new())
+    } else {
+        begin(&broker, moves, request.timeout_ms).await
+    };
+    let mut outcomes = match outcomes {
+        Ok(outcomes) => outcomes.into_iter(),
+        Err(refusal) => {
+            response.error_code = refusal.code;
+            response.error_message = nullable_text(refusal.message);
+            return response;
+        }
+    };
+    if context.client_id.as_str() != BALANCER_CLIENT_ID {
+        record_emptied(&broker, sources).await;
+    }
+    let mut outcome = |(index, refusal): (i32, Option<Refusal>)| {
+        let refusal = refusal.or_else(|| outcomes.next().and_then(Result::err));
+        ReassignablePartitionResponse::default()
+            .with_partition_index(index)
+            .with_error_code(refusal.as_ref().map_or(0, |refusal| refusal.code))
+            .with_error_message(refusal.map(|it| StrBytes::from_string(it.message)))
+    };
+    let topics = asked.into_iter().map(|(name, partitions)| {
+        ReassignableTopicResponse::default()
+            .with_name(name)
+            .with_partitions(partitions.into_iter().map(&mut outcome).collect())
+    });
+    response.responses = topics.collect();
+    response
+}
+
+/// Brokers that the partitions are assigned to before the reassignments. A cancellation empties no
+/// broker.
+fn sources(image: &Image, moves: &[RequestedMove]) -> BTreeSet<u32> {
+    let reassigned = moves
+        .iter()
+        .filter(|it| it.brokers.is_some() && matches!(it.place, Place::Partition { .. }));
+    let placements = reassigned.filter_map(|it| image.placement(it.place));
+    let replicas = placements.flat_map(|placed| &placed.replicas);
+    replicas.map(|replica| replica.broker).collect()
+}
+
+/// Records which of these brokers the operator has left without partitions, so that the balancer
+/// does not refill them.
+async fn record_emptied(broker: &Broker, sources: BTreeSet<u32>) {
+    let image = broker.metadata.image();
+    for id in sources {
+        if image.is_cordoned(id) || image.is_assigned_partitions(id) {
+            continue;
+        }
+        let command = Command::set_fill(id, Some(false));
+        if let Err(error) = broker.metadata.submit(command).await {
+            warn!(broker = id, %error, "cannot record that a broker was emptied: drain it instead");
+        }
+    }
+}
+
+/// Begins to move all replicas of a broker to others, for `drave cluster drain`.
+async fn drain(
+    broker: &Broker,
+    drained: u32,
+    timeout_ms: i32,
+) -> AlterPartitionReassignmentsResponse {
+    let begun = broker.metadata.drain(drained, timeout(timeout_ms)).await;
+    let refusal = match begun {
+        Ok(Reply::Moves(outcomes)) => outcomes.into_iter().find_map(Result::err),
+        Ok(Reply::Refused(refusal)) => Some(refusal),
+        Ok(other) => Some(Refusal::unexpected(&other)),
+        Err(error) => Some(error.refusal()),
+    };
+    AlterPartitionReassignmentsResponse::default()
+        .with_error_code(refusal.as_ref().map_or(0, |refusal| refusal.code))
+        .with_error_message(refusal.map(|it| StrBytes::from_string(it.message)))
+}
+
+fn place(topic: &Topic, index: i32) -> Option<Place> {
+    let index = u32::try_from(index).ok()?;
+    ((index as usize) < topic.partitions.len()).then(|| topic.place(index))
+}
+
+fn requested(place: Place, wanted: ReassignablePartition, changes_factor: bool) -> RequestedMove {
+    let ids = |brokers: Vec<BrokerId>| brokers.into_iter().map(|id| id.0).collect();
+    RequestedMove {
+        place,
+        brokers: wanted.replicas.map(ids),
+        changes_factor,
+    }
+}
+
+/// Begins the moves through the controller. Returns one outcome for each, in order.
+async fn begin(
+    broker: &Broker,
+    moves: Vec<RequestedMove>,
+    timeout_ms: i32,
+) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+    let count = moves.len();
+    let begun = broker.metadata.move_replicas(moves, timeout(timeout_ms));
+    match begun.await {
+        Ok(Reply::Moves(outcomes)) if outcomes.len() == count => Ok(outcomes),
+        Ok(Reply::Refused(refusal)) => Err(refusal),
+        Ok(other) => Err(Refusal::unexpected(&other)),
+        Err(error) => Err(error.refusal()),
+    }
+}
+
+/// Lists the moves that have not ended, of all partitions or of those in the request.
+pub(crate) async fn list(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: ListPartitionReassignmentsRequest,
+) -> ListPartitionReassignmentsResponse {
+    let response = ListPartitionReassignmentsResponse::default().with_error_message(None);
+    if !broker.metadata.is_current() {
+        let message = "this broker is behind the cluster's metadata";
+        return response
+            .with_error_code(ResponseError::NotController.code())
+            .with_error_message(nullable_text(message));
+    }
+    let image = broker.metadata.image();
+    let topics: Vec<OngoingTopicReassignment> = match request.topics {
+        None => {
+            // Coordinators too when another topic has their name: whoever drains a broker waits for them.
+            let topics = image.topics.values().chain(&image.offsets_topic);
+            topics
+                .filter_map(|topic| ongoing(topic, |_| true))
+                .collect()
+        }
+        Some(topics) => {
+            let topics = distinct_by(topics, |topic| topic.name.clone()).into_iter();
+            let of = topics.filter_map(|asked| {
+                let topic = image.topic(&asked.name)?;
+                ongoing(topic, |index| asked.partition_indexes.contains(&index))
+            });
+            of.collect()
+        }
+    };
+    response.with_topics(topics)
+}
+
+/// The moves of a topic's partitions; `None` if there are none.
+fn ongoing(topic: &Topic, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
+    let partitions = (0..).zip(&topic.partitions);
+    let partitions = partitions.filter(|(index, _)| is_asked(*index));
+    let partitions: Vec<_> = partitions
+        .filter_map(|(index, placement)| describe(index, placement))
+        .collect();
+    let name = TopicName(StrBytes::from_string(topic.name.clone()));
+    let topic = OngoingTopicReassignment::default().with_name(name);
+    (!partitions.is_empty()).then(|| topic.with_partitions(partitions))
+}
+
+fn describe(index: i32, placement: &Placement) -> Option<OngoingPartitionReassignment> {
+    let moving = placement.moving.as_ref()?;
+    moving.origin.as_ref()?;
+    let id = |replica: &drave_raft::ReplicaId| BrokerId(replica.broker as i32);
+    Some(
+        OngoingPartitionReassignment::default()
+            .with_partition_index(index)
+            .with_replicas(placement.holders().map(id).collect())
+            .with_adding_replicas(placement.adding().map(id).collect())
+            .with_removing_replicas(moving.leaving.iter().map(id).collect()),
+    )
+}

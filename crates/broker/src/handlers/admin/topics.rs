@@ -1,0 +1,464 @@
+//! CreateTopics, DeleteTopics, CreatePartitions: translates between Kafka's messages and [`drave_metadata`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::audit_topic;
+use drave_auth::authorizer::{Resource, Rights};
+use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::command::{Command, Refusal, TopicCreated};
+use drave_metadata::state::image::Topic;
+use drave_metadata::state::internal_topic::not_writable;
+use drave_metadata::state::topic_configs::{self, TOPIC_CONFIGS};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::create_topics_response::{
+    CreatableTopicConfigs, CreatableTopicResult,
+};
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::duplicates;
+use crate::handlers::lookup::{missing_topic, not_hosted};
+use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::throttling::check_mutation;
+
+/// Authorized operations on a topic, as Kafka's bit field: all, as in Kafka without an authorizer.
+pub(crate) const TOPIC_OPERATIONS: i32 = 0b1101_1111_1000;
+/// All operations on consumer groups.
+pub(crate) const GROUP_OPERATIONS: i32 = 0b1101_0100_1000;
+/// Authorized operations on the cluster.
+pub(crate) const CLUSTER_OPERATIONS: i32 = 0b1_1111_1010_0000;
+
+/// Timeouts of requests are clamped to these bounds.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+pub(crate) fn timeout(timeout_ms: i32) -> Duration {
+    Duration::from_millis(timeout_ms.max(0) as u64).clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+}
+
+pub(crate) async fn create_topics(
+    broker: Arc<Broker>,
+    context: Context,
+    request: CreateTopicsRequest,
+) -> CreateTopicsResponse {
+    let timeout = timeout(request.timeout_ms);
+    let deadline = Instant::now() + timeout;
+    let configs = request.topics.iter().flat_map(|topic| &topic.configs);
+    let configs = configs.map(|it| (&*it.name, it.value.as_deref().unwrap_or_default()));
+    broker.metadata.wait_for_level(configs, deadline).await;
+    let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
+    let mut wanted = Vec::new();
+    // In the order of the request; a duplicate name has one result.
+    let mut results: Vec<(TopicName, Option<Refusal>)> = Vec::new();
+    for topic in request.topics {
+        let name = topic.name.clone();
+        if duplicates.contains(&name) {
+            if !results.iter().any(|(seen, _)| *seen == name) {
+                let message = "Duplicate topic name.";
+                results.push((
+                    name,
+                    Some(Refusal::new(ResponseError::InvalidRequest, message)),
+                ));
+            }
+            continue;
+        }
+        let planned = new_topic(&broker, topic).and_then(|topic| {
+            if broker.metadata.image().topic(&topic.name).is_none() {
+                check_mutation(&context, topic.partitions.count(), 6)?;
+            }
+            Ok(topic)
+        });
+        match planned {
+            Ok(topic) => {
+                wanted.push(topic);
+                results.push((name, None));
+            }
+            Err(refusal) => results.push((name, Some(refusal))),
+        }
+    }
+    let configs: BTreeMap<String, Vec<(String, String)>> = wanted
+        .iter()
+        .map(|topic| (topic.name.clone(), topic.configs.clone()))
+        .collect();
+    let created = (broker.metadata).create_each(wanted, request.validate_only, timeout);
+    let mut outcomes = created.await.into_iter();
+    let mut topics = Vec::with_capacity(results.len());
+    for (name, refusal) in results {
+        let outcome = match refusal {
+            Some(refusal) => Err(refusal),
+            None => outcomes.next().unwrap_or_else(|| {
+                Err(Refusal::new(
+                    ResponseError::UnknownServerError,
+                    "the controller returned no result for this topic",
+                ))
+            }),
+        };
+        let own = configs.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+        topics.push(creation_result(
+            &broker,
+            context.version,
+            name,
+            outcome,
+            own,
+        ));
+    }
+    if !request.validate_only {
+        let created: Vec<String> = topics
+            .iter()
+            .filter(|t| t.error_code == 0)
+            .map(|t| t.name.to_string())
+            .collect();
+        (broker.metadata).wait_for_leaders(&created, deadline).await;
+    }
+    CreateTopicsResponse::default().with_topics(topics)
+}
+
+fn new_topic(broker: &Broker, topic: CreatableTopic) -> Result<NewTopic, Refusal> {
+    audit_topic::check_creation(&broker.config, &topic.name)?;
+    let configs = topic.configs.iter().map(|config| {
+        let name = config.name.to_string();
+        let Some(value) = &config.value else {
+            let message = format!("Null value not supported for topic configs: {name}");
+            return Err(Refusal::new(ResponseError::InvalidConfig, message));
+        };
+        Ok((name, value.to_string()))
+    });
+    let configs: Vec<_> = configs.collect::<Result<_, _>>()?;
+    Ok(NewTopic {
+        configs: (broker.metadata).check_topic_configs(configs, &broker.config)?,
+        partitions: wanted_partitions(broker, &topic)?,
+        name: topic.name.to_string(),
+        id: Uuid::new_v4(),
+    })
+}
+
+fn wanted_partitions(broker: &Broker, topic: &CreatableTopic) -> Result<Assignment, Refusal> {
+    if topic.assignments.is_empty() {
+        let partitions = match topic.num_partitions {
+            -1 => broker.config.num_partitions,
+            count if count > 0 => count as u32,
+            _ => {
+                return Err(Refusal::new(
+                    ResponseError::InvalidPartitions,
+                    "Number of partitions was set to an invalid non-positive value.",
+                ));
+            }
+        };
+        let replication_factor = match topic.replication_factor {
+            -1 => broker.config.default_replication_factor,
+            count if count > 0 => count as u16,
+            _ => {
+                return Err(Refusal::new(
+                    ResponseError::InvalidReplicationFactor,
+                    "Replication factor must be larger than 0, or -1 to use the default value.",
+                ));
+            }
+        };
+        return Ok(Assignment::Automatic {
+            partitions,
+            replication_factor,
+        });
+    }
+    if topic.num_partitions != -1 || topic.replication_factor != -1 {
+        return Err(Refusal::new(
+            ResponseError::InvalidRequest,
+            "Both numPartitions or replicationFactor and replicasAssignments were set. Both \
+             cannot be used at the same time.",
+        ));
+    }
+    let mut by_index = BTreeMap::new();
+    for assignment in &topic.assignments {
+        let brokers = brokers(assignment.broker_ids.iter().map(|id| id.0))?;
+        if by_index
+            .insert(assignment.partition_index, brokers)
+            .is_some()
+        {
+            return Err(Refusal::new(
+                ResponseError::InvalidReplicaAssignment,
+                "Found multiple manual partition assignments for one partition",
+            ));
+        }
+    }
+    if by_index.keys().copied().ne(0..by_index.len() as i32) {
+        return Err(Refusal::new(
+            ResponseError::InvalidReplicaAssignment,
+            "partitions should be a consecutive 0-based integer sequence",
+        ));
+    }
+    Ok(Assignment::Manual(by_index.into_values().collect()))
+}
+
+fn brokers(ids: impl Iterator<Item = i32>) -> Result<Vec<u32>, Refusal> {
+    ids.map(|id| {
+        u32::try_from(id).map_err(|_| {
+            let message = format!("broker {id} does not exist");
+            Refusal::new(ResponseError::InvalidReplicaAssignment, message)
+        })
+    })
+    .collect()
+}
+
+fn creation_result(
+    broker: &Broker,
+    version: i16,
+    name: TopicName,
+    outcome: Result<TopicCreated, Refusal>,
+    own_configs: &[(String, String)],
+) -> CreatableTopicResult {
+    let result = CreatableTopicResult::default().with_name(name.clone());
+    match outcome {
+        Err(refusal) => result
+            .with_error_code(refusal.code)
+            .with_error_message(nullable_text(refusal.message))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_configs(Some(Vec::new())),
+        Ok(created) => {
+            let result = result.with_error_message(None);
+            if version < 5 {
+                return result;
+            }
+            let topic = Topic {
+                id: created.id,
+                name: name.to_string(),
+                partitions: Vec::new(),
+                configs: own_configs.iter().cloned().collect(),
+            };
+            result
+                .with_topic_id(created.id)
+                .with_num_partitions(created.partitions as i32)
+                .with_replication_factor(created.replication_factor as i16)
+                .with_configs(Some(topic_configs(broker, &topic)))
+        }
+    }
+}
+
+fn topic_configs(broker: &Broker, topic: &Topic) -> Vec<CreatableTopicConfigs> {
+    let image = broker.metadata.image();
+    (TOPIC_CONFIGS.iter())
+        .filter_map(|row| {
+            let values = topic_configs::topic_values(row, Some(topic), &image, &broker.config);
+            let (_, value, source) = values.into_iter().next()?;
+            let config = CreatableTopicConfigs::default()
+                .with_name(StrBytes::from_static_str(row.name))
+                .with_value(Some(StrBytes::from_string(value)))
+                .with_config_source(source as i8);
+            Some(config)
+        })
+        .collect()
+}
+
+pub(crate) async fn delete_topics(
+    broker: Arc<Broker>,
+    context: Context,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    let asked: Vec<(Option<TopicName>, Uuid)> = match context.version {
+        0..=5 => request
+            .topic_names
+            .into_iter()
+            .map(|name| (Some(name), Uuid::nil()))
+            .collect(),
+        _ => request
+            .topics
+            .into_iter()
+            .map(|topic| (topic.name, topic.topic_id))
+            .collect(),
+    };
+    let timeout = timeout(request.timeout_ms);
+    let mut seen = BTreeSet::new();
+    let mut responses = Vec::with_capacity(asked.len());
+    for (name, id) in asked {
+        let result = DeletableTopicResult::default()
+            .with_name(name.clone())
+            .with_topic_id(id);
+        let outcome =
+            delete_by_name_or_id(&broker, &context, (name.as_ref(), id), &mut seen, timeout).await;
+        responses.push(match outcome {
+            Ok((name, id)) => result.with_name(name).with_topic_id(id),
+            Err(refusal) => result
+                .with_error_code(refusal.code)
+                .with_error_message(nullable_text(refusal.message)),
+        });
+    }
+    DeleteTopicsResponse::default().with_responses(responses)
+}
+
+/// Deletes a topic by its name or its id, and returns both. If this broker's image lacks the topic,
+/// waits until the image is as new as the controller's before it refuses.
+async fn delete_by_name_or_id(
+    broker: &Broker,
+    context: &Context,
+    (name, id): (Option<&TopicName>, Uuid),
+    seen: &mut BTreeSet<Uuid>,
+    timeout: Duration,
+) -> Result<(Option<TopicName>, Uuid), Refusal> {
+    let invalid = |message| Refusal::new(ResponseError::InvalidRequest, message);
+    if name.is_some() && !id.is_nil() {
+        return Err(invalid("You may not specify both topic name and topic id."));
+    }
+    if !broker.config.delete_topic_enable {
+        // Versions before 3 do not have the specific error code.
+        let code = match context.version {
+            0..3 => ResponseError::InvalidRequest,
+            _ => ResponseError::TopicDeletionDisabled,
+        };
+        let message = "Topic deletion is disabled by delete.topic.enable.";
+        return Err(Refusal::new(code, message));
+    }
+    let mut is_current = false;
+    loop {
+        let image = broker.metadata.image();
+        let found = match name {
+            Some(name) => image.topic(name),
+            None => image.topic_by_id(&id),
+        };
+        if found.is_some_and(|topic| topic.is_internal()) {
+            return Err(not_writable("it cannot be deleted"));
+        }
+        if let Some(topic) = found {
+            audit_topic::check_change(&broker.config, &topic.name)?;
+        }
+        if let Some((found, partitions)) = found.map(|topic| (topic.id, topic.partitions.len())) {
+            if !seen.insert(found) {
+                return Err(invalid("Duplicate topic id."));
+            }
+            let known = image.topic_names.get(&found).map_or("", String::as_str);
+            check_deletion(&context.rights, known)?;
+            check_mutation(context, partitions, 5)?;
+            match delete(broker, found).await {
+                Ok(()) => {
+                    let known = image.topic_names.get(&found).cloned();
+                    let known = known.map(|name| TopicName(StrBytes::from_string(name)));
+                    return Ok((name.cloned().or(known), found));
+                }
+                // Another client has deleted it; it may exist again under the same name.
+                Err(refusal) if refusal.code == ResponseError::UnknownTopicId.code() => {}
+                Err(refusal) => return Err(refusal),
+            }
+        }
+        if is_current {
+            return Err(match name {
+                Some(_) => not_hosted(),
+                None => Refusal::new(
+                    ResponseError::UnknownTopicId,
+                    "This server does not host this topic ID.",
+                ),
+            });
+        }
+        let caught_up = broker.metadata.catch_up(timeout).await;
+        caught_up.map_err(|error| error.refusal())?;
+        is_current = true;
+    }
+}
+
+/// Asks again on the topic that was found, which may have been unknown here when the request came.
+fn check_deletion(rights: &Rights, topic: &str) -> Result<(), Refusal> {
+    if rights.have(Operation::Delete, Resource::Cluster)
+        || rights.may(Operation::Delete, Resource::Topic(topic))
+    {
+        return Ok(());
+    }
+    let denied = ResponseError::TopicAuthorizationFailed;
+    Err(Refusal::new(denied, "Topic authorization failed."))
+}
+
+async fn delete(broker: &Broker, id: Uuid) -> Result<(), Refusal> {
+    let request = Uuid::new_v4();
+    let delete = Command::DeleteTopicOnce { id, request };
+    done_or_refusal(broker.metadata.submit(delete).await)
+}
+
+pub(crate) async fn create_partitions(
+    broker: Arc<Broker>,
+    context: Context,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
+    let timeout = timeout(request.timeout_ms);
+    let deadline = Instant::now() + timeout;
+    let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
+    let mut results: Vec<CreatePartitionsTopicResult> = Vec::with_capacity(request.topics.len());
+    let mut grown = Vec::new();
+    for topic in request.topics {
+        let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
+        let name = topic.name.to_string();
+        let outcome = if !duplicates.contains(&topic.name) {
+            add_partitions(&broker, &context, topic, request.validate_only, timeout).await
+        } else if results.iter().any(|seen| seen.name == topic.name) {
+            continue;
+        } else {
+            Err(Refusal::new(
+                ResponseError::InvalidRequest,
+                "Duplicate topic name.",
+            ))
+        };
+        results.push(match outcome {
+            Ok(()) => {
+                grown.push(name);
+                result.with_error_message(None)
+            }
+            Err(refusal) => result
+                .with_error_code(refusal.code)
+                .with_error_message(nullable_text(refusal.message)),
+        });
+    }
+    if !request.validate_only {
+        (broker.metadata).wait_for_leaders(&grown, deadline).await;
+    }
+    CreatePartitionsResponse::default().with_results(results)
+}
+
+async fn add_partitions(
+    broker: &Broker,
+    context: &Context,
+    topic: CreatePartitionsTopic,
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<(), Refusal> {
+    let image = broker.metadata.image();
+    let Some(known) = image.topic(&topic.name) else {
+        return Err(missing_topic(broker, not_hosted()));
+    };
+    let Ok(total) = u32::try_from(topic.count) else {
+        return Err(Refusal::new(
+            ResponseError::InvalidPartitions,
+            "The number of partitions must be larger than 0.",
+        ));
+    };
+    audit_topic::check_change(&broker.config, &known.name)?;
+    let added = (total as usize).saturating_sub(known.partitions.len());
+    check_mutation(context, added, 3)?;
+    let assigned = match &topic.assignments {
+        None => None,
+        Some(assignments) => Some(
+            (assignments.iter())
+                .map(|assignment| brokers(assignment.broker_ids.iter().map(|id| id.0)))
+                .collect::<Result<Vec<_>, _>>()?,
+        ),
+    };
+    let partitions = NewPartitions {
+        topic: known.id,
+        total,
+        assigned,
+    };
+    done_or_refusal(
+        broker
+            .metadata
+            .create_partitions(partitions, validate_only, timeout)
+            .await,
+    )
+}

@@ -1,0 +1,245 @@
+//! Mutating requests: authorizes them again against the latest metadata, and records each change in
+//! the audit log.
+//!
+//! - [`described`]: the changes of each request, with one `impl` per request type.
+//! - [`refused`]: the error responses for when changes are temporarily impossible.
+//!
+//! Some requests create topics as a side effect; see [`Operator::create_used`].
+
+mod described;
+mod refused;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_auth::accounts::ADMIN;
+use drave_auth::audit::event::{Author, Change, Event, text};
+use drave_auth::login::Basis;
+use drave_config::AuthorizerMode;
+use drave_kafka_server::error_counts;
+use drave_kafka_server::{CloseConnection, Connection};
+use drave_metadata::state::acls::{Answer, CLUSTER, Operation, ResourceType};
+use drave_metadata::state::command::Refusal;
+use drave_metadata::state::image::Image;
+use drave_protocol::control;
+use drave_protocol::header::RequestHeader;
+use kafka_protocol::ResponseError;
+use serde_json::{Value, json};
+
+use super::context::Context;
+use super::guards::{Guarded, Refusable};
+use super::outcome::nullable_text;
+use crate::broker::Broker;
+
+/// Time for this broker to hear of everything that the controller knows.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A request that changes something.
+pub(crate) trait Changing: Guarded + Refusable {
+    /// Whether the controller makes the changes. Others are made by leaders of partitions and by coordinators.
+    const IS_BY_CONTROLLER: bool;
+
+    /// What it changes, one by one; nothing if it only asks whether it could. No part of it may be a secret.
+    fn changes(&self, image: &Image) -> Vec<Described>;
+}
+
+/// Something that is changed.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Described {
+    /// What kind of thing that is.
+    pub kind: &'static str,
+    pub name: String,
+    /// The right that it takes, on the topic or group itself or on the cluster.
+    pub needs: (Operation, ResourceType),
+    pub before: Value,
+    pub after: Value,
+}
+
+/// A client that changes something, and the broker that it asks.
+pub(crate) struct Operator {
+    broker: Arc<Broker>,
+    connection: Arc<Connection>,
+}
+
+impl Operator {
+    pub(super) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Operator {
+        Operator {
+            broker: broker.clone(),
+            connection: connection.clone(),
+        }
+    }
+
+    /// Has this broker know what the controller knows, if the client has rights that somebody may have taken away: a broker that
+    /// was cut off must not go by old ones. `Some` is why nothing may be changed now.
+    pub(super) async fn catch_up(
+        &self,
+        context: &Context,
+    ) -> Result<Option<Refusal>, CloseConnection> {
+        let Operator { broker, connection } = self;
+        let basis = connection.login.basis();
+        let basis = basis.filter(|it| !matches!(it, Basis::Password(user) if **user == *ADMIN));
+        if context.rights.are_all() && basis.is_none() {
+            return Ok(None);
+        }
+        if let Err(error) = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await {
+            return Ok(Some(error.refusal()));
+        }
+        let image = broker.metadata.image();
+        if basis.is_some_and(|it| !broker.accounts.know(&image, &it)) {
+            return Err(CloseConnection::because(
+                "the client's user was deleted, or its delegation token has expired",
+            ));
+        }
+        Ok(None)
+    }
+
+    /// What a request changes, with who does it. Where nothing may be changed without a record, there is one when this returns.
+    pub(super) async fn announce<Req: Changing>(
+        &self,
+        context: &Context,
+        header: &RequestHeader,
+        request: &Req,
+    ) -> Result<Vec<Change>, Refusal> {
+        if !self.broker.audit.is_on() {
+            return Ok(Vec::new());
+        }
+        let changes = request.changes(&self.broker.metadata.image());
+        let api = format!("{:?}", control::api(header).key);
+        self.announce_each(context, &api, changes).await
+    }
+
+    async fn announce_each(
+        &self,
+        context: &Context,
+        api: &str,
+        changes: Vec<Described>,
+    ) -> Result<Vec<Change>, Refusal> {
+        let audit = &self.broker.audit;
+        let image = self.broker.metadata.image();
+        let by = Author {
+            principal: text(&self.connection.login.principal()),
+            client: context.client.ip().to_canonical(),
+            client_id: text(&context.client_id),
+            listener: context.listener.name.clone(),
+        };
+        let changes = changes.into_iter().map(|it| Change {
+            by: by.clone(),
+            api: api.to_owned(),
+            resource_type: it.kind,
+            allowed_by: self.allowed_by(context, &image, &it),
+            resource: text(&it.name),
+            before: it.before,
+            after: it.after,
+        });
+        let changes: Vec<Change> = changes.collect();
+        if audit.is_strict() {
+            let requested = changes.iter().cloned().map(Event::ChangeRequested);
+            if !audit.write(&requested.collect::<Vec<_>>()).await {
+                let message = "The change was rejected because the audit log is unavailable \
+                     (audit.failure.policy=reject).";
+                return Err(Refusal::new(ResponseError::PolicyViolation, message));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Has topics made that a client only uses, and records those that are: clients ask for the others again and again. `create` returns
+    /// an error code for each, or 0.
+    pub(super) async fn create_used(
+        &self,
+        context: &Context,
+        api: &str,
+        topics: Vec<(&str, usize)>,
+        create: impl Future<Output = Vec<i16>>,
+    ) -> Result<(), Refusal> {
+        if !self.broker.audit.is_on() {
+            create.await;
+            return Ok(());
+        }
+        let topics = topics.into_iter().map(|(name, partitions)| Described {
+            kind: "TOPIC",
+            name: name.to_owned(),
+            needs: (Operation::Create, ResourceType::Topic),
+            before: Value::Null,
+            after: json!({ "partitions": partitions }),
+        });
+        let changes = (self.announce_each(context, api, topics.collect())).await?;
+        let codes = create.await;
+        let made = changes
+            .into_iter()
+            .zip(&codes)
+            .filter(|(_, code)| **code == 0);
+        let made: Vec<Change> = made.map(|(change, _)| change).collect();
+        let codes = vec![0; made.len()];
+        self.record(made, &codes);
+        Ok(())
+    }
+
+    /// The ACL that allows a change, or why none is needed.
+    fn allowed_by(&self, context: &Context, image: &Image, change: &Described) -> String {
+        let mode = self.broker.authorizer.mode();
+        let Some(subject) = context.rights.subject() else {
+            let why = match mode {
+                AuthorizerMode::Off => "authorizer=off",
+                _ => "super user",
+            };
+            return why.to_owned();
+        };
+        let roles = image.roles.of(&subject.principal);
+        let (operation, on) = change.needs;
+        let of_cluster = (ResourceType::Cluster, CLUSTER);
+        let own = match on {
+            ResourceType::Cluster => of_cluster,
+            on => (on, change.name.as_str()),
+        };
+        // Whoever may create or delete all topics needs no right on one.
+        let is_for_all = matches!(operation, Operation::Create | Operation::Delete);
+        let asked = [of_cluster, own].into_iter();
+        let mut answers = asked
+            .filter(|on| is_for_all || *on == own)
+            .map(|on| image.acls.decide(subject, roles, operation, on));
+        let allowed = answers.find_map(|answer| match answer {
+            Answer::Allowed(acl) => Some(acl.to_string()),
+            _ => None,
+        });
+        allowed.unwrap_or_else(|| {
+            let why = match mode {
+                AuthorizerMode::Audit => "authorizer=audit",
+                _ if change.kind == "TOKEN" => "one's own token",
+                _ => "allow.everyone.if.no.acl.found",
+            };
+            why.to_owned()
+        })
+    }
+
+    /// Records what became of changes. `codes` are those of the response, in its order.
+    pub(super) fn record(&self, changes: Vec<Change>, codes: &[i16]) {
+        let name = |code: &i16| match code {
+            0 => "NONE".into(),
+            code => error_counts::name(*code),
+        };
+        let all = || {
+            let mut names: Vec<_> = codes.iter().filter(|code| **code != 0).map(name).collect();
+            names.sort_unstable();
+            names.dedup();
+            if names.is_empty() {
+                "NONE".to_owned()
+            } else {
+                names.join(",")
+            }
+        };
+        let is_one_by_one = codes.len() == changes.len();
+        for (position, change) in changes.into_iter().enumerate() {
+            let result = match codes.get(position) {
+                Some(code) if is_one_by_one => name(code).into_owned(),
+                _ => all(),
+            };
+            self.broker.audit.add(&Event::Change { change, result });
+        }
+    }
+}
+
+/// The response that refuses a request.
+pub(super) fn refuse<Req: Refusable>(request: &Req, refusal: Refusal) -> Req::Response {
+    request.refused(refusal.code, nullable_text(refusal.message))
+}

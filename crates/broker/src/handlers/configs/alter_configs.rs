@@ -1,0 +1,484 @@
+//! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers, groups and
+//! roles.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::audit_topic;
+use drave_base::limits::CONFIGURED_GROUPS_MAX;
+use drave_base::log_levels;
+use drave_metadata::state::command::{Command, ConfigResource, Refusal};
+use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, ROLES};
+use drave_metadata::state::group_configs::{self, Bounds};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::topic_name_fault;
+use drave_metadata::state::topic_configs::{self, Kind};
+use drave_protocol::extensions::ROLE;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::incremental_alter_configs_response as incremental;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use tracing_subscriber::filter::LevelFilter;
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::duplicates;
+use crate::handlers::outcome::{done_or_refusal, nullable_text};
+use crate::handlers::security::role_configs;
+
+/// Kafka's config resource types.
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const BROKER: i8 = 4;
+pub(crate) const BROKER_LOGGER: i8 = 8;
+pub(crate) const CLIENT_METRICS: i8 = 16;
+pub(crate) const GROUP: i8 = 32;
+/// Kafka's operations of IncrementalAlterConfigs.
+pub(crate) const SET: i8 = 0;
+pub(crate) const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// Time for this broker's image to get a topic that it lacks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) fn invalid_request(message: impl Into<String>) -> Refusal {
+    Refusal::new(ResponseError::InvalidRequest, message)
+}
+
+/// The refusal for a type of resources that has no configs.
+pub(crate) fn without_configs(kind: i8) -> Refusal {
+    invalid_request(match kind {
+        CLIENT_METRICS => "Client metrics are not supported.".to_owned(),
+        other => format!("Resources of type {other} have no configs."),
+    })
+}
+
+fn invalid_config(message: impl Into<String>) -> Refusal {
+    Refusal::new(ResponseError::InvalidConfig, message)
+}
+
+/// Replaces all configs of a resource: those that the request lacks go back to their defaults.
+pub(crate) async fn alter_configs(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let asked = request.resources.iter().map(|resource| {
+        let configs = resource.configs.iter().map(|config| Operation {
+            name: &config.name,
+            number: SET,
+            value: config.value.as_deref(),
+        });
+        Asked {
+            kind: resource.resource_type,
+            name: &resource.resource_name,
+            operations: configs.collect(),
+        }
+    });
+    let outcomes = alter_each(&broker, asked.collect(), true, request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(asked, code, message)| {
+        AlterConfigsResourceResponse::default()
+            .with_resource_type(asked.kind)
+            .with_resource_name(asked.name.clone())
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    AlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+/// Changes the configs in the request, and no others.
+pub(crate) async fn incremental_alter_configs(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    let asked = request.resources.iter().map(|resource| {
+        let configs = resource.configs.iter().map(|config| Operation {
+            name: &config.name,
+            number: config.config_operation,
+            value: config.value.as_deref(),
+        });
+        Asked {
+            kind: resource.resource_type,
+            name: &resource.resource_name,
+            operations: configs.collect(),
+        }
+    });
+    let outcomes = alter_each(&broker, asked.collect(), false, request.validate_only).await;
+    let responses = outcomes.into_iter().map(|(asked, code, message)| {
+        incremental::AlterConfigsResourceResponse::default()
+            .with_resource_type(asked.kind)
+            .with_resource_name(asked.name.clone())
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+/// A resource in a request, and what is to be done to its configs.
+struct Asked<'a> {
+    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`] or [`ROLE`].
+    kind: i8,
+    name: &'a StrBytes,
+    operations: Vec<Operation<'a>>,
+}
+
+impl<'a> Asked<'a> {
+    fn key(&self) -> (i8, &'a str) {
+        (self.kind, self.name.as_str())
+    }
+}
+
+/// Alters one resource after the other, and returns each with its error code and message.
+async fn alter_each<'a>(
+    broker: &Broker,
+    resources: Vec<Asked<'a>>,
+    replace_all: bool,
+    validate_only: bool,
+) -> Vec<(Asked<'a>, i16, Option<StrBytes>)> {
+    let duplicates = duplicates(resources.iter().map(Asked::key));
+    let mut outcomes = Vec::with_capacity(resources.len());
+    for asked in resources {
+        let outcome = if duplicates.contains(&asked.key()) {
+            Err(invalid_request("Each resource must appear at most once."))
+        } else {
+            alter(broker, &asked, replace_all, validate_only).await
+        };
+        let (code, message) = match outcome {
+            Ok(()) => (0, None),
+            Err(refusal) => (refusal.code, nullable_text(refusal.message)),
+        };
+        outcomes.push((asked, code, message));
+    }
+    outcomes
+}
+
+struct Operation<'a> {
+    name: &'a str,
+    /// [`SET`], [`DELETE`], [`APPEND`] or [`SUBTRACT`].
+    number: i8,
+    value: Option<&'a str>,
+}
+
+async fn alter(
+    broker: &Broker,
+    asked: &Asked<'_>,
+    replace_all: bool,
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let name = asked.name.as_str();
+    if asked.kind == TOPIC {
+        let altered = asked.operations.iter().map(|it| (it.name, it.value));
+        audit_topic::check_configs(&broker.config, name, altered, replace_all)?;
+    }
+    if asked.kind == BROKER_LOGGER && !replace_all {
+        check_this_broker(broker, name)?;
+        return alter_levels(&asked.operations, validate_only);
+    }
+    if asked.kind == TOPIC && broker.metadata.image().topic(name).is_none() {
+        // It may have been created a moment ago, or this broker has just started.
+        let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
+        caught_up.map_err(|error| error.refusal())?;
+    }
+    if asked.kind == ROLE {
+        broker.metadata.wait_for_feature(ROLES).await;
+    }
+    let image = broker.metadata.image();
+    let topic = image.topic(name).filter(|_| asked.kind == TOPIC);
+    let resource = match asked.kind {
+        TOPIC => match topic {
+            Some(topic) => topic.config_resource(),
+            None => {
+                if let Some(fault) = topic_name_fault(name) {
+                    return Err(Refusal::new(ResponseError::InvalidTopicException, fault));
+                }
+                let message = format!("The topic '{name}' does not exist.");
+                return Err(Refusal::new(
+                    ResponseError::UnknownTopicOrPartition,
+                    message,
+                ));
+            }
+        },
+        BROKER => match name.parse::<u32>() {
+            Ok(id) if image.brokers.contains_key(&id) => ConfigResource::Broker(id.to_string()),
+            _ if name.is_empty() => ConfigResource::Broker(String::new()),
+            _ => return Err(invalid_request(format!("broker '{name}' does not exist"))),
+        },
+        GROUP => ConfigResource::Group(check_group(&image, name)?),
+        ROLE => ConfigResource::Role(name.to_owned()),
+        other => return Err(without_configs(other)),
+    };
+    let before = match (topic, &resource) {
+        (Some(topic), _) => Some(&topic.configs),
+        (None, ConfigResource::Broker(id)) => image.broker_configs.get(id),
+        (None, ConfigResource::Group(id)) => image.group_configs.get(id),
+        (None, ConfigResource::Role(name)) => image.roles.configs().get(name),
+        (None, ConfigResource::Topic(_)) => None,
+    };
+    let bounds = Bounds::of(&broker.config);
+    let mut names = BTreeSet::new();
+    let mut changes = Vec::with_capacity(asked.operations.len());
+    for operation in &asked.operations {
+        if !names.insert(operation.name) {
+            return Err(invalid_request(format!(
+                "Duplicate config key {}",
+                operation.name
+            )));
+        }
+        if let ConfigResource::Role(_) = resource {
+            changes.push((operation.name.to_owned(), plain_change(operation)?));
+            continue;
+        }
+        if let ConfigResource::Group(_) = resource {
+            let change = group_change(operation, &bounds)?;
+            if change.is_some() {
+                group_configs::check_level(operation.name, image.feature_level)?;
+            }
+            changes.push((operation.name.to_owned(), change));
+            continue;
+        }
+        let current = before.and_then(|configs| configs.get(operation.name));
+        let change = change(topic.is_some(), operation, current)?;
+        if let Some(value) = &change {
+            if let Some(internal) = topic.filter(|topic| topic.is_internal()) {
+                topic_configs::check_internal(&internal.configs, operation.name, value)?;
+            }
+            topic_configs::check_level(operation.name, value, image.feature_level)?;
+        }
+        changes.push((operation.name.to_owned(), change));
+    }
+    let mut configs = before.filter(|_| !replace_all).cloned().unwrap_or_default();
+    for (name, value) in &changes {
+        match value {
+            Some(value) => configs.insert(name.clone(), value.clone()),
+            None => configs.remove(name),
+        };
+    }
+    match asked.kind {
+        TOPIC => topic_configs::check_together(&configs, &image, &broker.config)?,
+        GROUP => bounds.check_together(&configs)?,
+        ROLE => role_configs::check(&image, name, &changes)?,
+        _ => {}
+    }
+    if validate_only {
+        return Ok(());
+    }
+    let command = Command::AlterConfigs {
+        resource,
+        changes,
+        replace_all,
+    };
+    done_or_refusal(broker.metadata.submit(command).await)
+}
+
+/// Refuses a request that is for another broker.
+pub(crate) fn check_this_broker(broker: &Broker, name: &str) -> Result<(), Refusal> {
+    let id = broker.config.node_id;
+    if name == id.to_string() {
+        Ok(())
+    } else {
+        Err(invalid_request(format!(
+            "Unexpected broker id, expected {id} but received {name}"
+        )))
+    }
+}
+
+/// Alters the levels of this broker's log, until it ends.
+fn alter_levels(operations: &[Operation<'_>], validate_only: bool) -> Result<(), Refusal> {
+    let known = log_levels::all();
+    let change = |operation: &Operation<'_>| {
+        let name = operation.name;
+        let level = match (operation.number, operation.value) {
+            (DELETE, _) if name == log_levels::ROOT => {
+                let message = "Removing the log level of the root logger is not allowed";
+                return Err(invalid_request(message));
+            }
+            (DELETE, _) => None,
+            (SET, Some("FATAL")) => Some(LevelFilter::ERROR),
+            (SET, value) => {
+                let level = value.and_then(|value| value.parse().ok());
+                Some(level.ok_or_else(|| {
+                    let value = value.unwrap_or_default();
+                    invalid_config(format!(
+                        "Cannot set the log level of {name} to {value} as it is not a supported log \
+                         level. Valid log levels are DEBUG, ERROR, FATAL, INFO, TRACE, WARN"
+                    ))
+                })?)
+            }
+            _ => {
+                return Err(invalid_request(format!(
+                    "Cannot append to or subtract from {name}, because it is not a list"
+                )));
+            }
+        };
+        if known.contains_key(name) {
+            Ok((name.to_owned(), level))
+        } else {
+            Err(invalid_config(format!("Logger {name} does not exist!")))
+        }
+    };
+    let changes = operations.iter().map(change).collect::<Result<_, _>>()?;
+    if !validate_only {
+        log_levels::alter(changes);
+    }
+    Ok(())
+}
+
+/// Returns the id of a group that may have configs.
+fn check_group(image: &Image, name: &str) -> Result<String, Refusal> {
+    let has_room = image.group_configs.len() < CONFIGURED_GROUPS_MAX;
+    if name.is_empty() {
+        Err(invalid_request("Group name must not be empty"))
+    } else if image.feature_level < CONSUMER_PROTOCOL {
+        Err(invalid_config("Group configs need feature level 4."))
+    } else if !has_room && !image.group_configs.contains_key(name) {
+        let message =
+            format!("The limit of {CONFIGURED_GROUPS_MAX} groups with configs is reached.");
+        Err(Refusal::new(ResponseError::PolicyViolation, message))
+    } else {
+        Ok(name.to_owned())
+    }
+}
+
+/// As [`change`], for a config of a group.
+fn group_change(operation: &Operation<'_>, bounds: &Bounds) -> Result<Option<String>, Refusal> {
+    let (name, value) = (operation.name, plain_change(operation)?);
+    if let Some(value) = &value {
+        group_configs::check(name, value)?;
+        bounds.check(name, value)?;
+    }
+    Ok(value)
+}
+
+/// As [`change`], for a config that is no list, and before its value is checked.
+fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
+    let name = operation.name;
+    match (operation.number, operation.value) {
+        (DELETE, _) => Ok(None),
+        (SET, Some(value)) => Ok(Some(value.trim().to_owned())),
+        (SET, None) => Err(invalid_config(format!(
+            "Null value not supported for {name}"
+        ))),
+        _ => Err(invalid_config(format!(
+            "Cannot append to or subtract from {name}, because it is not a list"
+        ))),
+    }
+}
+
+/// New value of a config, `None` for its default.
+fn change(
+    topic_config: bool,
+    operation: &Operation<'_>,
+    current: Option<&String>,
+) -> Result<Option<String>, Refusal> {
+    let name = operation.name;
+    let row = if topic_config {
+        topic_configs::topic_config(name)
+    } else {
+        topic_configs::by_broker_name(name)
+    };
+    let value = match (operation.number, operation.value) {
+        // Also of a config that does not exist: it is gone.
+        (DELETE, _) => return Ok(None),
+        (SET | APPEND | SUBTRACT, None) => {
+            return Err(invalid_config(format!(
+                "Null value not supported for {name}"
+            )));
+        }
+        // As in Kafka, spaces around a value are dropped.
+        (SET, Some(value)) => value.trim().to_owned(),
+        (APPEND | SUBTRACT, Some(value)) => {
+            let Some(row) =
+                row.filter(|row| matches!(row.kind, Kind::List | Kind::Words(_) | Kind::Replicas))
+            else {
+                return Err(invalid_config(format!(
+                    "Config value append is not allowed for config key: {name}"
+                )));
+            };
+            let current = current.map_or(row.default, String::as_str);
+            merge_list(current, value, operation.number == APPEND)
+        }
+        (other, _) => return Err(invalid_request(format!("unknown config operation {other}"))),
+    };
+    if topic_config {
+        topic_configs::check_topic_config(name, &value)?
+    } else {
+        topic_configs::check_broker_config(name, &value)?
+    }
+    Ok(Some(value))
+}
+
+/// Adds words to a list, or removes them.
+fn merge_list(current: &str, words: &str, add: bool) -> String {
+    let split = |list: &str| -> Vec<String> {
+        list.split(',')
+            .map(|w| w.trim().to_owned())
+            .filter(|w| !w.is_empty())
+            .collect()
+    };
+    let mut list = split(current);
+    for word in split(words) {
+        match add {
+            true if !list.contains(&word) => list.push(word),
+            true => {}
+            false => list.retain(|known| *known != word),
+        }
+    }
+    list.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changed(name: &str, number: i8, value: Option<&str>) -> Result<Option<String>, i16> {
+        change(
+            true,
+            &Operation {
+                name,
+                number,
+                value,
+            },
+            None,
+        )
+        .map_err(|refusal| refusal.code)
+    }
+
+    #[test]
+    fn each_operation_gives_the_value_that_kafka_would_store() {
+        let invalid = Err(ResponseError::InvalidConfig.code());
+        assert_eq!(
+            changed("retention.ms", SET, Some("5")),
+            Ok(Some("5".into()))
+        );
+        assert_eq!(changed("retention.ms", DELETE, None), Ok(None));
+        assert_eq!(changed("retention.ms", SET, None), invalid);
+        assert_eq!(changed("retention.ms", APPEND, Some("5")), invalid);
+        assert_eq!(changed("bogus", DELETE, None), Ok(None));
+        assert_eq!(changed("bogus", SET, Some("5")), invalid);
+        assert_eq!(
+            changed("cleanup.policy", APPEND, Some("delete")),
+            Ok(Some("delete".into()))
+        );
+        assert_eq!(
+            changed("cleanup.policy", APPEND, Some("compact")),
+            Ok(Some("delete,compact".into()))
+        );
+        assert_eq!(changed("cleanup.policy", APPEND, Some("burn")), invalid);
+        assert_eq!(changed("cleanup.policy", SUBTRACT, Some("delete")), invalid);
+        let unknown = Err(ResponseError::InvalidRequest.code());
+        assert_eq!(changed("retention.ms", 9, Some("5")), unknown);
+    }
+
+    #[test]
+    fn lists_grow_and_shrink() {
+        assert_eq!(merge_list("a,b", "c,a", true), "a,b,c");
+        assert_eq!(merge_list("a, b", "b", false), "a");
+        assert_eq!(merge_list("", "x", true), "x");
+    }
+}

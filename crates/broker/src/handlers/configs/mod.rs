@@ -1,0 +1,5 @@
+//! Handlers that describe and alter configs.
+
+pub(crate) mod alter_configs;
+pub(crate) mod config_resources;
+pub(crate) mod describe_configs;

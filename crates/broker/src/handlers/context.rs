@@ -1,0 +1,42 @@
+//! The context of a request: the client, its connection and its permissions.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use drave_auth::authorizer::Rights;
+use drave_auth::quotas::Client;
+use drave_config::protocol::ClientListener;
+use drave_kafka_server::Connection;
+use drave_protocol::header::RequestHeader;
+use kafka_protocol::protocol::StrBytes;
+
+/// The same for every API.
+#[derive(Clone, Debug)]
+pub(crate) struct Context {
+    /// API version of request and response.
+    pub version: i16,
+    /// Empty if the client sent none.
+    pub client_id: StrBytes,
+    pub client: SocketAddr,
+    /// Identifies the client's connection.
+    pub connection: u64,
+    pub rights: Rights,
+    /// `None` without quotas.
+    pub quotas: Option<Arc<Client>>,
+    /// The listener that the client came in by: it is told of the others' addresses there.
+    pub listener: Arc<ClientListener>,
+}
+
+impl Context {
+    pub(crate) fn of(connection: &Connection, header: &RequestHeader, rights: Rights) -> Context {
+        Context {
+            version: header.api_version,
+            client_id: header.client_id.clone().unwrap_or_default(),
+            client: connection.peer,
+            connection: connection.id,
+            rights,
+            quotas: connection.quotas.client(),
+            listener: connection.listener.clone(),
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Decodes a request for its handler, encodes the response and counts its errors. All APIs except
+//! Produce and Fetch use this path.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use drave_kafka_server::error_counts::ErrorCodes;
+use drave_kafka_server::request_metrics::RequestMetrics;
+use drave_kafka_server::{CloseConnection, Outcome, Pending, Response};
+use drave_partition::fetch_budget::BudgetPermit;
+use drave_protocol::control::{self, ControlRequest};
+use drave_protocol::header::{Request, RequestHeader};
+
+use super::changes::{Changing, Operator, refuse};
+use super::context::Context;
+use super::guards::{Guarded, Verdict};
+use super::records::record_reads::keep_until_sent;
+
+/// A response, with the permit that is given back when it is sent.
+type Handled<T> = Result<(T, Option<BudgetPermit>), CloseConnection>;
+
+/// What handlers return: a response, one with records and their permit, or that the connection is to be closed.
+pub(crate) trait IntoHandled<T> {
+    fn into_handled(self) -> Handled<T>;
+}
+
+impl<T> IntoHandled<T> for T {
+    fn into_handled(self) -> Handled<T> {
+        Ok((self, None))
+    }
+}
+
+impl<T> IntoHandled<T> for (T, Option<BudgetPermit>) {
+    fn into_handled(self) -> Handled<T> {
+        Ok(self)
+    }
+}
+
+impl<T> IntoHandled<T> for Result<T, CloseConnection> {
+    fn into_handled(self) -> Handled<T> {
+        self.map(|response| (response, None))
+    }
+}
+
+/// A request on its way to its handler.
+pub(crate) struct Call {
+    context: Context,
+    request: Request,
+    metrics: Arc<RequestMetrics>,
+}
+
+impl Call {
+    pub(crate) fn new(context: Context, request: Request, metrics: Arc<RequestMetrics>) -> Call {
+        Call {
+            context,
+            request,
+            metrics,
+        }
+    }
+
+    /// Decodes the request and calls `handler` with `part` of the broker and what the client may ask for. A malformed request
+    /// closes its connection.
+    pub(crate) fn on<Part, Req, Fut>(
+        self,
+        part: &Arc<Part>,
+        handler: impl FnOnce(Arc<Part>, Context, Req) -> Fut,
+    ) -> Pending
+    where
+        Req: Guarded,
+        Req::Response: ErrorCodes + 'static,
+        Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
+    {
+        let mut body = match decode::<Req>(&self.request) {
+            Ok(body) => body,
+            Err(close) => return Box::pin(ready(Err(close))),
+        };
+        let complete = match guard(&mut body, &self.context) {
+            Verdict::Allowed => None,
+            Verdict::Partly(complete) => Some(complete),
+            Verdict::Denied(response) => {
+                let header = &self.request.header;
+                self.metrics.errors.count(header.api_key, &response);
+                return Box::pin(ready(encode::<Req>(header, &response)));
+            }
+        };
+        let handled = handler(part.clone(), self.context, body);
+        Box::pin(async move {
+            let (mut response, permit) = handled.await.into_handled()?;
+            if let Some(complete) = complete {
+                complete(&mut response);
+            }
+            let header = &self.request.header;
+            self.metrics.errors.count(header.api_key, &response);
+            let mut encoded = encode::<Req>(header, &response);
+            if let Ok(Some(response)) = &mut encoded {
+                keep_until_sent(&mut response.chunks, permit);
+            }
+            encoded
+        })
+    }
+
+    /// The same for a request that changes something. Rights that were taken away count here too, whatever this broker has heard,
+    /// and the audit has what is changed.
+    pub(super) fn change<Part, Req, Fut>(
+        self,
+        operator: Operator,
+        part: &Arc<Part>,
+        handler: impl FnOnce(Arc<Part>, Context, Req) -> Fut + Send + 'static,
+    ) -> Pending
+    where
+        Part: Send + Sync + 'static,
+        Req: Changing + Send + Sync + 'static,
+        Req::Response: ErrorCodes + Send + 'static,
+        Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
+    {
+        let mut body = match decode::<Req>(&self.request) {
+            Ok(body) => body,
+            Err(close) => return Box::pin(ready(Err(close))),
+        };
+        let part = part.clone();
+        Box::pin(async move {
+            let Call {
+                context,
+                request,
+                metrics,
+            } = self;
+            let answer = |response: Req::Response| {
+                metrics.errors.count(request.header.api_key, &response);
+                encode::<Req>(&request.header, &response)
+            };
+            if Req::IS_BY_CONTROLLER
+                && let Some(refusal) = operator.catch_up(&context).await?
+            {
+                return answer(refuse(&body, refusal));
+            }
+            let complete = match guard(&mut body, &context) {
+                Verdict::Allowed => None,
+                Verdict::Partly(complete) => Some(complete),
+                Verdict::Denied(response) => return answer(response),
+            };
+            let changes = match operator.announce(&context, &request.header, &body).await {
+                Ok(changes) => changes,
+                Err(refusal) => return answer(refuse(&body, refusal)),
+            };
+            let (mut response, _) = handler(part, context, body).await.into_handled()?;
+            if !changes.is_empty() {
+                let mut codes = Vec::new();
+                response.error_codes(&mut codes);
+                operator.record(changes, &codes);
+            }
+            if let Some(complete) = complete {
+                complete(&mut response);
+            }
+            answer(response)
+        })
+    }
+
+    /// Closes the connection of a request whose API has no handler.
+    pub(crate) fn without_handler(self) -> Pending {
+        let api_key = self.request.header.api_key;
+        let reason = format_args!("no handler for API {api_key}");
+        Box::pin(ready(Err(CloseConnection::because(reason))))
+    }
+}
+
+fn guard<Req: Guarded>(request: &mut Req, context: &Context) -> Verdict<Req::Response> {
+    if context.rights.are_all() {
+        Verdict::Allowed
+    } else {
+        request.guard(context)
+    }
+}
+
+pub(super) fn decode<Req: ControlRequest>(request: &Request) -> Result<Req, CloseConnection> {
+    control::decode(request).map_err(CloseConnection::because)
+}
+
+/// Encodes the response to the request with `header`.
+pub(super) fn encode<Req: ControlRequest>(
+    header: &RequestHeader,
+    response: &Req::Response,
+) -> Outcome {
+    let chunks = control::encode::<Req>(header, response).map_err(CloseConnection::because)?;
+    Ok(Some(Response { chunks }))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use drave_auth::authorizer::Rights;
+    use drave_kafka_server::Connection;
+    use kafka_protocol::messages::{ApiKey, ShareFetchRequest, ShareFetchResponse};
+    use kafka_protocol::protocol::Encodable;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn records_take_their_part_of_the_budget_until_they_are_sent() {
+        let mut body = BytesMut::new();
+        ShareFetchRequest::default()
+            .encode(&mut body, 1)
+            .expect("a request");
+        let header = RequestHeader {
+            api_key: ApiKey::ShareFetch as i16,
+            api_version: 1,
+            correlation_id: 7,
+            client_id: None,
+        };
+        let body = body.freeze();
+        let connection = Connection::new(([127, 0, 0, 1], 9).into());
+        let context = Context::of(&connection, &header, Rights::everything());
+        let call = Call::new(context, Request { header, body }, Arc::default());
+        let budget = Arc::new(Semaphore::new(5));
+        let answered = call.on(&budget, |budget, _, _: ShareFetchRequest| async {
+            let permit = budget.acquire_many_owned(3).await.ok();
+            (ShareFetchResponse::default(), permit)
+        });
+        let response = answered.await.expect("no error").expect("a response");
+        assert_eq!(budget.available_permits(), 2);
+        drop(response);
+        assert_eq!(budget.available_permits(), 5);
+    }
+}

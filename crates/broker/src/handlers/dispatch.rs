@@ -1,0 +1,298 @@
+//! Maps each API key to its handler.
+
+use std::future::ready;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use drave_auth::authorizer::Rights;
+use drave_auth::login::is_before_login;
+use drave_config::AuthorizerMode;
+use drave_groups::Groups;
+use drave_kafka_server::{
+    CloseConnection, CompletedRequest, Connection, Dispatch, Dispatched, Pending,
+};
+use drave_protocol::api_key::ApiKey;
+use drave_protocol::control::api;
+use drave_protocol::header::Request;
+use drave_protocol::produce::ProduceResponse;
+
+use super::admin::metadata::wait_caught_up;
+use super::admin::{
+    api_versions, cluster, elect_leaders, features, metadata, quorum, reassignments, topics,
+};
+use super::changes::Operator;
+use super::configs::{alter_configs, config_resources, describe_configs};
+use super::context::Context;
+use super::control_calls::Call;
+use super::groups::{
+    consumer_groups, group_admin, group_members, group_offsets, offset_commit, streams_groups,
+};
+use super::records::{delete_records, fetch, offset_lookup, produce, record_calls};
+use super::security::authentication::Visitor;
+use super::security::{acls, authentication, client_quotas, delegation_tokens, scram_credentials};
+use super::share::{share_acknowledge, share_fetch, share_groups, share_offsets};
+use super::transactions::{describe_producers, producer_ids, producer_requests, transaction_admin};
+use crate::broker::Broker;
+
+/// How clients log in who only show a certificate, in the audit.
+const CERTIFICATE: &str = "certificate";
+
+/// Handles the requests of a broker's clients.
+pub struct Handlers(pub Arc<Broker>);
+
+impl Dispatch for Handlers {
+    fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched {
+        let Handlers(broker) = self;
+        let basis = connection.login.basis();
+        let refused = connection.login.refuses(request.header.api_key);
+        let close = if refused.is_some() {
+            refused
+        } else if basis.is_some_and(|it| !broker.accounts.know(&broker.metadata.image(), &it)) {
+            Some("the client's user was deleted, or its delegation token has expired")
+        } else {
+            None
+        };
+        if let Some(reason) = close {
+            let close = CloseConnection::because(reason);
+            return Dispatched::Running(Box::pin(ready(Err(close))));
+        }
+        let context = broker.context(connection, &request);
+        // After a start, the ACLs and the delivery limits of share groups are not known yet.
+        if (!context.rights.are_all() || is_of_share_member(&request))
+            && !broker.metadata.has_caught_up()
+            && !is_before_login(request.header.api_key)
+        {
+            return wait_for_metadata(broker.clone(), connection.clone(), request);
+        }
+        match api(&request.header).key {
+            ApiKey::Produce => {
+                let (metrics, api_key) = (broker.request_metrics.clone(), request.header.api_key);
+                let seen = move |answer: &ProduceResponse| metrics.errors.count(api_key, answer);
+                record_calls::produce(request, seen, |body| {
+                    produce::produce(&broker.partitions, &broker.transactions, &context, body)
+                })
+            }
+            _ => Dispatched::Running(dispatch(broker, connection, context, request)),
+        }
+    }
+
+    fn completed(&self, request: &CompletedRequest) {
+        self.0.request_metrics.count(request);
+    }
+
+    fn closed(&self, connection: &Connection) {
+        let partitions = &self.0.partitions;
+        for (member, held) in partitions.share_sessions.disconnect(connection.id) {
+            partitions.abandon_shared(&member, &held);
+        }
+    }
+
+    fn certified(&self, connection: &Connection) {
+        let (principal, client) = (connection.login.principal(), connection.peer.ip());
+        (self.0.audit).login(Some(&principal), client, CERTIFICATE, None);
+    }
+
+    fn uncertified(&self, address: IpAddr, reason: &str) {
+        self.0.audit.login(None, address, CERTIFICATE, Some(reason));
+    }
+}
+
+impl Broker {
+    /// What handlers know of a request.
+    fn context(&self, connection: &Connection, request: &Request) -> Context {
+        let rights = match self.authorizer.mode() {
+            AuthorizerMode::Off => Rights::everything(),
+            _ => {
+                let (principal, roles) = connection.login.principal_and_roles();
+                (self.authorizer).rights_with(principal, connection.peer.ip(), roles)
+            }
+        };
+        Context::of(connection, &request.header, rights)
+    }
+}
+
+/// Has a request of a client with limited rights wait for the ACLs of a broker that has just started.
+#[expect(
+    clippy::async_yields_async,
+    reason = "the connection awaits both futures, and can start other requests in between"
+)]
+fn wait_for_metadata(
+    broker: Arc<Broker>,
+    connection: Arc<Connection>,
+    request: Request,
+) -> Dispatched {
+    Dispatched::Preparing(Box::pin(async move {
+        if let Err(close) = wait_caught_up(&broker).await {
+            return Box::pin(ready(Err(close))) as Pending;
+        }
+        match Handlers(broker).dispatch(&connection, request) {
+            Dispatched::Running(pending) => pending,
+            Dispatched::Preparing(preparing) => preparing.await,
+        }
+    }))
+}
+
+fn is_of_share_member(request: &Request) -> bool {
+    let keys = [ApiKey::ShareFetch, ApiKey::ShareAcknowledge];
+    keys.contains(&api(&request.header).key)
+}
+
+/// Starts any request but Produce.
+fn dispatch(
+    broker: &Arc<Broker>,
+    connection: &Arc<Connection>,
+    context: Context,
+    request: Request,
+) -> Pending {
+    let key = api(&request.header).key;
+    match key {
+        ApiKey::ApiVersions => {
+            let (peer, id) = (connection.peer, broker.config.node_id);
+            return api_versions::api_versions(request, peer, id, &broker.metadata.image());
+        }
+        ApiKey::SaslAuthenticate if connection.login.is_bare() => {
+            let visitor = Visitor::new(broker, connection);
+            return Box::pin(authentication::bare_message(visitor, context, request.body));
+        }
+        ApiKey::Fetch => {
+            let (broker, api_key) = (broker.clone(), request.header.api_key);
+            return record_calls::fetch(request, move |body| async move {
+                let answer = fetch::fetch(&broker.partitions, &context, body).await;
+                broker.request_metrics.errors.count(api_key, &answer);
+                answer
+            });
+        }
+        _ => {}
+    }
+    let partitions = &broker.partitions;
+    let call = Call::new(context, request, broker.request_metrics.clone());
+    let operator = || Operator::new(broker, connection);
+    let visitor = || Visitor::new(broker, connection);
+    match key {
+        ApiKey::ListOffsets => call.on(partitions, offset_lookup::list_offsets),
+        ApiKey::OffsetForLeaderEpoch => call.on(partitions, offset_lookup::offset_for_leader_epoch),
+        ApiKey::DeleteRecords => {
+            call.change(operator(), partitions, delete_records::delete_records)
+        }
+        ApiKey::DescribeProducers => call.on(partitions, describe_producers::describe_producers),
+        ApiKey::ShareFetch => call.on(partitions, share_fetch::share_fetch),
+        ApiKey::ShareAcknowledge => call.on(partitions, share_acknowledge::share_acknowledge),
+        ApiKey::InitProducerId => call.on(broker, producer_ids::init_producer_id),
+        ApiKey::TxnOffsetCommit => call.on(broker, offset_commit::txn_offset_commit),
+
+        ApiKey::AddPartitionsToTxn => call.on(broker, producer_requests::add_partitions),
+        ApiKey::AddOffsetsToTxn => call.on(&broker.transactions, producer_requests::add_offsets),
+        ApiKey::EndTxn => call.on(&broker.transactions, producer_requests::end),
+        ApiKey::WriteTxnMarkers => {
+            call.change(operator(), partitions, transaction_admin::write_markers)
+        }
+        ApiKey::DescribeTransactions => {
+            call.on(&broker.groups, transaction_admin::describe_transactions)
+        }
+        ApiKey::ListTransactions => call.on(broker, transaction_admin::list_transactions),
+
+        ApiKey::DeleteGroups => call.change(operator(), broker, share_offsets::delete_groups),
+        ApiKey::DescribeShareGroupOffsets => call.on(broker, share_offsets::describe),
+        ApiKey::AlterShareGroupOffsets => call.change(operator(), broker, share_offsets::alter),
+        ApiKey::DeleteShareGroupOffsets => call.change(operator(), broker, share_offsets::delete),
+
+        ApiKey::StreamsGroupHeartbeat => {
+            let operator = operator();
+            call.on(broker, |broker, context, request| {
+                streams_groups::heartbeat(broker, operator, context, request)
+            })
+        }
+
+        ApiKey::Metadata => {
+            let operator = operator();
+            call.on(broker, |broker, context, request| {
+                metadata::metadata(broker, operator, context, request)
+            })
+        }
+        ApiKey::DescribeTopicPartitions => call.on(broker, metadata::describe_topic_partitions),
+        ApiKey::DescribeCluster => call.on(broker, cluster::describe_cluster),
+        ApiKey::DescribeLogDirs => call.on(broker, cluster::describe_log_dirs),
+        ApiKey::AlterReplicaLogDirs => call.on(broker, cluster::alter_replica_log_dirs),
+
+        ApiKey::DescribeQuorum => call.on(broker, quorum::describe_quorum),
+        ApiKey::AddRaftVoter => call.change(operator(), broker, quorum::add_raft_voter),
+        ApiKey::RemoveRaftVoter => call.change(operator(), broker, quorum::remove_raft_voter),
+        ApiKey::UnregisterBroker => call.change(operator(), broker, quorum::unregister_broker),
+        ApiKey::ElectLeaders => call.change(operator(), broker, elect_leaders::elect_leaders),
+        ApiKey::AlterPartitionReassignments => {
+            call.change(operator(), broker, reassignments::alter)
+        }
+        ApiKey::ListPartitionReassignments => call.on(broker, reassignments::list),
+        ApiKey::UpdateFeatures => call.change(operator(), broker, features::update_features),
+
+        ApiKey::CreateTopics => call.change(operator(), broker, topics::create_topics),
+        ApiKey::DeleteTopics => call.change(operator(), broker, topics::delete_topics),
+        ApiKey::CreatePartitions => call.change(operator(), broker, topics::create_partitions),
+        ApiKey::DescribeAcls => call.on(broker, acls::describe_acls),
+        ApiKey::CreateAcls => call.change(operator(), broker, acls::create_acls),
+        ApiKey::DeleteAcls => call.change(operator(), broker, acls::delete_acls),
+        ApiKey::DescribeClientQuotas => call.on(broker, client_quotas::describe_client_quotas),
+        ApiKey::AlterClientQuotas => {
+            call.change(operator(), broker, client_quotas::alter_client_quotas)
+        }
+        ApiKey::DescribeUserScramCredentials => {
+            call.on(broker, scram_credentials::describe_user_scram_credentials)
+        }
+        ApiKey::AlterUserScramCredentials => call.change(
+            operator(),
+            broker,
+            scram_credentials::alter_user_scram_credentials,
+        ),
+        ApiKey::SaslHandshake => call.on(
+            &Visitor::new(broker, connection),
+            authentication::sasl_handshake,
+        ),
+        ApiKey::SaslAuthenticate => call.on(
+            &Visitor::new(broker, connection),
+            authentication::sasl_authenticate,
+        ),
+        ApiKey::CreateDelegationToken => {
+            call.change(operator(), &visitor(), delegation_tokens::create_token)
+        }
+        ApiKey::RenewDelegationToken => {
+            call.change(operator(), &visitor(), delegation_tokens::renew_token)
+        }
+        ApiKey::ExpireDelegationToken => {
+            call.change(operator(), &visitor(), delegation_tokens::expire_token)
+        }
+        ApiKey::DescribeDelegationToken => call.on(&visitor(), delegation_tokens::describe_tokens),
+        ApiKey::DescribeConfigs => call.on(broker, describe_configs::describe_configs),
+        ApiKey::ListConfigResources => call.on(broker, config_resources::list_config_resources),
+        ApiKey::AlterConfigs => call.change(operator(), broker, alter_configs::alter_configs),
+        ApiKey::IncrementalAlterConfigs => {
+            call.change(operator(), broker, alter_configs::incremental_alter_configs)
+        }
+
+        ApiKey::OffsetDelete => {
+            call.change(operator(), &broker.groups, group_offsets::offset_delete)
+        }
+
+        key => dispatch_to_groups(&broker.groups, key, call),
+    }
+}
+
+/// Starts a request about consumer groups.
+pub(crate) fn dispatch_to_groups(groups: &Arc<Groups>, key: ApiKey, call: Call) -> Pending {
+    match key {
+        ApiKey::FindCoordinator => call.on(groups, group_admin::find_coordinator),
+        ApiKey::DescribeGroups => call.on(groups, group_admin::describe_groups),
+        ApiKey::ListGroups => call.on(groups, group_admin::list_groups),
+        ApiKey::OffsetCommit => call.on(groups, offset_commit::offset_commit),
+        ApiKey::OffsetFetch => call.on(groups, group_offsets::offset_fetch),
+        ApiKey::JoinGroup => call.on(groups, group_members::join_group),
+        ApiKey::SyncGroup => call.on(groups, group_members::sync_group),
+        ApiKey::Heartbeat => call.on(groups, group_members::heartbeat),
+        ApiKey::LeaveGroup => call.on(groups, group_members::leave_group),
+        ApiKey::ConsumerGroupHeartbeat => call.on(groups, consumer_groups::heartbeat),
+        ApiKey::ConsumerGroupDescribe => call.on(groups, consumer_groups::describe),
+        ApiKey::ShareGroupHeartbeat => call.on(groups, share_groups::heartbeat),
+        ApiKey::ShareGroupDescribe => call.on(groups, share_groups::describe),
+        ApiKey::StreamsGroupDescribe => call.on(groups, streams_groups::describe),
+        _ => call.without_handler(),
+    }
+}

@@ -1,0 +1,72 @@
+//! Code shared by the handlers for consumer, share and streams groups.
+
+use drave_groups::Groups;
+use drave_groups::assigned::{Accepted, Heartbeat, Refused};
+use drave_groups::coordinator::AssignedDescription;
+use drave_groups::group_type::GroupType;
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use super::group_admin::not_described;
+use crate::handlers::outcome::nullable_text;
+
+/// Checks that the cluster has groups of this type. A member that joins has to wait until this broker knows the metadata.
+pub(crate) fn check_level(groups: &Groups, of: GroupType, joins: bool) -> Result<(), Refused> {
+    match groups.has(of, joins) {
+        Some(true) => Ok(()),
+        None => Err(ResponseError::CoordinatorLoadInProgress.into()),
+        Some(false) => {
+            let (name, level) = (of.name(), of.feature_level().0);
+            let message = format!(
+                "Groups of type {name} need feature level {level} of the cluster: run `drave \
+                 cluster upgrade finalize`."
+            );
+            Err(Refused::new(ResponseError::UnsupportedVersion, message))
+        }
+    }
+}
+
+/// Has the coordinator handle a heartbeat. Also returns how often the member is to send one, in ms; 0 if it has left.
+pub(crate) async fn accept(
+    groups: &Groups,
+    group: &str,
+    heartbeat: Heartbeat,
+) -> Result<(Accepted, i32), Refused> {
+    let group_type = heartbeat.group_type();
+    let coordinator = groups.coordinator(group)?;
+    let accepted = coordinator.member_heartbeat(group, heartbeat).await?;
+    let interval_ms = if accepted.epoch > 0 {
+        groups.heartbeat_interval_ms(group_type, group)
+    } else {
+        0
+    };
+    Ok((accepted, interval_ms))
+}
+
+/// What the response to a refused heartbeat says.
+pub(crate) fn message(refused: Refused) -> Option<StrBytes> {
+    let message = if refused.message.is_empty() {
+        refused.error.to_string()
+    } else {
+        refused.message
+    };
+    nullable_text(message)
+}
+
+/// Describes a group of this type, or returns an error with its explanation.
+pub(crate) fn describe(
+    groups: &Groups,
+    id: &str,
+    of: GroupType,
+) -> Result<AssignedDescription, (i16, Option<StrBytes>)> {
+    let coordinator = groups.coordinator(id);
+    let described = coordinator.and_then(|coordinator| coordinator.describe_assigned(id, of));
+    match described {
+        Ok(Some(description)) => Ok(description),
+        Ok(None) => {
+            let code = ResponseError::GroupIdNotFound.code();
+            Err((code, not_described(groups, id, of)))
+        }
+        Err(error) => Err((error.code(), None)),
+    }
+}

@@ -1,0 +1,258 @@
+//! FindCoordinator, DescribeGroups, ListGroups, DeleteGroups.
+//!
+//! Only translates between Kafka's messages and [`drave_groups`].
+
+use std::sync::Arc;
+
+use drave_base::log_message_rate;
+use drave_groups::coordinator::Description;
+use drave_groups::group_type::GroupType;
+use drave_groups::{CoordinatorAddress, Groups};
+use drave_protocol::newer_versions::with_message;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{
+    BrokerId, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse, GroupId,
+    ListGroupsRequest, ListGroupsResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use tracing::warn;
+
+use super::group_members::{code, text};
+use crate::handlers::admin::topics::GROUP_OPERATIONS;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+use crate::handlers::outcome::nullable_text;
+
+/// Kafka's key types of FindCoordinator.
+const GROUP_KEY: i8 = 0;
+const TRANSACTION_KEY: i8 = 1;
+const SHARE_KEY: i8 = 2;
+/// First version with that.
+const SHARE_KEYS: i16 = 6;
+/// Sent with CLUSTER_AUTHORIZATION_FAILED below the feature level that has transactions. It is the one
+/// error of FindCoordinator that is fatal for the transactional producers of both Java and librdkafka,
+/// which report it with its message. They retry after most other errors, for a minute.
+const NO_TRANSACTIONS: &str =
+    "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
+/// First version of DeleteGroups that says why.
+const ERROR_MESSAGES: i16 = 3;
+pub(crate) const NOT_EMPTY: &str = "The group has members, or offsets in an open transaction.";
+
+/// Versions from 4 on ask for several keys.
+pub(crate) async fn find_coordinator(
+    groups: Arc<Groups>,
+    context: Context,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let has_transactions = groups.has_transactions();
+    let find = |key: &str| match request.key_type {
+        GROUP_KEY => groups.find(key, &context.listener),
+        SHARE_KEY if context.version >= SHARE_KEYS => groups.find_share(key, &context.listener),
+        TRANSACTION_KEY if has_transactions == Some(true) => groups.find(key, &context.listener),
+        TRANSACTION_KEY if has_transactions.is_none() => {
+            Err(ResponseError::CoordinatorNotAvailable)
+        }
+        TRANSACTION_KEY => {
+            if let Some(withheld) = log_message_rate::pass("transactional producer refused") {
+                warn!(
+                    transactional_id = key,
+                    withheld, "refusing a transactional producer: {NO_TRANSACTIONS}"
+                );
+            }
+            Err(ResponseError::ClusterAuthorizationFailed)
+        }
+        _ => Err(ResponseError::InvalidRequest),
+    };
+    let message = Some(StrBytes::from_static_str(match request.key_type {
+        TRANSACTION_KEY if has_transactions == Some(false) => NO_TRANSACTIONS,
+        _ => "",
+    }));
+    if context.version >= 4 {
+        let keys = request.coordinator_keys.iter();
+        let coordinators = keys.map(|key| {
+            let found = find(key);
+            let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
+            let (broker, host, port) = address(found.ok());
+            Coordinator::default()
+                .with_key(key.clone())
+                .with_node_id(broker)
+                .with_host(host)
+                .with_port(port)
+                .with_error_code(error_code)
+                .with_error_message(message.clone())
+        });
+        return FindCoordinatorResponse::default().with_coordinators(coordinators.collect());
+    }
+    let found = find(&request.key);
+    let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
+    let (broker, host, port) = address(found.ok());
+    FindCoordinatorResponse::default()
+        .with_node_id(broker)
+        .with_host(host)
+        .with_port(port)
+        .with_error_code(error_code)
+        .with_error_message(message)
+}
+
+fn address(found: Option<CoordinatorAddress>) -> (BrokerId, StrBytes, i32) {
+    match found {
+        Some(at) => {
+            let broker = i32::try_from(at.broker).unwrap_or(-1);
+            (BrokerId(broker), text(at.host), i32::from(at.port))
+        }
+        None => (BrokerId(-1), StrBytes::default(), -1),
+    }
+}
+
+/// Says whether a group does not exist, or is not of the type that was asked for.
+pub(crate) fn not_described(groups: &Groups, id: &str, asked: GroupType) -> Option<StrBytes> {
+    let described = groups.coordinator(id).and_then(|it| it.describe(id));
+    nullable_text(match described {
+        Ok(Some(_)) => format!("Group {id} is not a {} group.", asked.name()),
+        _ => format!("Group {id} not found."),
+    })
+}
+
+pub(crate) async fn describe_groups(
+    groups: Arc<Groups>,
+    context: Context,
+    request: DescribeGroupsRequest,
+) -> DescribeGroupsResponse {
+    let describe = |id: GroupId| {
+        let described = groups
+            .coordinator(&id)
+            .and_then(|coordinator| coordinator.describe(&id));
+        let response = DescribedGroup::default().with_group_id(id);
+        match described {
+            Ok(Some(description)) if description.group_type == GroupType::Classic => {
+                let response = describe_group(response, description);
+                if request.include_authorized_operations {
+                    response.with_authorized_operations(GROUP_OPERATIONS)
+                } else {
+                    response
+                }
+            }
+            Ok(_) if context.version >= 6 => {
+                let message = not_described(&groups, &response.group_id, GroupType::Classic);
+                response
+                    .with_error_code(ResponseError::GroupIdNotFound.code())
+                    .with_error_message(message)
+                    .with_group_state(StrBytes::from_static_str("Dead"))
+            }
+            Ok(_) => response.with_group_state(StrBytes::from_static_str("Dead")),
+            Err(error) => response.with_error_code(error.code()),
+        }
+    };
+    DescribeGroupsResponse::default().with_groups(
+        distinct_by(request.groups, GroupId::clone)
+            .into_iter()
+            .map(describe)
+            .collect(),
+    )
+}
+
+fn describe_group(response: DescribedGroup, description: Description) -> DescribedGroup {
+    let stable = description.state == "Stable";
+    let members = description.members.into_iter().map(|member| {
+        let mut protocols = member.protocols.into_iter();
+        let metadata = protocols
+            .find(|(name, _)| stable && *name == description.protocol)
+            .map(|(_, metadata)| metadata);
+        DescribedGroupMember::default()
+            .with_member_id(text(member.id))
+            .with_group_instance_id(member.instance_id.map(text))
+            .with_client_id(text(member.client_id))
+            .with_client_host(text(member.client_host))
+            .with_member_metadata(metadata.unwrap_or_default())
+            .with_member_assignment(if stable {
+                member.assignment
+            } else {
+                Default::default()
+            })
+    });
+    response
+        .with_members(members.collect())
+        .with_group_state(StrBytes::from_static_str(description.state))
+        .with_protocol_type(text(description.protocol_type))
+        .with_protocol_data(text(if stable {
+            description.protocol
+        } else {
+            String::new()
+        }))
+}
+
+/// Lists the groups that this broker coordinates.
+pub(crate) async fn list_groups(
+    groups: Arc<Groups>,
+    _context: Context,
+    request: ListGroupsRequest,
+) -> ListGroupsResponse {
+    let allows = |filter: &[StrBytes], value: &str| {
+        filter.is_empty()
+            || filter
+                .iter()
+                .any(|wanted| wanted.eq_ignore_ascii_case(value))
+    };
+    let mut listed = Vec::new();
+    for coordinator in groups.coordinators() {
+        let described = match coordinator.list() {
+            Ok(described) => described,
+            // Another broker coordinates these groups, and lists them.
+            Err(ResponseError::NotCoordinator) => continue,
+            Err(error) => return ListGroupsResponse::default().with_error_code(error.code()),
+        };
+        for (id, description) in described {
+            let group_type = description.group_type.name();
+            if allows(&request.types_filter, group_type)
+                && allows(&request.states_filter, description.state)
+            {
+                listed.push(
+                    ListedGroup::default()
+                        .with_group_id(GroupId(text(id)))
+                        .with_protocol_type(text(description.protocol_type))
+                        .with_group_state(StrBytes::from_static_str(description.state))
+                        .with_group_type(StrBytes::from_static_str(group_type)),
+                );
+            }
+        }
+    }
+    ListGroupsResponse::default().with_groups(listed)
+}
+
+/// Deletes groups without members, and their offsets.
+pub(crate) async fn delete_groups(
+    groups: Arc<Groups>,
+    context: Context,
+    request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
+    let mut results = Vec::with_capacity(request.groups_names.len());
+    for id in request.groups_names {
+        let deleted = match groups.coordinator(&id) {
+            Ok(coordinator) => coordinator.delete(&id).await,
+            Err(error) => Err(error),
+        };
+        results.push(deleted_group(id, deleted, NOT_EMPTY, context.version));
+    }
+    DeleteGroupsResponse::default().with_results(results)
+}
+
+/// Result for one group. `why` says what is in a group that is not empty.
+pub(crate) fn deleted_group(
+    id: GroupId,
+    deleted: Result<(), ResponseError>,
+    why: &str,
+    version: i16,
+) -> DeletableGroupResult {
+    let result = DeletableGroupResult::default()
+        .with_group_id(id)
+        .with_error_code(code(deleted));
+    match deleted {
+        Err(ResponseError::NonEmptyGroup) if version >= ERROR_MESSAGES => with_message(result, why),
+        _ => result,
+    }
+}

@@ -1,0 +1,440 @@
+//! OffsetFetch and OffsetDelete: the committed offsets of consumer groups.
+//!
+//! Most request versions refer to topics by name, but coordinators store topic ids. The handlers
+//! translate with this broker's metadata image, so a re-created topic does not inherit the offsets
+//! of the deleted one.
+
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use drave_groups::Groups;
+use drave_groups::classic::subscription::subscribes;
+use drave_groups::offsets::CommittedOffset;
+use drave_groups::stored_group::GroupState;
+use drave_metadata::state::image::Image;
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use kafka_protocol::messages::{
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use super::group_members::{code, text};
+use super::topic_ids::{self, TOPIC_IDS, topic_ref};
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+
+/// Requested partitions by topic.
+type Partitions = Vec<(TopicRef, Vec<i32>)>;
+/// What is asked about a group.
+#[derive(Clone)]
+struct Wanted {
+    /// `None` for all partitions that have a committed offset.
+    partitions: Option<Partitions>,
+    /// Whether topics are named by their ids.
+    by_id: bool,
+    /// The offset of a partition is not told while an open transaction may change it.
+    stable: bool,
+}
+/// Committed offset of a partition, or why there is no answer.
+type Lookup = Result<Option<CommittedOffset>, ResponseError>;
+/// Requested partitions by topic, with their committed offsets.
+type Found = Vec<(TopicRef, Vec<(i32, Lookup)>)>;
+
+/// Versions from 8 on ask for several groups.
+pub(crate) async fn offset_fetch(
+    groups: Arc<Groups>,
+    context: Context,
+    request: OffsetFetchRequest,
+) -> OffsetFetchResponse {
+    if context.version >= 8 {
+        let mut answers = Vec::with_capacity(request.groups.len());
+        for asked in distinct_by(request.groups, |asked| asked.group_id.clone()) {
+            let by_id = context.version >= TOPIC_IDS;
+            let topics = asked.topics.map(|topics| {
+                let topics = topics.into_iter();
+                let topics = topics.map(|topic| {
+                    let asked = topic_ref(by_id, topic.name);
+                    (asked, topic.partition_indexes)
+                });
+                topics.collect()
+            });
+            let wanted = Wanted {
+                partitions: topics,
+                by_id,
+                stable: request.require_stable,
+            };
+            let member_id = asked.member_id.as_deref();
+            let allowed = groups.coordinator(&asked.group_id).and_then(|coordinator| {
+                coordinator.check_fetch(&asked.group_id, member_id, asked.member_epoch)
+            });
+            let found = match allowed {
+                Ok(()) => fetch(&groups, &asked.group_id, wanted).await,
+                Err(error) => Err(error),
+            };
+            answers.push(group_response(asked.group_id.0, found));
+        }
+        return OffsetFetchResponse::default().with_groups(answers);
+    }
+    let topics: Option<Partitions> = request.topics.map(|topics| {
+        let topics = topics.into_iter();
+        let topics = topics.map(|topic| (TopicRef::Name(topic.name.0), topic.partition_indexes));
+        topics.collect()
+    });
+    let wanted = Wanted {
+        partitions: topics.clone(),
+        by_id: false,
+        stable: request.require_stable,
+    };
+    let found = fetch(&groups, &request.group_id, wanted).await;
+    let error_code = found.as_ref().map_or_else(|error| error.code(), |_| 0);
+    // Version 1 has error codes in its partitions only.
+    let found = found.unwrap_or_else(|_| match context.version {
+        1 => nothing_found(topics.unwrap_or_default()),
+        _ => Vec::new(),
+    });
+    let topics = found.into_iter().map(|(topic, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, lookup)| {
+            let (offset, partition_error) = in_response(lookup);
+            OffsetFetchResponsePartition::default()
+                .with_partition_index(partition)
+                .with_committed_offset(offset.offset)
+                .with_committed_leader_epoch(offset.leader_epoch)
+                .with_metadata(Some(text(offset.metadata)))
+                .with_error_code(match context.version {
+                    1 => error_code,
+                    _ => partition_error,
+                })
+        });
+        OffsetFetchResponseTopic::default()
+            .with_name(topic_ids::name(&topic))
+            .with_partitions(partitions.collect())
+    });
+    let response = OffsetFetchResponse::default().with_topics(topics.collect());
+    if context.version == 1 {
+        response
+    } else {
+        response.with_error_code(error_code)
+    }
+}
+
+fn group_response(
+    group: StrBytes,
+    found: Result<Found, ResponseError>,
+) -> OffsetFetchResponseGroup {
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.into());
+    let found = match found {
+        Ok(found) => found,
+        Err(error) => return response.with_error_code(error.code()),
+    };
+    let topics = found.into_iter().map(|(topic, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition, lookup)| {
+            let (offset, error_code) = in_response(lookup);
+            OffsetFetchResponsePartitions::default()
+                .with_partition_index(partition)
+                .with_committed_offset(offset.offset)
+                .with_committed_leader_epoch(offset.leader_epoch)
+                .with_metadata(Some(text(offset.metadata)))
+                .with_error_code(error_code)
+        });
+        OffsetFetchResponseTopics::default()
+            .with_name(topic_ids::name(&topic))
+            .with_partitions(partitions.collect())
+    });
+    response.with_topics(topics.collect())
+}
+
+/// Kafka's response for a partition without a committed offset.
+fn no_offset() -> CommittedOffset {
+    CommittedOffset {
+        offset: -1,
+        leader_epoch: -1,
+        ..CommittedOffset::default()
+    }
+}
+
+/// Offset and error code of a partition.
+fn in_response(lookup: Lookup) -> (CommittedOffset, i16) {
+    match lookup {
+        Ok(offset) => (offset.unwrap_or_else(no_offset), 0),
+        Err(error) => (no_offset(), error.code()),
+    }
+}
+
+async fn fetch(groups: &Groups, group: &str, wanted: Wanted) -> Result<Found, ResponseError> {
+    let coordinator = groups.coordinator(group)?;
+    loop {
+        let image = groups.image();
+        let missing = topic_ids::missing(groups, &TopicRef::Id(Uuid::nil()));
+        let found = coordinator.read(group, |state| {
+            let topics = state.into_iter().flat_map(GroupState::topics);
+            let newest = topics.map(|(_, index)| index).max().unwrap_or(0);
+            if newest <= image.applied_index {
+                Ok(find(&image, state, &wanted, missing))
+            } else {
+                Err(newest)
+            }
+        });
+        match found.await? {
+            Ok(found) => return Ok(found),
+            // An earlier coordinator stored offsets of topics that this broker's image lacks.
+            Err(newest) => groups.wait_for_image(newest).await?,
+        }
+    }
+}
+
+/// Committed offsets of the topics in `image`. An id that it lacks gets the error `missing`.
+fn find(
+    image: &Image,
+    state: Option<&GroupState>,
+    wanted: &Wanted,
+    missing: ResponseError,
+) -> Found {
+    let lookup = |topic: &Uuid, partition: i32| -> Lookup {
+        let Some(state) = state else { return Ok(None) };
+        if wanted.stable && state.pending.contains(topic, partition) {
+            return Err(ResponseError::UnstableOffsetCommit);
+        }
+        let topic = state.offsets.topics.get(topic);
+        Ok(topic.and_then(|topic| topic.partitions.get(&partition).cloned()))
+    };
+    let Some(partitions) = &wanted.partitions else {
+        let topics = state.into_iter().flat_map(|state| &state.offsets.topics);
+        let existing = topics.filter_map(|(id, topic)| {
+            let known = image.topic_by_id(id)?;
+            let named = if wanted.by_id {
+                TopicRef::Id(*id)
+            } else {
+                TopicRef::Name(text(known.name.clone()))
+            };
+            let partitions = topic.partitions.keys();
+            let offsets = partitions.map(|partition| (*partition, lookup(id, *partition)));
+            Some((named, offsets.collect()))
+        });
+        return existing.collect();
+    };
+    let mut seen = HashSet::new();
+    let with_offsets = |(topic, partitions): &(TopicRef, Vec<i32>)| {
+        let known = topic_ids::find(image, topic);
+        let offset = |partition| match (known, topic) {
+            (Some(known), _) => lookup(&known.id, partition),
+            (None, TopicRef::Name(_)) => Ok(None),
+            (None, TopicRef::Id(_)) => Err(missing),
+        };
+        let partitions = partitions.iter().copied();
+        let partitions = partitions.filter(|partition| seen.insert((topic.clone(), *partition)));
+        let offsets = partitions.map(|partition| (partition, offset(partition)));
+        (topic.clone(), offsets.collect())
+    };
+    partitions.iter().map(with_offsets).collect()
+}
+
+fn nothing_found(wanted: Partitions) -> Found {
+    let nothing = |(name, partitions): (TopicRef, Vec<i32>)| {
+        (
+            name,
+            partitions
+                .into_iter()
+                .map(|partition| (partition, Ok(None)))
+                .collect(),
+        )
+    };
+    wanted.into_iter().map(nothing).collect()
+}
+
+/// Deletes offsets of topics that no member of the group is subscribed to.
+pub(crate) async fn offset_delete(
+    groups: Arc<Groups>,
+    _context: Context,
+    request: OffsetDeleteRequest,
+) -> OffsetDeleteResponse {
+    let refused =
+        |error: ResponseError| OffsetDeleteResponse::default().with_error_code(error.code());
+    let coordinator = match groups.coordinator(&request.group_id) {
+        Ok(coordinator) => coordinator,
+        Err(error) => return refused(error),
+    };
+    let description = match coordinator.describe(&request.group_id) {
+        Ok(Some(description)) => description,
+        Ok(None) => return refused(ResponseError::GroupIdNotFound),
+        Err(error) => return refused(error),
+    };
+    let empty = description.members.is_empty();
+    if !empty && description.protocol_type != "consumer" {
+        return refused(ResponseError::NonEmptyGroup);
+    }
+    let image = groups.image();
+    let mut deleted: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let in_use = match coordinator.is_subscribed(&request.group_id, &topic.name) {
+            Ok(is_subscribed) => is_subscribed || subscribes(&description.members, &topic.name),
+            Err(error) => return refused(error),
+        };
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for partition in topic
+            .partitions
+            .into_iter()
+            .map(|partition| partition.partition_index)
+        {
+            let result = match image.topic(&topic.name) {
+                _ if in_use => Err(ResponseError::GroupSubscribedToTopic),
+                Some(known) if known.has_partition(partition) => {
+                    deleted.entry(known.id).or_default().push(partition);
+                    Ok(())
+                }
+                _ => Err(groups.missing_partition()),
+            };
+            partitions.push(
+                OffsetDeleteResponsePartition::default()
+                    .with_partition_index(partition)
+                    .with_error_code(code(result)),
+            );
+        }
+        topics.push(
+            OffsetDeleteResponseTopic::default()
+                .with_name(topic.name)
+                .with_partitions(partitions),
+        );
+    }
+    if !deleted.is_empty()
+        && let Err(error) = coordinator
+            .delete_offsets(&request.group_id, deleted.into_iter().collect())
+            .await
+    {
+        return refused(error);
+    }
+    OffsetDeleteResponse::default().with_topics(topics)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drave_groups::command::{PartitionCommit, TopicCommit};
+    use drave_groups::offsets::{GroupOffsets, TopicOffsets};
+    use drave_metadata::state::image::Topic;
+
+    use super::*;
+
+    fn image(topic: &str, id: u128) -> Image {
+        let id = Uuid::from_u128(id);
+        let mut image = Image::default();
+        let topic = Topic {
+            id,
+            name: topic.into(),
+            partitions: Vec::new(),
+            configs: BTreeMap::default(),
+        };
+        image.topic_names.insert(id, topic.name.clone());
+        image.topics.insert(topic.name.clone(), Arc::new(topic));
+        image
+    }
+
+    fn committed(topic: u128) -> GroupState {
+        let offset = CommittedOffset {
+            offset: 42,
+            metadata: "mine".into(),
+            ..no_offset()
+        };
+        let topic_offsets = TopicOffsets {
+            partitions: [(0, offset)].into(),
+            ..TopicOffsets::default()
+        };
+        GroupState {
+            offsets: GroupOffsets {
+                topics: [(Uuid::from_u128(topic), topic_offsets)].into(),
+            },
+            ..GroupState::default()
+        }
+    }
+
+    fn orders() -> TopicRef {
+        TopicRef::Name(StrBytes::from_static_str("orders"))
+    }
+
+    fn all(stable: bool) -> Wanted {
+        Wanted {
+            partitions: None,
+            by_id: false,
+            stable,
+        }
+    }
+
+    fn find(image: &Image, state: Option<&GroupState>, wanted: &Wanted) -> Found {
+        super::find(image, state, wanted, ResponseError::UnknownTopicId)
+    }
+
+    /// What is found of partitions 0 and 1 of `orders`: offsets, -1 without one.
+    fn look_up(image: &Image, state: &GroupState, stable: bool) -> Vec<(i64, i16)> {
+        let wanted = Wanted {
+            partitions: Some(vec![(orders(), vec![0, 1])]),
+            ..all(stable)
+        };
+        let found = find(image, Some(state), &wanted).remove(0).1;
+        let found = found.into_iter().map(|(_, lookup)| in_response(lookup));
+        found
+            .map(|(offset, error)| (offset.offset, error))
+            .collect()
+    }
+
+    #[test]
+    fn a_commit_to_a_topic_is_not_returned_for_one_recreated_under_its_name() {
+        let state = committed(1);
+        let found = look_up(&image("orders", 1), &state, false);
+        assert_eq!(found, [(42, 0), (-1, 0)]);
+        let found = look_up(&image("orders", 2), &state, false);
+        assert_eq!(found, [(-1, 0), (-1, 0)]);
+        assert!(find(&image("orders", 2), Some(&state), &all(false)).is_empty());
+        let by_id = Wanted {
+            partitions: Some(vec![(TopicRef::Id(Uuid::from_u128(1)), vec![0])]),
+            by_id: true,
+            stable: false,
+        };
+        let found = find(&image("orders", 2), Some(&state), &by_id);
+        assert_eq!(found[0].1[0].1, Err(ResponseError::UnknownTopicId));
+    }
+
+    #[test]
+    fn everything_committed_is_returned_when_no_topic_is_named() {
+        let found = find(&image("orders", 1), Some(&committed(1)), &all(false));
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].0, orders());
+        let (offset, error) = in_response(found[0].1[0].1.clone());
+        assert_eq!((&offset.metadata[..], error), ("mine", 0));
+        assert!(find(&image("orders", 1), None, &all(false)).is_empty());
+    }
+
+    #[test]
+    fn an_offset_that_an_open_transaction_may_change_is_not_stable() {
+        let mut state = committed(1);
+        let partition = PartitionCommit {
+            partition: 0,
+            offset: 50,
+            leader_epoch: -1,
+            metadata: String::new(),
+        };
+        let topic = TopicCommit {
+            id: Uuid::from_u128(1),
+            name: "orders".into(),
+            metadata_index: 0,
+            partitions: vec![partition],
+        };
+        state.pending.commit(7, 0, vec![topic]);
+        let image = image("orders", 1);
+        let unstable = ResponseError::UnstableOffsetCommit.code();
+        assert_eq!(look_up(&image, &state, true), [(-1, unstable), (-1, 0)]);
+        assert_eq!(look_up(&image, &state, false), [(42, 0), (-1, 0)]);
+        let all = find(&image, Some(&state), &all(true)).remove(0).1;
+        assert_eq!(in_response(all[0].1.clone()).1, unstable);
+    }
+}

@@ -1,0 +1,261 @@
+//! OffsetCommit and TxnOffsetCommit: commits a consumer group's offsets, directly or in a
+//! transaction.
+//!
+//! Topic names are translated to ids here; see [`super::group_offsets`].
+
+use std::sync::Arc;
+
+use drave_groups::Groups;
+use drave_groups::command::{CommitOffsets, CommitPendingOffsets, PartitionCommit, TopicCommit};
+use drave_metadata::state::image::{Image, Topic};
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+
+use super::group_members::{code, identity};
+use super::topic_ids::{self, TOPIC_IDS, topic_ref};
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::transactions::TransactionalProducer;
+
+/// First version of OffsetCommit that members with the consumer protocol may use.
+const MEMBER_EPOCHS: i16 = 9;
+/// First version of TxnOffsetCommit with topic ids.
+pub(crate) const TXN_TOPIC_IDS: i16 = 6;
+/// First version whose clients know TRANSACTION_ABORTABLE.
+const KNOWS_ABORTABLE: i16 = 4;
+/// First version that adds the group to the transaction, as KIP-890 has it. Older clients have sent
+/// AddOffsetsToTxn before.
+const ADDS_GROUP: i16 = 5;
+
+pub(crate) async fn offset_commit(
+    groups: Arc<Groups>,
+    context: Context,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let by_id = context.version >= TOPIC_IDS;
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|topic| (topic_ref(by_id, topic.name), topic.partitions));
+    let offsets = Offsets::new(&groups, topics.collect());
+    let member = identity(&request.member_id, request.group_instance_id.as_ref());
+    let generation = request.generation_id_or_member_epoch;
+    let committed = match groups.coordinator(&request.group_id) {
+        Ok(coordinator) => {
+            let (group, valid) = (&request.group_id, offsets.valid());
+            let knows_epochs = context.version >= MEMBER_EPOCHS;
+            (coordinator.commit(group, &member, generation, knows_epochs, valid)).await
+        }
+        Err(error) => Err(error),
+    };
+    let topics = offsets.results(committed).map(|(topic, results)| {
+        let partitions = results.map(|(partition, error_code)| {
+            OffsetCommitResponsePartition::default()
+                .with_partition_index(partition)
+                .with_error_code(error_code)
+        });
+        OffsetCommitResponseTopic::default()
+            .with_name(topic_ids::name(topic))
+            .with_partitions(partitions.collect())
+    });
+    OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// The offsets are committed when the transaction is.
+pub(crate) async fn txn_offset_commit(
+    broker: Arc<Broker>,
+    context: Context,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let producer = TransactionalProducer {
+        transactional_id: request.transactional_id.to_string(),
+        producer_id: request.producer_id.0,
+        producer_epoch: request.producer_epoch,
+    };
+    let group = request.group_id.to_string();
+    let by_id = context.version >= TXN_TOPIC_IDS;
+    let confirmed = async {
+        let transactions = &broker.transactions;
+        let confirmed = if context.version >= ADDS_GROUP {
+            transactions.add_group(&producer, &group).await
+        } else {
+            transactions.verify_group(&producer, &group).await
+        };
+        confirmed.map_err(|error| unconfirmed(error, context.version))
+    };
+    commit_in_transaction(&broker.groups, request, by_id, confirmed).await
+}
+
+/// Translates an error of the transaction's coordinator for the client, which takes it for one of the group's.
+fn unconfirmed(error: ResponseError, version: i16) -> ResponseError {
+    match error {
+        // The client would look for another coordinator of the group.
+        ResponseError::NotCoordinator
+        | ResponseError::CoordinatorNotAvailable
+        | ResponseError::RequestTimedOut => ResponseError::CoordinatorLoadInProgress,
+        // Older clients give up.
+        ResponseError::ConcurrentTransactions if version < ADDS_GROUP => {
+            ResponseError::CoordinatorLoadInProgress
+        }
+        ResponseError::TransactionAbortable if version < KNOWS_ABORTABLE => {
+            ResponseError::InvalidTxnState
+        }
+        ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
+        error => error,
+    }
+}
+
+/// Stores the offsets once `confirmed` says that the group takes part in the transaction.
+pub(crate) async fn commit_in_transaction(
+    groups: &Groups,
+    request: TxnOffsetCommitRequest,
+    by_id: bool,
+    confirmed: impl Future<Output = Result<(), ResponseError>>,
+) -> TxnOffsetCommitResponse {
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|topic| {
+        let partitions = topic.partitions.into_iter().map(as_offset_commit);
+        (topic_ref(by_id, topic.name), partitions.collect())
+    });
+    let offsets = Offsets::new(groups, topics.collect());
+    let member = identity(&request.member_id, request.group_instance_id.as_ref());
+    let committed = match groups.coordinator(&request.group_id) {
+        // As at Kafka, the group is not added to the transaction for topics that don't exist.
+        _ if by_id && !offsets.has_topics() => Ok(()),
+        // Only plain commits may do without a group.
+        _ if request.group_id.is_empty() => Err(ResponseError::InvalidGroupId),
+        Ok(coordinator) => {
+            let pending = CommitPendingOffsets {
+                producer_id: request.producer_id.0,
+                producer_epoch: request.producer_epoch,
+                commit: CommitOffsets {
+                    group: request.group_id.to_string(),
+                    generation: request.generation_id,
+                    topics: offsets.valid(),
+                },
+            };
+            (coordinator.commit_in_transaction(&member, pending, confirmed)).await
+        }
+        Err(error) => Err(error),
+    };
+    let topics = offsets.results(committed).map(|(topic, results)| {
+        let partitions = results.map(|(partition, error_code)| {
+            TxnOffsetCommitResponsePartition::default()
+                .with_partition_index(partition)
+                .with_error_code(error_code)
+        });
+        TxnOffsetCommitResponseTopic::default()
+            .with_name(topic_ids::name(topic))
+            .with_partitions(partitions.collect())
+    });
+    TxnOffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+fn as_offset_commit(partition: TxnOffsetCommitRequestPartition) -> OffsetCommitRequestPartition {
+    OffsetCommitRequestPartition::default()
+        .with_partition_index(partition.partition_index)
+        .with_committed_offset(partition.committed_offset)
+        .with_committed_leader_epoch(partition.committed_leader_epoch)
+        .with_committed_metadata(partition.committed_metadata)
+}
+
+/// The offsets of a request, of which some may be refused.
+struct Offsets<'a> {
+    groups: &'a Groups,
+    image: Arc<Image>,
+    topics: Vec<(TopicRef, Vec<OffsetCommitRequestPartition>)>,
+}
+
+impl Offsets<'_> {
+    fn new(
+        groups: &Groups,
+        topics: Vec<(TopicRef, Vec<OffsetCommitRequestPartition>)>,
+    ) -> Offsets<'_> {
+        Offsets {
+            groups,
+            image: groups.image(),
+            topics,
+        }
+    }
+
+    /// Whether any topic of the request exists.
+    fn has_topics(&self) -> bool {
+        let mut topics = self.topics.iter();
+        topics.any(|(topic, _)| topic_ids::find(&self.image, topic).is_some())
+    }
+
+    fn check(
+        &self,
+        topic: &TopicRef,
+        known: Option<&Arc<Topic>>,
+        partition: &OffsetCommitRequestPartition,
+    ) -> Result<(), ResponseError> {
+        let length_max = self.groups.config().offset_metadata_length_max;
+        let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
+        // Kafka counts UTF-16 code units, as Java does.
+        let is_too_long =
+            metadata.len() > length_max && metadata.encode_utf16().count() > length_max;
+        match known {
+            None => Err(topic_ids::missing(self.groups, topic)),
+            Some(known) if !known.has_partition(partition.partition_index) => {
+                Err(self.groups.missing_partition())
+            }
+            Some(_) if is_too_long => Err(ResponseError::OffsetMetadataTooLarge),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn valid(&self) -> Vec<TopicCommit> {
+        let topics = self.topics.iter().filter_map(|(topic, partitions)| {
+            let known = topic_ids::find(&self.image, topic)?;
+            let partitions = partitions.iter();
+            let valid =
+                partitions.filter(|partition| self.check(topic, Some(known), partition).is_ok());
+            let partitions: Vec<_> = valid.map(partition_commit).collect();
+            (!partitions.is_empty()).then(|| TopicCommit {
+                id: known.id,
+                name: known.name.clone(),
+                metadata_index: self.image.applied_index,
+                partitions,
+            })
+        });
+        topics.collect()
+    }
+
+    /// Error codes by topic and partition. An error of the group comes before errors of its partitions.
+    fn results(
+        &self,
+        committed: Result<(), ResponseError>,
+    ) -> impl Iterator<Item = (&TopicRef, impl Iterator<Item = (i32, i16)>)> {
+        self.topics.iter().map(move |(topic, partitions)| {
+            let known = topic_ids::find(&self.image, topic);
+            let results = partitions.iter().map(move |partition| {
+                let result = committed.and_then(|()| self.check(topic, known, partition));
+                (partition.partition_index, code(result))
+            });
+            (topic, results)
+        })
+    }
+}
+
+fn partition_commit(partition: &OffsetCommitRequestPartition) -> PartitionCommit {
+    PartitionCommit {
+        partition: partition.partition_index,
+        offset: partition.committed_offset,
+        leader_epoch: partition.committed_leader_epoch,
+        metadata: partition
+            .committed_metadata
+            .as_ref()
+            .map(|text| text.to_string())
+            .unwrap_or_default(),
+    }
+}

@@ -1,0 +1,378 @@
+//! StreamsGroupHeartbeat and StreamsGroupDescribe: Kafka Streams groups with
+//! `group.protocol=streams` (KIP-1071).
+//!
+//! This module translates between Kafka's messages and [`drave_groups`], and creates a group's
+//! missing internal topics.
+
+mod internal_topics;
+mod topology;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_groups::Groups;
+use drave_groups::assigned::kind::Kind;
+use drave_groups::assigned::partitions::Partitions;
+use drave_groups::assigned::stored::Member;
+use drave_groups::assigned::{AWAY, Accepted, Heartbeat, MemberKind, Refused};
+use drave_groups::coordinator::AssignedDescription;
+use drave_groups::group_type::GroupType;
+use drave_groups::streams::client::Endpoint;
+use drave_groups::streams::endpoints::EndpointPartitions;
+use drave_groups::streams::requests::StreamsHeartbeat;
+use drave_groups::streams::status::{Status, StatusCode};
+use drave_groups::streams::tasks::{NamedTasks, Role, named};
+use drave_groups::streams::topology::Topology;
+use drave_metadata::state::image::Image;
+use drave_protocol::streams_groups::{
+    DescribedAssignment, DescribedGroup, DescribedMember, Endpoint as NamedEndpoint,
+    EndpointToPartitions, KeyValue, Status as NamedStatus, StreamsGroupDescribeRequest,
+    StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    TaskIds, TopicPartition,
+};
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use super::assigned_groups::{self, check_level, message};
+use super::group_members::text;
+use crate::broker::Broker;
+use crate::handlers::admin::topics::GROUP_OPERATIONS;
+use crate::handlers::changes::Operator;
+use crate::handlers::context::Context;
+use crate::handlers::duplicates::distinct_by;
+use crate::handlers::outcome::nullable_text;
+
+/// First version whose clients know all codes of a status.
+const ALL_CODES: i16 = 1;
+/// For warm-up tasks, which no assignor makes.
+const RECOVERY_LAG_MAX: i32 = 10_000;
+/// A heartbeat is answered after this time at the latest, whether the internal topics are there or not.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Status of a topology's description that was asked for and that there is not.
+const NOT_STORED: i8 = 1;
+
+/// Responds when the coordinator has stored what the heartbeat changes.
+pub(crate) async fn heartbeat(
+    broker: Arc<Broker>,
+    operator: Operator,
+    context: Context,
+    request: StreamsGroupHeartbeatRequest,
+) -> StreamsGroupHeartbeatResponse {
+    let (group, member_id) = (request.group_id.to_string(), request.member_id.to_string());
+    match accept(&broker.groups, &context, request).await {
+        Ok((accepted, interval_ms)) => {
+            answer(
+                &broker,
+                (&operator, &context),
+                &group,
+                accepted,
+                interval_ms,
+            )
+            .await
+        }
+        Err(refused) => StreamsGroupHeartbeatResponse {
+            member_id: text(member_id),
+            error_code: refused.error.code(),
+            error_message: message(refused),
+            ..StreamsGroupHeartbeatResponse::default()
+        },
+    }
+}
+
+async fn accept(
+    groups: &Groups,
+    context: &Context,
+    request: StreamsGroupHeartbeatRequest,
+) -> Result<(Accepted, i32), Refused> {
+    check(groups, &request)?;
+    let group = request.group_id.to_string();
+    let heartbeat = read_heartbeat(context, request)?;
+    assigned_groups::accept(groups, &group, heartbeat).await
+}
+
+/// Checks what does not depend on the group, in Kafka's order.
+fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), Refused> {
+    check_level(groups, GroupType::Streams, request.member_epoch == 0)?;
+    let is_blank = |text: &StrBytes| text.trim().is_empty();
+    let is_given_blank = |text: &Option<StrBytes>| text.as_ref().is_some_and(is_blank);
+    let epoch = request.member_epoch;
+    let topology = request.topology.as_ref();
+    let owned = [
+        &request.active_tasks,
+        &request.standby_tasks,
+        &request.warmup_tasks,
+    ];
+    let mut subtopologies = topology.into_iter().flat_map(|it| &it.subtopologies);
+    let fault = if subtopologies.any(|it| !it.source_topic_regex.is_empty()) {
+        "Regular expressions for source topics are not supported, as in Kafka."
+    } else if is_blank(&request.member_id) {
+        "MemberId is empty."
+    } else if is_blank(&request.group_id) {
+        "GroupId is empty."
+    } else if is_given_blank(&request.instance_id) {
+        "InstanceId is empty."
+    } else if is_given_blank(&request.rack_id) {
+        "RackId is empty."
+    } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
+        "RebalanceTimeoutMs must be provided in the first request."
+    } else if epoch == 0
+        && owned
+            .iter()
+            .any(|tasks| tasks.iter().flatten().next().is_some())
+    {
+        "ActiveTasks, StandbyTasks and WarmupTasks must be empty when joining."
+    } else if epoch == 0 && topology.is_none() {
+        "Topology must be provided when joining."
+    } else if epoch == AWAY && request.instance_id.is_none() {
+        "Only a static member (with an InstanceId) can leave temporarily."
+    } else if epoch < AWAY {
+        "MemberEpoch is invalid."
+    } else if owned.iter().any(|it| it.is_none()) && owned.iter().any(|it| it.is_some()) {
+        "If one task list is non-null, all must be non-null."
+    } else if epoch != 0 && topology.is_some() {
+        "Topology can only be provided when joining."
+    } else {
+        return Ok(());
+    };
+    Err(Refused::new(ResponseError::InvalidRequest, fault))
+}
+
+fn read_heartbeat(
+    context: &Context,
+    request: StreamsGroupHeartbeatRequest,
+) -> Result<Heartbeat, Refused> {
+    let given = |text: Option<StrBytes>| text.map(|text| text.to_string());
+    let joins = request.member_epoch == 0;
+    let tasks = [
+        (Role::Active, request.active_tasks),
+        (Role::Standby, request.standby_tasks),
+        (Role::Warmup, request.warmup_tasks),
+    ];
+    let owned = tasks.map(|(role, tasks)| Some((role, read_tasks(tasks?))));
+    let owned: Option<Vec<_>> = owned.into_iter().collect();
+    let offsets = request.task_offsets.map(|offsets| {
+        let offsets = offsets.into_iter();
+        let offsets = offsets.map(|it| (it.subtopology_id.to_string(), it.partition, it.offset));
+        offsets.collect()
+    });
+    let streams = StreamsHeartbeat {
+        topology: request
+            .topology
+            .map(topology::read)
+            .transpose()?
+            .map(Arc::new),
+        process_id: given(request.process_id),
+        endpoint: request.user_endpoint.map(|at| Endpoint {
+            host: at.host.to_string(),
+            port: at.port,
+        }),
+        tags: request.client_tags.map(|tags| {
+            let tags = tags.into_iter();
+            tags.map(|tag| (tag.key.to_string(), tag.value.to_string()))
+                .collect()
+        }),
+        owned: owned.or(joins.then(Vec::new)),
+        offsets,
+        ends_application: request.shutdown_application,
+        endpoints_epoch: request.endpoint_information_epoch,
+        knows_all_codes: context.version >= ALL_CODES,
+    };
+    Ok(Heartbeat {
+        member_id: request.member_id.to_string(),
+        epoch: request.member_epoch,
+        instance_id: given(request.instance_id),
+        rack: given(request.rack_id),
+        client_id: context.client_id.to_string(),
+        client_host: format!("/{}", context.client.ip()),
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|timeout| *timeout != -1),
+        kind: MemberKind::Streams(streams),
+        ..Heartbeat::default()
+    })
+}
+
+fn read_tasks(tasks: Vec<TaskIds>) -> NamedTasks {
+    let tasks = tasks.into_iter();
+    tasks
+        .map(|it| (it.subtopology_id.to_string(), it.partitions))
+        .collect()
+}
+
+async fn answer(
+    broker: &Arc<Broker>,
+    by: (&Operator, &Context),
+    group: &str,
+    accepted: Accepted,
+    interval_ms: i32,
+) -> StreamsGroupHeartbeatResponse {
+    let response = StreamsGroupHeartbeatResponse {
+        member_id: text(accepted.member_id),
+        member_epoch: accepted.epoch,
+        status: Some(Vec::new()),
+        ..StreamsGroupHeartbeatResponse::default()
+    };
+    let Some(told) = accepted.streams else {
+        // The member has left.
+        return response;
+    };
+    let mut statuses = told.statuses;
+    let failed = internal_topics::create(broker, by, told.missing, CREATE_TIMEOUT).await;
+    let mut lacking = statuses.iter_mut();
+    let lacking = lacking.find(|status| status.code == StatusCode::MissingInternalTopics);
+    if let (Some(status), Some(why)) = (lacking, failed) {
+        status.detail = format!("{} The topics cannot be created: {why}", status.detail);
+    }
+    let assignment = accepted.assignment.as_ref();
+    let tasks = |role| assignment.map(|tasks| task_ids(&told.topology, tasks, role));
+    StreamsGroupHeartbeatResponse {
+        heartbeat_interval_ms: interval_ms,
+        acceptable_recovery_lag_legacy: RECOVERY_LAG_MAX,
+        task_offset_interval_ms: broker.groups.task_offset_interval_ms(group),
+        acceptable_recovery_lag: RECOVERY_LAG_MAX.into(),
+        status: Some(statuses.into_iter().map(name_status).collect()),
+        active_tasks: tasks(Role::Active),
+        standby_tasks: tasks(Role::Standby),
+        warmup_tasks: tasks(Role::Warmup),
+        endpoint_information_epoch: told.endpoints_epoch,
+        partitions_by_user_endpoint: (told.endpoints)
+            .map(|endpoints| endpoints.into_iter().map(name_partitions).collect()),
+        ..response
+    }
+}
+
+fn name_status(status: Status) -> NamedStatus {
+    NamedStatus {
+        status_code: status.code as i8,
+        status_detail: text(status.detail),
+        ..NamedStatus::default()
+    }
+}
+
+fn name_endpoint(endpoint: Endpoint) -> NamedEndpoint {
+    NamedEndpoint {
+        host: text(endpoint.host),
+        port: endpoint.port,
+        ..NamedEndpoint::default()
+    }
+}
+
+fn name_partitions(of: EndpointPartitions) -> EndpointToPartitions {
+    let name = |topics: NamedTasks| {
+        let topics = topics
+            .into_iter()
+            .map(|(topic, partitions)| TopicPartition {
+                topic: text(topic),
+                partitions,
+                ..TopicPartition::default()
+            });
+        topics.collect()
+    };
+    EndpointToPartitions {
+        user_endpoint: name_endpoint(of.endpoint),
+        active_partitions: name(of.active),
+        standby_partitions: name(of.copied),
+        ..EndpointToPartitions::default()
+    }
+}
+
+fn task_ids(topology: &Topology, tasks: &Partitions, role: Role) -> Vec<TaskIds> {
+    let tasks = named(topology, tasks, role).into_iter();
+    let tasks = tasks.map(|(subtopology, partitions)| TaskIds {
+        subtopology_id: text(subtopology),
+        partitions,
+        ..TaskIds::default()
+    });
+    tasks.collect()
+}
+
+pub(crate) async fn describe(
+    groups: Arc<Groups>,
+    _context: Context,
+    request: StreamsGroupDescribeRequest,
+) -> StreamsGroupDescribeResponse {
+    let image = groups.image();
+    let describe = |id: StrBytes| {
+        let described = assigned_groups::describe(&groups, &id, GroupType::Streams);
+        let response = DescribedGroup {
+            group_id: id,
+            authorized_operations: if request.include_authorized_operations {
+                GROUP_OPERATIONS
+            } else {
+                i32::MIN
+            },
+            topology_description: -1,
+            topology_description_status: if request.include_topology_description {
+                NOT_STORED
+            } else {
+                0
+            },
+            ..DescribedGroup::default()
+        };
+        match described {
+            Ok(description) => describe_group(response, description, &image),
+            Err((error_code, error_message)) => DescribedGroup {
+                error_code,
+                error_message,
+                ..response
+            },
+        }
+    };
+    let ids = distinct_by(request.group_ids, StrBytes::clone);
+    StreamsGroupDescribeResponse {
+        groups: ids.into_iter().map(describe).collect(),
+        ..StreamsGroupDescribeResponse::default()
+    }
+}
+
+fn describe_group(
+    response: DescribedGroup,
+    description: AssignedDescription,
+    image: &Image,
+) -> DescribedGroup {
+    let group = description.group;
+    let Kind::Streams(topology) = group.kind else {
+        return response;
+    };
+    let members = group.members.into_iter();
+    let members = members.map(|(id, member)| describe_member(id, member, &topology));
+    DescribedGroup {
+        group_state: StrBytes::from_static_str(description.state),
+        group_epoch: group.epoch,
+        assignment_epoch: group.epoch,
+        topology: Some(topology::describe(&topology, image)),
+        members: members.collect(),
+        assignor_name: nullable_text(description.assignor),
+        ..response
+    }
+}
+
+fn describe_member(id: String, member: Member, topology: &Topology) -> DescribedMember {
+    let client = member.streams.unwrap_or_default();
+    let tags: BTreeMap<String, String> = client.tags;
+    let tags = tags.into_iter().map(|(key, value)| KeyValue {
+        key: text(key),
+        value: text(value),
+        ..KeyValue::default()
+    });
+    let assignment = |tasks: &Partitions| DescribedAssignment {
+        active_tasks: task_ids(topology, tasks, Role::Active),
+        standby_tasks: task_ids(topology, tasks, Role::Standby),
+        warmup_tasks: task_ids(topology, tasks, Role::Warmup),
+        ..DescribedAssignment::default()
+    };
+    DescribedMember {
+        member_id: text(id),
+        member_epoch: member.epoch,
+        instance_id: member.instance_id.map(text),
+        rack_id: member.rack.map(text),
+        client_id: text(member.client_id),
+        client_host: text(member.client_host),
+        topology_epoch: client.topology_epoch,
+        process_id: text(client.process_id),
+        user_endpoint: client.endpoint.map(name_endpoint),
+        client_tags: tags.collect(),
+        assignment: assignment(&member.assigned),
+        target_assignment: assignment(&member.target),
+        ..DescribedMember::default()
+    }
+}

@@ -1,0 +1,116 @@
+//! Converts Streams topologies from and to Kafka's messages.
+
+use std::collections::BTreeSet;
+
+use drave_groups::assigned::Refused;
+use drave_groups::streams::plan::{Plan, plan};
+use drave_groups::streams::topology::{InternalTopic, Subtopology, Topology};
+use drave_metadata::state::image::Image;
+use drave_protocol::streams_groups::{
+    DescribedSubtopology, DescribedTopology, KeyValue, Subtopology as SentSubtopology, TopicInfo,
+    Topology as SentTopology,
+};
+use kafka_protocol::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::handlers::groups::group_members::text;
+
+/// Reads the topology of a member that joins.
+pub(super) fn read(topology: SentTopology) -> Result<Topology, Refused> {
+    let invalid = |what: &str| Refused::new(ResponseError::StreamsInvalidTopology, what);
+    let subtopologies = topology.subtopologies.into_iter().map(read_subtopology);
+    let subtopologies: Option<Vec<Subtopology>> = subtopologies.collect();
+    let subtopologies = subtopologies
+        .ok_or_else(|| invalid("A copartition group has a topic index that is out of range."))?;
+    let ids: BTreeSet<&String> = subtopologies.iter().map(|it| &it.id).collect();
+    if ids.len() < subtopologies.len() {
+        return Err(invalid("Two subtopologies have the same id."));
+    }
+    Ok(Topology::new(topology.epoch, subtopologies))
+}
+
+/// `None` if a position in a copartition group is beyond its list.
+fn read_subtopology(sent: SentSubtopology) -> Option<Subtopology> {
+    let names = |names: Vec<StrBytes>| -> Vec<String> {
+        names.into_iter().map(|name| name.to_string()).collect()
+    };
+    let internal = |topics: Vec<TopicInfo>| -> Vec<InternalTopic> {
+        topics.into_iter().map(read_internal).collect()
+    };
+    let sources = names(sent.source_topics);
+    let repartition_sources = internal(sent.repartition_source_topics);
+    let copartitioned = sent.copartition_groups.iter().map(|group| {
+        let at = |position: &i16| usize::try_from(*position).ok();
+        let external = group.source_topics.iter();
+        let external = external.map(|it| sources.get(at(it)?).cloned());
+        let between = group.repartition_source_topics.iter();
+        let between = between.map(|it| Some(repartition_sources.get(at(it)?)?.name.clone()));
+        external
+            .chain(between)
+            .collect::<Option<BTreeSet<String>>>()
+    });
+    Some(Subtopology {
+        copartitioned: copartitioned.collect::<Option<_>>()?,
+        id: sent.subtopology_id.to_string(),
+        changelogs: internal(sent.state_changelog_topics),
+        repartition_sinks: names(sent.repartition_sink_topics),
+        sources,
+        repartition_sources,
+    })
+}
+
+fn read_internal(topic: TopicInfo) -> InternalTopic {
+    let configs = topic.topic_configs.into_iter();
+    let configs = configs.map(|config| (config.key.to_string(), config.value.to_string()));
+    InternalTopic {
+        name: topic.name.to_string(),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        configs: configs.collect(),
+    }
+}
+
+/// Describes a topology, with numbers of partitions if they are known.
+pub(super) fn describe(topology: &Topology, image: &Image) -> DescribedTopology {
+    let plan = plan(topology, image);
+    let is_known = plan.tasks.is_some() || !plan.internal.is_empty();
+    let subtopologies = topology.subtopologies.iter();
+    let subtopologies = subtopologies.map(|it| describe_subtopology(it, &plan));
+    DescribedTopology {
+        epoch: topology.epoch,
+        subtopologies: is_known.then(|| subtopologies.collect()),
+        ..DescribedTopology::default()
+    }
+}
+
+fn describe_subtopology(subtopology: &Subtopology, plan: &Plan) -> DescribedSubtopology {
+    let names = |names: &[String]| names.iter().cloned().map(text).collect();
+    let internal = |topics: &[InternalTopic]| {
+        let topics = topics.iter();
+        let planned = topics.map(|topic| plan.internal.get(&topic.name).unwrap_or(topic));
+        planned.cloned().map(describe_internal).collect()
+    };
+    DescribedSubtopology {
+        subtopology_id: text(subtopology.id.clone()),
+        source_topics: names(&subtopology.sources),
+        repartition_sink_topics: names(&subtopology.repartition_sinks),
+        state_changelog_topics: internal(&subtopology.changelogs),
+        repartition_source_topics: internal(&subtopology.repartition_sources),
+        ..DescribedSubtopology::default()
+    }
+}
+
+fn describe_internal(topic: InternalTopic) -> TopicInfo {
+    let configs = topic.configs.into_iter().map(|(key, value)| KeyValue {
+        key: text(key),
+        value: text(value),
+        ..KeyValue::default()
+    });
+    TopicInfo {
+        name: text(topic.name),
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs: configs.collect(),
+        ..TopicInfo::default()
+    }
+}

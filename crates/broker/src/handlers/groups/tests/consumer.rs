@@ -1,0 +1,65 @@
+//! Tests of ConsumerGroupHeartbeat on a broker that has not loaded the cluster's metadata yet.
+
+use std::sync::Arc;
+
+use drave_config::MigrationPolicy;
+use drave_groups::GroupsConfig;
+use drave_metadata::state::feature_level::CONSUMER_PROTOCOL;
+use drave_metadata::state::image::Image;
+use drave_storage::MemoryDisk;
+use drave_storage::memory::Sync;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
+use kafka_protocol::protocol::StrBytes;
+
+use super::cluster::Cluster;
+use super::{call, group, join_alone, orders};
+
+/// A heartbeat that joins with epoch 0, and leaves with -1.
+pub(super) fn member(id: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+    ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group())
+        .with_member_id(StrBytes::from_string(id.to_owned()))
+        .with_member_epoch(epoch)
+        .with_rebalance_timeout_ms(10_000)
+        .with_subscribed_topic_names(Some(vec![orders()]))
+        .with_topic_partitions(Some(Vec::new()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_is_not_turned_away_by_a_broker_that_has_just_started() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let caught_up = Image::clone(&cluster.image.borrow());
+    let answer = async |image: &Image, epoch| {
+        cluster.image.send_replace(Arc::new(image.clone()));
+        call(&groups, 1, member("one", epoch)).await.error_code
+    };
+    let unsupported = ResponseError::UnsupportedVersion.code();
+    let retriable = ResponseError::CoordinatorLoadInProgress.code();
+    assert_eq!(answer(&caught_up, 1).await, unsupported);
+    let mut behind = caught_up.clone();
+    behind.brokers.clear();
+    assert_eq!(answer(&behind, 1).await, retriable);
+    behind.feature_level = CONSUMER_PROTOCOL;
+    assert_eq!(answer(&behind, 0).await, retriable);
+    let unknown = ResponseError::GroupIdNotFound.code();
+    assert_eq!(answer(&behind, 1).await, unknown);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_of_both_protocols_are_kept_apart_if_migration_is_disabled() {
+    let config = GroupsConfig {
+        migration_policy: MigrationPolicy::Disabled,
+        ..GroupsConfig::default()
+    };
+    let disk = || Arc::new(MemoryDisk::new(Sync::Always));
+    let cluster = Cluster::start_with(1, config, disk).await;
+    let mut image = Image::clone(&cluster.image.borrow());
+    image.feature_level = CONSUMER_PROTOCOL;
+    cluster.image.send_replace(Arc::new(image));
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    join_alone(&groups, 9).await;
+    let refused = call(&groups, 1, member("one", 0)).await.error_code;
+    assert_eq!(refused, ResponseError::GroupIdNotFound.code());
+}

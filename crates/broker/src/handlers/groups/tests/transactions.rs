@@ -1,0 +1,194 @@
+//! Tests of TxnOffsetCommit, and of the visibility of its offsets before the transaction ends.
+
+use std::sync::Arc;
+
+use drave_groups::Groups;
+use drave_metadata::state::feature_level::CONSUMER_PROTOCOL;
+use drave_metadata::state::image::Image;
+use drave_protocol::marker::Marker;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, OffsetFetchRequest, ProducerId, TxnOffsetCommitRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::cluster::Cluster;
+use super::consumer::member;
+use super::{GROUP, call, commit, committed, group, join_alone, orders};
+use crate::handlers::groups::offset_commit::commit_in_transaction;
+
+const PRODUCER: i64 = 7;
+
+fn marker(coordinator_epoch: i32, committed: bool) -> Marker {
+    Marker {
+        producer_id: PRODUCER,
+        producer_epoch: 0,
+        coordinator_epoch,
+        committed,
+    }
+}
+
+fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCommitRequest {
+    let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(orders())
+        .with_partitions(vec![partition]);
+    TxnOffsetCommitRequest::default()
+        .with_group_id(group())
+        .with_producer_id(ProducerId(PRODUCER))
+        .with_generation_id(generation)
+        .with_member_id(StrBytes::from_string(member_id.to_owned()))
+        .with_topics(vec![topic])
+}
+
+/// Commits in a transaction that the group takes part in; returns the partition's error code.
+async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16 {
+    let answer = commit_in_transaction(groups, request, false, async { Ok(()) }).await;
+    answer.topics[0].partitions[0].error_code
+}
+
+/// Offset and error code for a consumer that wants no offset which may still change.
+async fn stable(groups: &Arc<Groups>) -> (i64, i16) {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(orders())
+        .with_partition_indexes(vec![0]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(group())
+        .with_topics(Some(vec![topic]))
+        .with_require_stable(true);
+    let answer = call(groups, 7, request).await;
+    let partition = &answer.topics[0].partitions[0];
+    (partition.committed_offset, partition.error_code)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_waits_for_the_end_of_the_transaction_that_changes_its_offset() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    call(&groups, 9, commit(&StrBytes::default(), -1, 10)).await;
+
+    assert_eq!(commit_pending(&groups, in_transaction("", -1, 20)).await, 0);
+    let unstable = ResponseError::UnstableOffsetCommit.code();
+    assert_eq!(stable(&groups).await, (-1, unstable));
+    assert_eq!(committed(&groups, 7).await.0, 10);
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![group()]);
+    let refused = call(&groups, 2, delete).await.results.remove(0);
+    assert_eq!(refused.error_code, ResponseError::NonEmptyGroup.code());
+
+    let end = coordinator.end_offsets(GROUP, marker(1, true));
+    end.await.unwrap();
+    assert_eq!(stable(&groups).await, (20, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    // The transaction's coordinator confirms it, and ends it before its answer arrives.
+    let confirmed = coordinator.end_offsets(GROUP, marker(1, true));
+    let late = commit_in_transaction(&groups, in_transaction("", -1, 20), false, confirmed).await;
+    let retriable = ResponseError::CoordinatorLoadInProgress.code();
+    assert_eq!(late.topics[0].partitions[0].error_code, retriable);
+    assert_eq!(stable(&groups).await, (-1, 0));
+
+    let unconfirmed = async { Err(ResponseError::InvalidTxnState) };
+    let refused =
+        commit_in_transaction(&groups, in_transaction("", -1, 20), false, unconfirmed).await;
+    let invalid = ResponseError::InvalidTxnState.code();
+    assert_eq!(refused.topics[0].partitions[0].error_code, invalid);
+    assert_eq!(stable(&groups).await, (-1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_the_consumer_protocol_commits_in_its_epoch_unless_one_has_left() {
+    let cluster = Cluster::start(1).await;
+    let mut image = Image::clone(&cluster.image.borrow());
+    image.feature_level = CONSUMER_PROTOCOL;
+    cluster.image.send_replace(Arc::new(image));
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    for id in ["one", "two"] {
+        assert_eq!(call(&groups, 1, member(id, 0)).await.error_code, 0);
+    }
+    let stale = ResponseError::StaleMemberEpoch.code();
+    let unknown = ResponseError::UnknownMemberId.code();
+    for (id, epoch, expected) in [
+        ("one", 1, 0),
+        ("one", 2, stale),
+        ("three", 1, unknown),
+        ("", -1, unknown),
+    ] {
+        let request = in_transaction(id, epoch, 20);
+        assert_eq!(
+            commit_pending(&groups, request).await,
+            expected,
+            "{id} {epoch}"
+        );
+    }
+    // While the transaction's coordinator answers, a member leaves: it could have been the one that commits.
+    let leaves = async {
+        assert_eq!(call(&groups, 1, member("two", -1)).await.error_code, 0);
+        Ok(())
+    };
+    let late = commit_in_transaction(&groups, in_transaction("one", 1, 30), false, leaves).await;
+    let retriable = ResponseError::CoordinatorLoadInProgress.code();
+    assert_eq!(late.topics[0].partitions[0].error_code, retriable);
+    assert_eq!(
+        commit_pending(&groups, in_transaction("one", 1, 30)).await,
+        0
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_member_of_this_generation_commits_in_a_transaction_if_it_says_who_it_is() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let (member, generation) = join_alone(&groups, 9).await;
+    let cases = [
+        (&member[..], generation, 0),
+        // Clients before version 3 don't say it.
+        ("", -1, 0),
+        (
+            &member[..],
+            generation - 1,
+            ResponseError::IllegalGeneration.code(),
+        ),
+        ("nobody", generation, ResponseError::UnknownMemberId.code()),
+    ];
+    for (member, generation, expected) in cases {
+        let request = in_transaction(member, generation, 20);
+        let error = commit_pending(&groups, request).await;
+        assert_eq!(error, expected, "{member} of {generation}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_transaction_coordinator_does_not_end_the_next_transaction() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let coordinator = groups.coordinator(GROUP).unwrap();
+    assert_eq!(
+        commit_pending(&groups, in_transaction("", -1, 100)).await,
+        0
+    );
+    coordinator
+        .end_offsets(GROUP, marker(2, true))
+        .await
+        .unwrap();
+    assert_eq!(
+        commit_pending(&groups, in_transaction("", -1, 200)).await,
+        0
+    );
+    let late = coordinator.end_offsets(GROUP, marker(1, true)).await;
+    assert_eq!(late, Err(ResponseError::TransactionCoordinatorFenced));
+    coordinator
+        .end_offsets(GROUP, marker(2, false))
+        .await
+        .unwrap();
+    assert_eq!(stable(&groups).await, (100, 0));
+}

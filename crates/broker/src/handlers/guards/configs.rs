@@ -1,0 +1,117 @@
+//! Authorization of DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources.
+//!
+//! Topic and group configs need a permission on the topic or group. All other configs, and
+//! ListConfigResources, need a permission on the cluster.
+
+use drave_auth::authorizer::Resource;
+use drave_metadata::state::acls::Operation;
+use drave_protocol::extensions::ROLE;
+use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
+use kafka_protocol::messages::incremental_alter_configs_response as incremental;
+use kafka_protocol::messages::{
+    AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
+};
+
+use super::super::context::Context;
+use super::{CLUSTER_DENIED, GROUP_DENIED, Guarded, TOPIC_DENIED, Verdict, message, take_denied};
+use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
+
+/// The resource whose rights are asked, and the error if they are missing.
+fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
+    match of {
+        TOPIC => (Resource::Topic(name), TOPIC_DENIED),
+        GROUP => (Resource::Group(name), GROUP_DENIED),
+        _ => (Resource::Cluster, CLUSTER_DENIED),
+    }
+}
+
+/// The operation that is asked: with roles as with ACLs, since they say who may do what.
+fn operation(of: i8, usual: Operation) -> Operation {
+    match (of, usual) {
+        (ROLE, Operation::AlterConfigs) => Operation::Alter,
+        (ROLE, _) => Operation::Describe,
+        _ => usual,
+    }
+}
+
+impl Guarded for ListConfigResourcesRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<ListConfigResourcesResponse> {
+        // Without types it is about all but roles.
+        let types = &self.resource_types;
+        let roles = types.contains(&ROLE).then_some(ROLE);
+        let others = types.is_empty() || types.iter().any(|it| *it != ROLE);
+        let mut asked = roles.into_iter().chain(others.then_some(BROKER));
+        let is_allowed = asked.all(|of| {
+            let operation = operation(of, Operation::DescribeConfigs);
+            context.rights.may(operation, Resource::Cluster)
+        });
+        Verdict::of(is_allowed, || {
+            ListConfigResourcesResponse::default().with_error_code(CLUSTER_DENIED)
+        })
+    }
+}
+
+impl Guarded for DescribeConfigsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<DescribeConfigsResponse> {
+        let denied = take_denied(&mut self.resources, |it| {
+            let (resource, _) = resource(it.resource_type, &it.resource_name);
+            let operation = operation(it.resource_type, Operation::DescribeConfigs);
+            context.rights.may(operation, resource)
+        });
+        let denied = denied.into_iter().map(|it| {
+            let (_, code) = resource(it.resource_type, &it.resource_name);
+            DescribeConfigsResult::default()
+                .with_error_code(code)
+                .with_error_message(message(code))
+                .with_resource_type(it.resource_type)
+                .with_resource_name(it.resource_name)
+        });
+        let denied: Vec<_> = denied.collect();
+        Verdict::partly(|response: &mut DescribeConfigsResponse| response.results.extend(denied))
+    }
+}
+
+impl Guarded for AlterConfigsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<AlterConfigsResponse> {
+        let denied = take_denied(&mut self.resources, |it| {
+            let (resource, _) = resource(it.resource_type, &it.resource_name);
+            let operation = operation(it.resource_type, Operation::AlterConfigs);
+            context.rights.may(operation, resource)
+        });
+        let denied = denied.into_iter().map(|it| {
+            let (_, code) = resource(it.resource_type, &it.resource_name);
+            AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message(code))
+                .with_resource_type(it.resource_type)
+                .with_resource_name(it.resource_name)
+        });
+        let denied: Vec<_> = denied.collect();
+        Verdict::partly(|response: &mut AlterConfigsResponse| response.responses.extend(denied))
+    }
+}
+
+impl Guarded for IncrementalAlterConfigsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<IncrementalAlterConfigsResponse> {
+        let denied = take_denied(&mut self.resources, |it| {
+            let (resource, _) = resource(it.resource_type, &it.resource_name);
+            let operation = operation(it.resource_type, Operation::AlterConfigs);
+            context.rights.may(operation, resource)
+        });
+        let denied = denied.into_iter().map(|it| {
+            let (_, code) = resource(it.resource_type, &it.resource_name);
+            incremental::AlterConfigsResourceResponse::default()
+                .with_error_code(code)
+                .with_error_message(message(code))
+                .with_resource_type(it.resource_type)
+                .with_resource_name(it.resource_name)
+        });
+        let denied: Vec<_> = denied.collect();
+        Verdict::partly(|response: &mut IncrementalAlterConfigsResponse| {
+            response.responses.extend(denied);
+        })
+    }
+}

@@ -1,0 +1,313 @@
+//! Authorization of group membership and group admin requests.
+
+use drave_auth::authorizer::{Resource, Rights};
+use drave_metadata::state::acls::Operation;
+use drave_protocol::streams_groups::{
+    self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
+    StreamsGroupHeartbeatResponse,
+};
+use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
+use kafka_protocol::messages::find_coordinator_response::Coordinator;
+use kafka_protocol::messages::{
+    BrokerId, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse, FindCoordinatorRequest,
+    FindCoordinatorResponse, GroupId, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    ListGroupsResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, SyncGroupRequest, SyncGroupResponse,
+    TopicName, consumer_group_describe_response, describe_groups_response,
+    share_group_describe_response,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use super::super::context::Context;
+use super::{
+    CLUSTER_DENIED, GROUP_DENIED, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, message,
+    on_group, take_denied,
+};
+
+/// Kafka's key types of FindCoordinator.
+const TRANSACTION_KEY: i8 = 1;
+const SHARE_KEY: i8 = 2;
+
+impl Guarded for FindCoordinatorRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<FindCoordinatorResponse> {
+        let rights = &context.rights;
+        let kind = self.key_type;
+        let code = match kind {
+            TRANSACTION_KEY => TRANSACTION_DENIED,
+            SHARE_KEY => CLUSTER_DENIED,
+            _ => GROUP_DENIED,
+        };
+        let is_allowed = |key: &StrBytes| match kind {
+            TRANSACTION_KEY => rights.may(Operation::Describe, Resource::TransactionalId(key)),
+            SHARE_KEY => rights.may(Operation::ClusterAction, Resource::Cluster),
+            _ => rights.may(Operation::Describe, Resource::Group(key)),
+        };
+        if context.version < 4 {
+            return Verdict::of(is_allowed(&self.key), || {
+                FindCoordinatorResponse::default()
+                    .with_error_code(code)
+                    .with_error_message(message(code))
+                    .with_node_id(BrokerId(-1))
+                    .with_port(-1)
+            });
+        }
+        let denied = take_denied(&mut self.coordinator_keys, is_allowed);
+        Verdict::partly(move |response: &mut FindCoordinatorResponse| {
+            let denied = denied.into_iter().map(|key| {
+                Coordinator::default()
+                    .with_key(key)
+                    .with_node_id(BrokerId(-1))
+                    .with_port(-1)
+                    .with_error_code(code)
+                    .with_error_message(message(code))
+            });
+            response.coordinators.extend(denied);
+        })
+    }
+}
+
+impl Guarded for JoinGroupRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<JoinGroupResponse> {
+        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        Verdict::of(is_allowed, || {
+            JoinGroupResponse::default()
+                .with_error_code(GROUP_DENIED)
+                .with_generation_id(-1)
+                // Nullable from version 7 on.
+                .with_protocol_name((context.version < 7).then(StrBytes::default))
+        })
+    }
+}
+
+impl Guarded for SyncGroupRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<SyncGroupResponse> {
+        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        Verdict::of(is_allowed, || {
+            SyncGroupResponse::default().with_error_code(GROUP_DENIED)
+        })
+    }
+}
+
+impl Guarded for HeartbeatRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<HeartbeatResponse> {
+        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        Verdict::of(is_allowed, || {
+            HeartbeatResponse::default().with_error_code(GROUP_DENIED)
+        })
+    }
+}
+
+impl Guarded for LeaveGroupRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<LeaveGroupResponse> {
+        let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
+        Verdict::of(is_allowed, || {
+            LeaveGroupResponse::default().with_error_code(GROUP_DENIED)
+        })
+    }
+}
+
+/// The error of a member that reads topics, if it may not.
+fn member_fault<'a>(
+    rights: &Rights,
+    group: &str,
+    topics: impl IntoIterator<Item = &'a str>,
+) -> Option<i16> {
+    if !rights.may(Operation::Read, Resource::Group(group)) {
+        return Some(GROUP_DENIED);
+    }
+    let mut topics = topics.into_iter();
+    let are_seen = topics.all(|name| rights.may(Operation::Describe, Resource::Topic(name)));
+    (!are_seen).then_some(TOPIC_DENIED)
+}
+
+fn names(topics: Option<&Vec<TopicName>>) -> impl Iterator<Item = &str> {
+    topics.into_iter().flatten().map(|name| name.as_str())
+}
+
+impl Guarded for ConsumerGroupHeartbeatRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<ConsumerGroupHeartbeatResponse> {
+        let topics = names(self.subscribed_topic_names.as_ref());
+        match member_fault(&context.rights, &self.group_id, topics) {
+            None => Verdict::Allowed,
+            Some(code) => Verdict::Denied(
+                ConsumerGroupHeartbeatResponse::default()
+                    .with_error_code(code)
+                    .with_error_message(message(code)),
+            ),
+        }
+    }
+}
+
+impl Guarded for ShareGroupHeartbeatRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<ShareGroupHeartbeatResponse> {
+        let topics = names(self.subscribed_topic_names.as_ref());
+        match member_fault(&context.rights, &self.group_id, topics) {
+            None => Verdict::Allowed,
+            Some(code) => Verdict::Denied(
+                ShareGroupHeartbeatResponse::default()
+                    .with_error_code(code)
+                    .with_error_message(message(code)),
+            ),
+        }
+    }
+}
+
+impl Guarded for StreamsGroupHeartbeatRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<StreamsGroupHeartbeatResponse> {
+        let rights = &context.rights;
+        let topology = self.topology.as_ref();
+        let parts = topology
+            .into_iter()
+            .flat_map(|topology| &topology.subtopologies);
+        let topics = parts.flat_map(|part| {
+            let internal =
+                (part.state_changelog_topics.iter()).chain(&part.repartition_source_topics);
+            let others = part
+                .source_topics
+                .iter()
+                .chain(&part.repartition_sink_topics);
+            internal
+                .map(|topic| &*topic.name)
+                .chain(others.map(|name| &**name))
+        });
+        match member_fault(rights, &self.group_id, topics) {
+            None => Verdict::Allowed,
+            Some(code) => Verdict::Denied(StreamsGroupHeartbeatResponse {
+                error_code: code,
+                error_message: message(code),
+                ..StreamsGroupHeartbeatResponse::default()
+            }),
+        }
+    }
+}
+
+/// The operations on a group that somebody may do, if they are asked for.
+fn group_operations(rights: &Rights, all: i32, group: &str) -> i32 {
+    if all == i32::MIN {
+        all
+    } else {
+        rights.among(all, Resource::Group(group))
+    }
+}
+
+impl Guarded for DescribeGroupsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<DescribeGroupsResponse> {
+        let rights = context.rights.clone();
+        let denied = take_denied(&mut self.groups, |id| {
+            on_group(&rights, Operation::Describe, id)
+        });
+        Verdict::partly(move |response: &mut DescribeGroupsResponse| {
+            for group in &mut response.groups {
+                group.authorized_operations =
+                    group_operations(&rights, group.authorized_operations, &group.group_id);
+            }
+            let denied = denied.into_iter().map(|id| {
+                describe_groups_response::DescribedGroup::default()
+                    .with_error_code(GROUP_DENIED)
+                    .with_error_message(message(GROUP_DENIED))
+                    .with_group_id(id)
+            });
+            response.groups.extend(denied);
+        })
+    }
+}
+
+/// Descriptions of groups whose members have topics: a group with one that the client may not see is denied as a whole.
+macro_rules! descriptions {
+    ($($request:ident => $response:ident, $group:path, $topics:expr;)+) => {
+        $(impl Guarded for $request {
+            fn guard(&mut self, context: &Context) -> Verdict<$response> {
+                let rights = context.rights.clone();
+                let denied = take_denied(&mut self.group_ids, |id| {
+                    rights.may(Operation::Describe, Resource::Group(id))
+                });
+                Verdict::partly(move |response: &mut $response| {
+                    let topics: fn(&$group, &mut dyn FnMut(&str)) = $topics;
+                    for group in &mut response.groups {
+                        let mut is_seen = true;
+                        topics(group, &mut |name| {
+                            is_seen = is_seen && rights.have(Operation::Describe, Resource::Topic(name));
+                        });
+                        group.authorized_operations =
+                            group_operations(&rights, group.authorized_operations, &group.group_id);
+                        if !is_seen {
+                            let mut hidden = <$group>::default();
+                            hidden.group_id = group.group_id.clone();
+                            hidden.error_code = TOPIC_DENIED;
+                            hidden.error_message = message(TOPIC_DENIED);
+                            hidden.authorized_operations = i32::MIN;
+                            *group = hidden;
+                        }
+                    }
+                    response.groups.extend(denied.into_iter().map(|id| {
+                        let mut group = <$group>::default();
+                        group.group_id = id;
+                        group.error_code = GROUP_DENIED;
+                        group.error_message = message(GROUP_DENIED);
+                        group.authorized_operations = i32::MIN;
+                        group
+                    }));
+                })
+            }
+        })+
+    };
+}
+
+descriptions! {
+    ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse,
+        consumer_group_describe_response::DescribedGroup,
+        |group, see| for member in &group.members {
+            member.subscribed_topic_names.iter().for_each(|name| see(name));
+            let assigned = [&member.assignment, &member.target_assignment];
+            let assigned = assigned.into_iter().flat_map(|it| &it.topic_partitions);
+            assigned.for_each(|topic| see(&topic.topic_name));
+        };
+    ShareGroupDescribeRequest => ShareGroupDescribeResponse,
+        share_group_describe_response::DescribedGroup,
+        |group, see| for member in &group.members {
+            member.subscribed_topic_names.iter().for_each(|name| see(name));
+            member.assignment.topic_partitions.iter().for_each(|topic| see(&topic.topic_name));
+        };
+    StreamsGroupDescribeRequest => StreamsGroupDescribeResponse,
+        streams_groups::DescribedGroup,
+        |group, see| {
+            let parts = group.topology.iter().flat_map(|topology| &topology.subtopologies);
+            for part in parts.flatten() {
+                part.source_topics.iter().chain(&part.repartition_sink_topics).for_each(|name| see(name));
+                let internal = part.state_changelog_topics.iter().chain(&part.repartition_source_topics);
+                internal.for_each(|topic| see(&topic.name));
+            }
+        };
+}
+
+impl Guarded for ListGroupsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<ListGroupsResponse> {
+        let rights = context.rights.clone();
+        if rights.have(Operation::Describe, Resource::Cluster) {
+            return Verdict::Allowed;
+        }
+        Verdict::partly(move |response: &mut ListGroupsResponse| {
+            let is_seen = |id: &GroupId| rights.have(Operation::Describe, Resource::Group(id));
+            response.groups.retain(|group| is_seen(&group.group_id));
+        })
+    }
+}
+
+impl Guarded for DeleteGroupsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<DeleteGroupsResponse> {
+        let denied = take_denied(&mut self.groups_names, |id| {
+            on_group(&context.rights, Operation::Delete, id)
+        });
+        Verdict::partly(move |response: &mut DeleteGroupsResponse| {
+            let denied = denied.into_iter().map(|id| {
+                DeletableGroupResult::default()
+                    .with_group_id(id)
+                    .with_error_code(GROUP_DENIED)
+            });
+            response.results.extend(denied);
+        })
+    }
+}

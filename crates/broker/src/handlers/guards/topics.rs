@@ -1,0 +1,220 @@
+//! Authorization of Metadata, and of requests that create, alter and delete topics.
+
+use drave_auth::authorizer::{Resource, Rights};
+use drave_metadata::state::acls::Operation;
+use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
+use kafka_protocol::messages::describe_topic_partitions_request::TopicRequest;
+use kafka_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponse, MetadataRequest, MetadataResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use super::super::context::Context;
+use super::cluster::cluster_operations;
+use super::{Guarded, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
+
+/// The operations on a topic that somebody may do, if they are asked for.
+fn topic_operations(rights: &Rights, all: i32, name: Option<&TopicName>) -> i32 {
+    match name {
+        Some(name) if all != i32::MIN => rights.among(all, Resource::Topic(name)),
+        _ => all,
+    }
+}
+
+pub(in crate::handlers) fn may_create(rights: &Rights, name: &str) -> bool {
+    rights.have(Operation::Create, Resource::Cluster)
+        || rights.may(Operation::Create, Resource::Topic(name))
+}
+
+/// Name of a topic that a request names by either; `None` for an id that no topic has.
+fn name_of(rights: &Rights, name: Option<&TopicName>, id: Uuid) -> Option<String> {
+    match name {
+        Some(name) if id.is_nil() || !name.is_empty() => Some(name.to_string()),
+        _ => rights.topic_name(&id),
+    }
+}
+
+impl Guarded for MetadataRequest {
+    /// A request for all topics gets those that the client may see.
+    fn guard(&mut self, context: &Context) -> Verdict<MetadataResponse> {
+        let rights = context.rights.clone();
+        let creates = self.allow_auto_topic_creation && rights.create_topics();
+        let is_allowed = |topic: &MetadataRequestTopic| {
+            let Some(name) = name_of(&rights, topic.name.as_ref(), topic.topic_id) else {
+                return true; // Nobody has the id.
+            };
+            rights.may(Operation::Describe, Resource::Topic(&name))
+                && (!creates || rights.is_topic(&name) || may_create(&rights, &name))
+        };
+        let is_for_all = self
+            .topics
+            .as_ref()
+            .is_none_or(|topics| topics.is_empty() && context.version == 0);
+        let denied = self
+            .topics
+            .as_mut()
+            .map(|topics| take_denied(topics, is_allowed));
+        let context_version = context.version;
+        // An empty list means every topic in version 0.
+        let is_for_none = !is_for_all && self.topics.as_ref().is_some_and(Vec::is_empty);
+        Verdict::partly(move |response: &mut MetadataResponse| {
+            if is_for_none {
+                response.topics.clear();
+            }
+            let is_seen =
+                |name: &TopicName| rights.have(Operation::Describe, Resource::Topic(name));
+            if is_for_all {
+                (response.topics).retain(|topic| topic.name.as_ref().is_some_and(is_seen));
+            }
+            // The handler may know a topic by its id that was unknown above.
+            for topic in &mut response.topics {
+                if !topic.name.as_ref().is_none_or(is_seen) {
+                    *topic = MetadataResponseTopic::default()
+                        .with_error_code(TOPIC_DENIED)
+                        .with_name((context_version < 12).then(TopicName::default))
+                        .with_topic_id(topic.topic_id);
+                }
+            }
+            for topic in &mut response.topics {
+                let all = topic.topic_authorized_operations;
+                topic.topic_authorized_operations =
+                    topic_operations(&rights, all, topic.name.as_ref());
+            }
+            let denied = denied.into_iter().flatten().map(|topic| {
+                MetadataResponseTopic::default()
+                    .with_error_code(TOPIC_DENIED)
+                    .with_name(topic.name)
+                    .with_topic_id(topic.topic_id)
+            });
+            response.topics.extend(denied);
+            response.cluster_authorized_operations =
+                cluster_operations(&rights, response.cluster_authorized_operations);
+        })
+    }
+}
+
+impl Guarded for DescribeTopicPartitionsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<DescribeTopicPartitionsResponse> {
+        let rights = context.rights.clone();
+        let mut denied = Vec::new();
+        if self.topics.is_empty() {
+            // Which are left out may not be told by the cursor either.
+            let names = rights.topics(Operation::Describe).into_iter();
+            let names = names.map(|name| {
+                TopicRequest::default().with_name(TopicName(StrBytes::from_string(name)))
+            });
+            self.topics = names.collect();
+        } else {
+            denied = take_denied(&mut self.topics, |it| {
+                on_topic(&rights, Operation::Describe, &it.name)
+            });
+        }
+        let denied = denied.into_iter().map(|topic| {
+            DescribeTopicPartitionsResponseTopic::default()
+                .with_error_code(TOPIC_DENIED)
+                .with_name(Some(topic.name))
+        });
+        let denied: Vec<_> = denied.collect();
+        if self.topics.is_empty() {
+            return Verdict::Denied(DescribeTopicPartitionsResponse::default().with_topics(denied));
+        }
+        Verdict::partly(move |response: &mut DescribeTopicPartitionsResponse| {
+            for topic in &mut response.topics {
+                let all = topic.topic_authorized_operations;
+                topic.topic_authorized_operations =
+                    topic_operations(&rights, all, topic.name.as_ref());
+            }
+            response.topics.extend(denied);
+        })
+    }
+}
+
+impl Guarded for CreateTopicsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<CreateTopicsResponse> {
+        let rights = context.rights.clone();
+        let denied = take_denied(&mut self.topics, |topic| may_create(&rights, &topic.name));
+        Verdict::partly(move |response: &mut CreateTopicsResponse| {
+            for topic in response
+                .topics
+                .iter_mut()
+                .filter(|topic| topic.error_code == 0)
+            {
+                if !rights.have(Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+                    topic.topic_config_error_code = TOPIC_DENIED;
+                    (topic.num_partitions, topic.replication_factor) = (-1, -1);
+                    topic.configs = Some(Vec::new());
+                }
+            }
+            let denied = denied.into_iter().map(|topic| {
+                CreatableTopicResult::default()
+                    .with_name(topic.name)
+                    .with_error_code(TOPIC_DENIED)
+                    .with_error_message(message(TOPIC_DENIED))
+            });
+            response.topics.extend(denied);
+        })
+    }
+}
+
+impl Guarded for CreatePartitionsRequest {
+    fn guard(&mut self, context: &Context) -> Verdict<CreatePartitionsResponse> {
+        let denied = take_denied(&mut self.topics, |it| {
+            on_topic(&context.rights, Operation::Alter, &it.name)
+        });
+        Verdict::partly(move |response: &mut CreatePartitionsResponse| {
+            let denied = denied.into_iter().map(|topic| {
+                CreatePartitionsTopicResult::default()
+                    .with_name(topic.name)
+                    .with_error_code(TOPIC_DENIED)
+                    .with_error_message(message(TOPIC_DENIED))
+            });
+            response.results.extend(denied);
+        })
+    }
+}
+
+impl Guarded for DeleteTopicsRequest {
+    /// Who may see a topic is told whether it exists.
+    fn guard(&mut self, context: &Context) -> Verdict<DeleteTopicsResponse> {
+        let rights = &context.rights;
+        if rights.have(Operation::Delete, Resource::Cluster) {
+            return Verdict::Allowed;
+        }
+        let is_allowed = |name: &str| {
+            let topic = Resource::Topic(name);
+            rights.have(Operation::Describe, topic)
+                && (!rights.is_topic(name) || rights.may(Operation::Delete, topic))
+        };
+        let denied_names = take_denied(&mut self.topic_names, |name| is_allowed(name));
+        let denied = take_denied(&mut self.topics, |topic| {
+            let name = name_of(rights, topic.name.as_ref(), topic.topic_id);
+            name.is_none_or(|name| is_allowed(&name))
+        });
+        let result = || {
+            DeletableTopicResult::default()
+                .with_error_code(TOPIC_DENIED)
+                .with_error_message(message(TOPIC_DENIED))
+        };
+        let by_name = denied_names
+            .into_iter()
+            .map(|name| result().with_name(Some(name)));
+        let others = denied.into_iter().map(|topic| {
+            let name = topic.name.or_else(|| {
+                let name = rights.topic_name(&topic.topic_id)?;
+                let is_seen = rights.have(Operation::Describe, Resource::Topic(&name));
+                is_seen.then(|| TopicName(StrBytes::from_string(name)))
+            });
+            result().with_name(name).with_topic_id(topic.topic_id)
+        });
+        let denied: Vec<_> = by_name.chain(others).collect();
+        Verdict::partly(|response: &mut DeleteTopicsResponse| response.responses.extend(denied))
+    }
+}

@@ -1,0 +1,154 @@
+//! Resolves and authorizes the topic or partition in a request, and finds the replica that can
+//! serve it.
+
+use std::sync::Arc;
+
+use drave_auth::authorizer::{Resource, Rights};
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::command::Refusal;
+use drave_partition::registry::{PartitionSlot, Registry, TopicHandle};
+use drave_partition::view::PartitionView;
+use drave_partition::{Partition, Partitions};
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+
+use crate::broker::Broker;
+
+/// Finds a topic that clients may write.
+pub(super) fn topic<'a>(
+    registry: &'a Registry,
+    topic: &TopicRef,
+) -> Result<&'a Arc<TopicHandle>, ResponseError> {
+    let found = readable_topic(registry, topic)?;
+    if found.is_protected {
+        Err(ResponseError::InvalidTopicException)
+    } else {
+        Ok(found)
+    }
+}
+
+/// Finds a topic that clients may read: also the internal one.
+pub(super) fn readable_topic<'a>(
+    registry: &'a Registry,
+    topic: &TopicRef,
+) -> Result<&'a Arc<TopicHandle>, ResponseError> {
+    let (found, unknown) = match topic {
+        TopicRef::Name(name) => (
+            by_name(registry, name),
+            ResponseError::UnknownTopicOrPartition,
+        ),
+        TopicRef::Id(id) => {
+            let internal = registry.internal().filter(|known| known.topic.id == *id);
+            let found = registry.by_id(id).or(internal);
+            (found, ResponseError::UnknownTopicId)
+        }
+    };
+    found.ok_or_else(|| registry.missing(unknown))
+}
+
+/// Refuses a topic, known or not, to a client that has no right to do this to it.
+pub(super) fn granted<'a>(
+    rights: &Rights,
+    operation: Operation,
+    topic: &TopicRef,
+    found: Result<&'a Arc<TopicHandle>, ResponseError>,
+) -> Result<&'a Arc<TopicHandle>, ResponseError> {
+    let name = match (&found, topic) {
+        _ if rights.are_all() => return found,
+        (Ok(found), _) => &*found.topic.name,
+        (Err(_), TopicRef::Name(name)) => name,
+        (Err(_), TopicRef::Id(_)) => return found,
+    };
+    if rights.may(operation, Resource::Topic(name)) {
+        found
+    } else {
+        Err(ResponseError::TopicAuthorizationFailed)
+    }
+}
+
+/// Finds a partition that clients may write.
+pub(super) fn partition<'a>(
+    registry: &'a Registry,
+    topic: &str,
+    index: i32,
+) -> Result<&'a Arc<PartitionSlot>, ResponseError> {
+    let found = readable_partition(registry, topic, index)?;
+    let is_protected = |topic: &Arc<TopicHandle>| topic.is_protected;
+    if found.is_coordinator() || registry.by_name(topic).is_some_and(is_protected) {
+        Err(ResponseError::InvalidTopicException)
+    } else {
+        Ok(found)
+    }
+}
+
+/// Finds a partition that clients may read: also one of the internal topic.
+pub(super) fn readable_partition<'a>(
+    registry: &'a Registry,
+    topic: &str,
+    index: i32,
+) -> Result<&'a Arc<PartitionSlot>, ResponseError> {
+    let slot = by_name(registry, topic).and_then(|topic| topic.partition(index));
+    slot.ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))
+}
+
+fn by_name<'a>(registry: &'a Registry, name: &str) -> Option<&'a Arc<TopicHandle>> {
+    let internal = registry.internal().filter(|known| known.topic.name == name);
+    registry.by_name(name).or(internal)
+}
+
+/// Error for a topic that the metadata image lacks: `unknown` if the image is current,
+/// else LEADER_NOT_AVAILABLE, after which clients retry.
+pub(super) fn missing_topic(broker: &Broker, unknown: Refusal) -> Refusal {
+    if broker.metadata.is_current() {
+        return unknown;
+    }
+    Refusal::new(
+        ResponseError::LeaderNotAvailable,
+        "this broker is behind the cluster's metadata, the topic may exist",
+    )
+}
+
+/// UNKNOWN_TOPIC_OR_PARTITION with Kafka's message.
+pub(super) fn not_hosted() -> Refusal {
+    let message = "This server does not host this topic-partition.";
+    Refusal::new(ResponseError::UnknownTopicOrPartition, message)
+}
+
+/// A partition that this broker leads, as readers see it.
+#[derive(Clone)]
+pub(super) struct Readable {
+    pub view: Arc<PartitionView>,
+    /// `None` for a coordinator, which has no records.
+    pub replica: Option<Arc<Partition>>,
+    pub epoch: i32,
+}
+
+/// Finds what a reader gets of a partition, and refuses a client whose `current_leader_epoch` is another one. A client that
+/// knows no epoch sends -1.
+pub(super) fn readable(
+    partitions: &Partitions,
+    slot: &PartitionSlot,
+    current_leader_epoch: i32,
+) -> Result<Readable, ResponseError> {
+    let found = if slot.is_coordinator() {
+        let led = partitions.coordinator(slot.group);
+        let (view, epoch) = led.ok_or(ResponseError::NotLeaderOrFollower)?;
+        Readable {
+            view,
+            replica: None,
+            epoch,
+        }
+    } else {
+        let (replica, epoch) = slot.leader()?;
+        Readable {
+            view: Arc::clone(&replica.view),
+            replica: Some(replica),
+            epoch,
+        }
+    };
+    match current_leader_epoch {
+        0.. if current_leader_epoch < found.epoch => Err(ResponseError::FencedLeaderEpoch),
+        0.. if current_leader_epoch > found.epoch => Err(ResponseError::UnknownLeaderEpoch),
+        _ => Ok(found),
+    }
+}

@@ -1,0 +1,23 @@
+//! The request handlers, by API.
+//!
+//! [`dispatch`] maps each API key to its handler. Most handlers have the form
+//! `async fn(part, context, request) -> response` and use kafka-protocol's types. `part` is the
+//! broker component that the handler needs, and [`context::Context`] identifies the client. Produce
+//! and Fetch have their own codec; see [`record_calls`].
+
+pub mod admin;
+mod changes;
+pub(crate) mod configs;
+pub(crate) mod context;
+pub(crate) mod control_calls;
+pub mod dispatch;
+mod duplicates;
+pub(crate) mod groups;
+mod guards;
+mod lookup;
+mod outcome;
+pub(crate) mod records;
+pub(crate) mod security;
+pub(crate) mod share;
+pub mod throttling;
+pub(crate) mod transactions;

@@ -1,0 +1,91 @@
+//! DeleteRecords: moves the log start offset of partitions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::broker::confirmation::Unconfirmed;
+use drave_partition::Partitions;
+use drave_partition::irreversible::Trim;
+use drave_partition::registry::Registry;
+use drave_raft::ProposeError;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
+use kafka_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
+};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+
+use crate::handlers::context::Context;
+use crate::handlers::lookup;
+
+/// Kafka's offset for "all records".
+const HIGH_WATERMARK: i64 = -1;
+/// Timeouts of requests are clamped to these bounds.
+const TIMEOUT_MIN_MS: i32 = 1_000;
+const TIMEOUT_MAX_MS: i32 = 60_000;
+
+pub(crate) async fn delete_records(
+    partitions: Arc<Partitions>,
+    _context: Context,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let registry = partitions.registry();
+    let timeout_ms = request.timeout_ms.clamp(TIMEOUT_MIN_MS, TIMEOUT_MAX_MS);
+    let timeout = Duration::from_millis(timeout_ms as u64);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let mut results = Vec::with_capacity(topic.partitions.len());
+        for asked in &topic.partitions {
+            let result =
+                DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
+            results.push(
+                match delete(&partitions, &registry, &topic.name, asked, timeout).await {
+                    Ok(start) => result.with_low_watermark(start),
+                    Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
+                },
+            );
+        }
+        topics.push(
+            DeleteRecordsTopicResult::default()
+                .with_name(topic.name)
+                .with_partitions(results),
+        );
+    }
+    DeleteRecordsResponse::default().with_topics(topics)
+}
+
+async fn delete(
+    partitions: &Partitions,
+    registry: &Registry,
+    topic: &str,
+    asked: &DeleteRecordsPartition,
+    timeout: Duration,
+) -> Result<i64, ResponseError> {
+    let slot = lookup::partition(registry, topic, asked.partition_index)?;
+    let (replica, _) = slot.leader()?;
+    // Of a log that is only compacted, no key may lose its newest value.
+    if (registry.by_name(topic)).is_some_and(|topic| !topic.settings.deletes) {
+        return Err(ResponseError::PolicyViolation);
+    }
+    let high_watermark = replica.view.high_watermark();
+    let offset = match asked.offset {
+        HIGH_WATERMARK => high_watermark,
+        offset if (0..=high_watermark).contains(&offset) => offset,
+        _ => return Err(ResponseError::OffsetOutOfRange),
+    };
+    if offset <= replica.view.log_start_offset() {
+        return Ok(replica.view.log_start_offset());
+    }
+    // The topic's cleanup.policy may have changed.
+    let confirming = partitions.confirm(replica.decide(Trim { offset }, registry.image()));
+    let trim = match tokio::time::timeout(timeout, confirming).await {
+        Ok(Ok(trim)) => trim,
+        Ok(Err(Unconfirmed::NoController)) | Err(_) => return Err(ResponseError::RequestTimedOut),
+        Ok(Err(_)) => return Err(ResponseError::NotLeaderOrFollower),
+    };
+    let deleted = replica.delete_before(trim, timeout).await;
+    deleted.map_err(|error| match error {
+        ProposeError::Unknown | ProposeError::TooLarge => ResponseError::RequestTimedOut,
+        ProposeError::NotLeader { .. } | ProposeError::Closed => ResponseError::NotLeaderOrFollower,
+    })
+}

@@ -1,0 +1,293 @@
+//! Produce: validates record batches and queues them on their partitions.
+//!
+//! Batches are queued before the connection starts its next request, which preserves a producer's
+//! order. The connection's task validates most batches itself. The connection waits in three cases:
+//!
+//! - A large compressed batch is validated on a blocking thread.
+//! - The transaction coordinator verifies the first batch of a transaction.
+//! - More than a few records are recompressed with the topic's codec.
+//!
+//! With acks=1 or acks=all, the response is sent once a majority has synced the batch. If
+//! `min.insync.replicas` is greater than a majority, acks=all waits for that many replicas.
+
+mod answer;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_auth::authorizer::{Resource, Rights};
+use drave_base::limits::QUICK_RECOMPRESSION_BYTES_MAX;
+use drave_config::protocol::ClientListener;
+use drave_kafka_server::CloseConnection;
+use drave_metadata::state::acls::Operation;
+use drave_partition::Partitions;
+use drave_partition::incoming::{Acks, Checked, Incoming, QuickCheck};
+use drave_partition::refused::Refused;
+use drave_partition::registry::PartitionSlot;
+use drave_protocol::produce::{ProducePartition, ProduceRequest};
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout_at};
+
+use self::answer::{answer, check_unanswered};
+use super::record_calls::{Appending, Producing};
+use crate::handlers::context::Context;
+use crate::handlers::lookup;
+use crate::handlers::transactions::begin_transaction::{self, Fault, TransactionCoordinator};
+use crate::transactions::TransactionalProducer;
+
+/// Batch for one partition, from [`Incoming`] to queued, or its error.
+struct PartitionBatch<T> {
+    index: i32,
+    slot: Option<Arc<PartitionSlot>>,
+    batch: Result<T, Refused>,
+}
+
+struct TopicBatches<T> {
+    topic: TopicRef,
+    partitions: Vec<PartitionBatch<T>>,
+}
+
+/// Applies `step` to every batch that is not refused yet.
+fn advance<T, U>(
+    topics: Vec<TopicBatches<T>>,
+    mut step: impl FnMut(T) -> Result<U, Refused>,
+) -> Vec<TopicBatches<U>> {
+    let mut one_partition = |asked: PartitionBatch<T>| PartitionBatch {
+        index: asked.index,
+        slot: asked.slot,
+        batch: asked.batch.and_then(&mut step),
+    };
+    let one_topic = |topic: TopicBatches<T>| TopicBatches {
+        topic: topic.topic,
+        partitions: topic
+            .partitions
+            .into_iter()
+            .map(&mut one_partition)
+            .collect(),
+    };
+    topics.into_iter().map(one_topic).collect()
+}
+
+#[expect(
+    clippy::async_yields_async,
+    reason = "the caller awaits both futures, and can start other requests in between"
+)]
+pub(crate) fn produce(
+    partitions: &Arc<Partitions>,
+    coordinator: &Arc<impl TransactionCoordinator>,
+    context: &Context,
+    request: ProduceRequest,
+) -> Appending {
+    let version = context.version;
+    let known_acks = Acks::of(request.acks);
+    let timeout = Duration::from_millis(request.timeout_ms.max(1) as u64);
+    let inspects = partitions.validates_records();
+    let (producer, fault) = match producer_of(&request, &context.rights) {
+        Ok(producer) => (producer, None),
+        Err(fault) => (None, Some(fault)),
+    };
+    let adds =
+        producer.is_some() && begin_transaction::adds_partitions(version) && known_acks.is_some();
+    let fault = if known_acks.is_some() {
+        fault
+    } else {
+        let message = "acks must be 0, 1 or all";
+        Some((ResponseError::InvalidRequiredAcks, message))
+    };
+    // With an invalid number, producers wait for the answer that says so.
+    let acks = known_acks.unwrap_or(Acks::All);
+    let received = find_partitions(partitions, context, acks, request, fault);
+    let (mut undecided, mut unconfirmed, mut recompressed_bytes) = (false, false, 0);
+    let quick_checks = advance(received, |incoming| {
+        let quick_check = incoming.quick_check(inspects);
+        match &quick_check {
+            Ok(QuickCheck::Undecided(_)) => undecided = true,
+            Ok(QuickCheck::Checked(checked)) => {
+                unconfirmed |= checked.is_unconfirmed();
+                recompressed_bytes += checked.recompressed_bytes();
+            }
+            Err(_) => unconfirmed |= adds,
+        }
+        quick_check
+    });
+    let check = move |quick_check| match quick_check {
+        QuickCheck::Checked(checked) => Ok(checked),
+        QuickCheck::Undecided(incoming) => incoming.check(inspects, u64::MAX),
+    };
+    let partitions = Arc::clone(partitions);
+    let listener = Arc::clone(&context.listener);
+    if !undecided && !unconfirmed && recompressed_bytes <= QUICK_RECOMPRESSION_BYTES_MAX {
+        return Appending::Queued(append(
+            partitions,
+            listener,
+            advance(quick_checks, check),
+            acks,
+            timeout,
+        ));
+    }
+    let coordinator = Arc::clone(coordinator);
+    Appending::Checking(Box::pin(async move {
+        let checks = move || advance(quick_checks, check);
+        let checked = if undecided {
+            partitions.run_cpu_bound(checks).await
+        } else {
+            Some(checks())
+        };
+        let Some(mut checked) = checked else {
+            return stopping();
+        };
+        if let Some(producer) = producer {
+            let deadline = Instant::now() + timeout;
+            if adds {
+                add_refused(&*coordinator, &producer, deadline, &checked).await;
+            }
+            checked = confirm(&*coordinator, &producer, version, deadline, checked).await;
+        }
+        let recompressed_bytes: u64 = valid(&checked).map(Checked::recompressed_bytes).sum();
+        let takes_long = recompressed_bytes > QUICK_RECOMPRESSION_BYTES_MAX;
+        let queues = Arc::clone(&partitions);
+        let append = move || append(queues, listener, checked, acks, timeout);
+        if takes_long {
+            (partitions.run_cpu_bound(append).await).unwrap_or_else(stopping)
+        } else {
+            append()
+        }
+    }))
+}
+
+/// The producer of the transactional batches in a request, if it has any, and the client may use its id.
+fn producer_of(
+    request: &ProduceRequest,
+    rights: &Rights,
+) -> Result<Option<TransactionalProducer>, Fault> {
+    let producer = begin_transaction::producer_of(request)?;
+    let is_allowed = producer.as_ref().is_none_or(|producer| {
+        let id = Resource::TransactionalId(&producer.transactional_id);
+        rights.may(Operation::Write, id)
+    });
+    if is_allowed {
+        Ok(producer)
+    } else {
+        let error = ResponseError::TransactionalIdAuthorizationFailed;
+        Err((
+            error,
+            "the client is not authorized to use the transactional id",
+        ))
+    }
+}
+
+fn stopping() -> Producing {
+    let stops = CloseConnection::because("the broker is shutting down");
+    Box::pin(ready(Err(stops)))
+}
+
+/// The batches that are not refused.
+fn valid<T>(topics: &[TopicBatches<T>]) -> impl Iterator<Item = &T> {
+    let batches = topics.iter().flat_map(|topic| &topic.partitions);
+    batches.filter_map(|asked| asked.batch.as_ref().ok())
+}
+
+/// Adds partitions to the transaction although their batches were refused here. As in Kafka, the producer can then commit the
+/// rest of the transaction, or an empty one.
+async fn add_refused(
+    coordinator: &impl TransactionCoordinator,
+    producer: &TransactionalProducer,
+    deadline: Instant,
+    topics: &[TopicBatches<Checked>],
+) {
+    let batches = topics.iter().flat_map(|topic| &topic.partitions);
+    let refused = batches.filter(|asked| asked.batch.is_err());
+    let led = refused.filter_map(|asked| asked.slot.as_ref()?.leader().ok());
+    let refused: Vec<_> = led.map(|(replica, _)| replica).collect();
+    if !refused.is_empty() {
+        // If it fails, the producer can still abort.
+        let added = coordinator.verify(producer, begin_transaction::names(&refused), true);
+        timeout_at(deadline, added).await.ok();
+    }
+}
+
+/// Lets the coordinator confirm the batches that begin their producer's transaction, and refuses them if it does not.
+async fn confirm(
+    coordinator: &impl TransactionCoordinator,
+    producer: &TransactionalProducer,
+    version: i16,
+    deadline: Instant,
+    topics: Vec<TopicBatches<Checked>>,
+) -> Vec<TopicBatches<Checked>> {
+    let unconfirmed = valid(&topics).filter(|checked| checked.is_unconfirmed());
+    let replicas: Vec<_> = unconfirmed.map(|it| Arc::clone(&it.replica)).collect();
+    if replicas.is_empty() {
+        return topics;
+    }
+    let confirming = begin_transaction::confirm(coordinator, producer, replicas, version, deadline);
+    let fault = confirming.await;
+    advance(topics, |checked| {
+        let checked = checked.confirmed();
+        if checked.is_unconfirmed() {
+            Err(fault.into())
+        } else {
+            Ok(checked)
+        }
+    })
+}
+
+/// Finds the partition of each batch, and refuses those that can't be written now.
+fn find_partitions(
+    partitions: &Partitions,
+    context: &Context,
+    acks: Acks,
+    request: ProduceRequest,
+    fault: Option<Fault>,
+) -> Vec<TopicBatches<Incoming>> {
+    let registry = partitions.registry();
+    let one_topic = |topic: drave_protocol::produce::ProduceTopic| {
+        let handle = lookup::topic(&registry, &topic.topic);
+        let handle = lookup::granted(&context.rights, Operation::Write, &topic.topic, handle);
+        let one_partition = |asked: ProducePartition| {
+            let slot = handle.ok().and_then(|handle| handle.partition(asked.index));
+            let batch = match (&fault, handle, slot) {
+                (Some(fault), _, _) => Err((*fault).into()),
+                (None, Err(error), _) => Err(error.into()),
+                (None, Ok(_), None) => {
+                    let unknown = ResponseError::UnknownTopicOrPartition;
+                    Err(registry.missing(unknown).into())
+                }
+                (None, Ok(topic), Some(slot)) => {
+                    let records = asked.records.unwrap_or_default();
+                    Incoming::new(partitions, (topic, slot), acks, context.version, records)
+                }
+            };
+            PartitionBatch {
+                index: asked.index,
+                slot: slot.cloned(),
+                batch,
+            }
+        };
+        let answers = topic.partitions.into_iter().map(one_partition).collect();
+        TopicBatches {
+            topic: topic.topic,
+            partitions: answers,
+        }
+    };
+    request.topics.into_iter().map(one_topic).collect()
+}
+
+/// Compresses and queues all valid batches before it returns; the future completes with the response.
+fn append(
+    partitions: Arc<Partitions>,
+    listener: Arc<ClientListener>,
+    topics: Vec<TopicBatches<Checked>>,
+    acks: Acks,
+    timeout: Duration,
+) -> Producing {
+    let queued = advance(topics, |checked| checked.queue(&partitions, acks));
+    let deadline = Instant::now() + timeout;
+    Box::pin(async move {
+        if acks == Acks::None {
+            return check_unanswered(&queued);
+        }
+        Ok(Some(answer(&partitions, &listener, queued, deadline).await))
+    })
+}

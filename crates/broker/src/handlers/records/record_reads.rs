@@ -1,0 +1,101 @@
+//! Reads a partition's records for Fetch and ShareFetch responses, within the memory budget for
+//! unsent records.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_partition::fetch_budget::BudgetPermit;
+use drave_partition::log::ReadError;
+use drave_partition::log::read::{ReadRange, Records};
+use drave_partition::{Partition, Partitions};
+use drave_storage::StorageError;
+use kafka_protocol::ResponseError;
+use tracing::error;
+
+/// Reads from memory, or else from the disk. The permit belongs to the records until they are sent: see [`keep_until_sent`].
+pub(crate) async fn read(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    wanted: ReadRange,
+) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
+    match replica.log.read_cached(wanted) {
+        Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
+        Err(ReadError::NotInMemory) if wanted.bytes_max == 0 && !wanted.at_least_one => {
+            Ok((Records::default(), None))
+        }
+        Err(ReadError::NotInMemory) => read_stored(partitions, replica, wanted).await,
+        Err(error) => Err(code_of(replica, error)),
+    }
+}
+
+async fn read_stored(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    wanted: ReadRange,
+) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
+    let first = wanted.at_least_one;
+    let Some(permit) = partitions.fetch_budget.take(wanted.bytes_max, first).await else {
+        return Ok((Records::default(), None));
+    };
+    let log = Arc::clone(&replica.log);
+    match partitions.run_blocking(move || log.read(wanted)).await {
+        Ok(records) => Ok((records, Some(permit))),
+        Err(error) => Err(code_of(replica, error)),
+    }
+}
+
+/// Takes budget for `records`. Returns no records if the budget is used up, unless they are the
+/// `first` of their response: those wait.
+async fn take_budget(
+    partitions: &Partitions,
+    records: Records,
+    first: bool,
+) -> (Records, Option<BudgetPermit>) {
+    if records.bytes == 0 {
+        return (records, None);
+    }
+    match partitions.fetch_budget.take(records.bytes, first).await {
+        Some(permit) => (records, Some(permit)),
+        None => (Records::default(), None),
+    }
+}
+
+/// Bytes that return their permit to the budget when they are dropped after sending.
+struct BudgetedBytes {
+    bytes: Bytes,
+    _permit: BudgetPermit,
+}
+
+impl AsRef<[u8]> for BudgetedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Attaches the permit to the last chunk, which is sent last.
+pub(crate) fn keep_until_sent(chunks: &mut [Bytes], permit: Option<BudgetPermit>) {
+    if let Some(permit) = permit
+        && let Some(last) = chunks.last_mut()
+    {
+        let bytes = std::mem::take(last);
+        *last = Bytes::from_owner(BudgetedBytes {
+            bytes,
+            _permit: permit,
+        });
+    }
+}
+
+/// Kafka's error for records that can't be read.
+pub(crate) fn code_of(replica: &Partition, error: ReadError) -> ResponseError {
+    match error {
+        ReadError::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
+        ReadError::Stopping => ResponseError::NotLeaderOrFollower,
+        // Logged where it is repaired.
+        ReadError::Storage(StorageError::Corrupt { .. }) => ResponseError::KafkaStorageError,
+        error => {
+            let (topic, partition) = (&replica.topic, replica.index);
+            error!(topic, partition, %error, "cannot read records");
+            ResponseError::KafkaStorageError
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! SaslHandshake and SaslAuthenticate: authenticates clients on SASL listeners.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use aws_lc_rs::rand;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
+use bytes::Bytes;
+use drave_auth::accounts::{self, ADMIN, Accounts};
+use drave_auth::login::{ANY_MECHANISM, Mechanism, Proof, Step};
+use drave_auth::oauth::INVALID_TOKEN;
+use drave_auth::scram::{self, First, Refused};
+use drave_base::log_message_rate;
+use drave_kafka_server::{CloseConnection, Connection, Outcome, Response};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use tracing::{debug, warn};
+
+use crate::broker::Broker;
+use crate::handlers::admin::metadata::wait_caught_up;
+use crate::handlers::context::Context;
+use crate::handlers::groups::group_members::text;
+
+const NONCE_BYTES: usize = 24;
+
+/// A client that logs in.
+pub(crate) struct Visitor {
+    pub broker: Arc<Broker>,
+    pub(crate) connection: Arc<Connection>,
+}
+
+impl Visitor {
+    pub(crate) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Arc<Visitor> {
+        Arc::new(Visitor {
+            broker: broker.clone(),
+            connection: connection.clone(),
+        })
+    }
+}
+
+pub(crate) async fn sasl_handshake(
+    visitor: Arc<Visitor>,
+    context: Context,
+    request: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    let login = &visitor.connection.login;
+    let has_provider = visitor.broker.token_provider.is_some();
+    let is_offered = |it: &Mechanism| has_provider || *it != Mechanism::OAuthBearer;
+    let offered: Vec<Mechanism> = login.mechanisms().filter(is_offered).collect();
+    let names = offered
+        .iter()
+        .map(|it| StrBytes::from_static_str(it.name()));
+    let response = SaslHandshakeResponse::default().with_mechanisms(names.collect());
+    let chosen = offered.iter().find(|it| it.name() == &*request.mechanism);
+    let error = match chosen {
+        _ if !login.may_begin() => {
+            if &*request.mechanism != ANY_MECHANISM
+                && let Some(withheld) = log_message_rate::pass("client wants to authenticate")
+            {
+                let client = context.client;
+                warn!(%client, withheld, "unexpected SASL handshake: the listener does not use \
+                     SASL, or the client has already authenticated");
+            }
+            ResponseError::IllegalSaslState
+        }
+        None => ResponseError::UnsupportedSaslMechanism,
+        Some(mechanism) if login.choose(*mechanism) => {
+            if context.version == 0 {
+                login.speak_bare();
+            }
+            return response;
+        }
+        Some(_) => ResponseError::IllegalSaslState,
+    };
+    response.with_error_code(error.code())
+}
+
+/// Answers a message of SASL without headers by the next one. Whoever fails has nothing that could say so: the connection is closed.
+pub(crate) async fn bare_message(
+    visitor: Arc<Visitor>,
+    context: Context,
+    message: Bytes,
+) -> Outcome {
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
+    let answer = sasl_authenticate(visitor, context, request).await?;
+    if answer.error_code != 0 {
+        return Err(CloseConnection::because("authentication failed"));
+    }
+    Ok(Some(Response {
+        chunks: vec![answer.auth_bytes],
+    }))
+}
+
+pub(crate) async fn sasl_authenticate(
+    visitor: Arc<Visitor>,
+    context: Context,
+    request: SaslAuthenticateRequest,
+) -> Result<SaslAuthenticateResponse, CloseConnection> {
+    let login = &visitor.connection.login;
+    let refusal = |error: ResponseError, message: String| {
+        let response = SaslAuthenticateResponse::default().with_error_code(error.code());
+        Ok(response.with_error_message(Some(text(message))))
+    };
+    if !login.is_missing() {
+        return refusal(
+            ResponseError::IllegalSaslState,
+            "The connection is already authenticated or does not use SASL.".to_owned(),
+        );
+    }
+    let mut lifetime = match visitor.broker.config.connections_max_reauth_ms {
+        0 => None,
+        ms => Some(Duration::from_millis(ms)),
+    };
+    let (mechanism, outcome) = match login.take() {
+        Step::Chosen(Mechanism::Scram(mechanism)) => {
+            let named = match First::parse(&request.auth_bytes) {
+                Ok(first) => {
+                    visitor.connection.claim(&first.user);
+                    name(&visitor.broker, mechanism, first).await?
+                }
+                Err(refused) => Err(refused),
+            };
+            (mechanism.name(), named)
+        }
+        Step::Chosen(Mechanism::Plain) => {
+            let named = request.auth_bytes.split(|byte| *byte == 0).nth(1);
+            (visitor.connection).claim(&String::from_utf8_lossy(named.unwrap_or_default()));
+            let proven = plain(&visitor.broker, &request.auth_bytes).await?;
+            ("PLAIN", proven)
+        }
+        Step::Named(exchange) => {
+            let by_token = exchange.by_token;
+            let proven = exchange.finish(&request.auth_bytes);
+            let proven = proven.and_then(|(user, answer)| {
+                let proof = if by_token {
+                    let (proof, left) = owner(&visitor.broker, &user).ok_or(Refused::Wrong)?;
+                    lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
+                    proof
+                } else {
+                    Proof::of(user)
+                };
+                Ok((Step::Proven(proof), answer))
+            });
+            ("SCRAM", proven)
+        }
+        Step::Chosen(Mechanism::OAuthBearer) => {
+            let name = Mechanism::OAuthBearer.name();
+            let provider = visitor.broker.token_provider.as_ref();
+            let provider = provider.expect("OAUTHBEARER is offered only with a token provider");
+            match provider.check(&request.auth_bytes).await {
+                Ok((proof, left)) => {
+                    lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
+                    (name, Ok((Step::Proven(proof), String::new())))
+                }
+                Err(refused) => {
+                    delay_refusal(&visitor, &context, name, refused.to_string()).await;
+                    login.put(Step::Told, None);
+                    let response = SaslAuthenticateResponse::default().with_error_message(None);
+                    return Ok(response.with_auth_bytes(INVALID_TOKEN.into()));
+                }
+            }
+        }
+        Step::Told => {
+            let message = refusal_message(Mechanism::OAuthBearer.name());
+            return refusal(ResponseError::SaslAuthenticationFailed, message);
+        }
+        Step::Silent | Step::Proven(_) | Step::Failed => {
+            let message = "SaslHandshake must precede SaslAuthenticate.".to_owned();
+            return refusal(ResponseError::IllegalSaslState, message);
+        }
+    };
+    let accepted = outcome.and_then(|(step, answer)| {
+        let is_proven = matches!(step, Step::Proven(_));
+        let is_same_user = login.put(step, lifetime);
+        is_same_user
+            .then_some((is_proven, answer))
+            .ok_or(Refused::Wrong)
+    });
+    match accepted {
+        Ok((is_proven, answer)) => {
+            let mut response = SaslAuthenticateResponse::default().with_error_message(None);
+            if is_proven {
+                let user = login.user().unwrap_or_default();
+                debug!(client = %context.client, %user, "client authenticated");
+                let (audit, client) = (&visitor.broker.audit, context.client.ip());
+                audit.login(Some(&login.principal()), client, mechanism, None);
+                response.session_lifetime_ms = lifetime.map_or(0, |it| it.as_millis() as i64);
+            }
+            Ok(response.with_auth_bytes(answer.into_bytes().into()))
+        }
+        Err(refused) => {
+            delay_refusal(&visitor, &context, mechanism, refused.to_string()).await;
+            let message = refusal_message(mechanism);
+            refusal(ResponseError::SaslAuthenticationFailed, message)
+        }
+    }
+}
+
+/// Logs why a login is refused, and waits before its client is told.
+async fn delay_refusal(visitor: &Visitor, context: &Context, mechanism: &str, reason: String) {
+    let (broker, claimed) = (&visitor.broker, visitor.connection.claimed());
+    (broker.audit).login(claimed, context.client.ip(), mechanism, Some(&reason));
+    if let Some(withheld) = log_message_rate::pass("login refused") {
+        let client = context.client;
+        warn!(%client, mechanism, reason, withheld, "authentication failed");
+    }
+    let pause = (broker.accounts.failures).pause(context.client.ip(), Instant::now());
+    tokio::time::sleep(pause).await;
+}
+
+fn refusal_message(mechanism: &str) -> String {
+    format!("Authentication failed due to invalid credentials with SASL mechanism {mechanism}")
+}
+
+/// A client's step and the answer to it.
+type Stepped = Result<(Step, String), Refused>;
+
+/// Waits until a broker that has just started knows the users. The admin's password is in its own file: somebody has to be able to
+/// look at a cluster without a controller.
+async fn know_users(broker: &Broker, user: &str) -> Result<(), CloseConnection> {
+    if user == ADMIN {
+        return Ok(());
+    }
+    wait_caught_up(broker).await
+}
+
+async fn name(
+    broker: &Broker,
+    mechanism: scram::Mechanism,
+    first: First<'_>,
+) -> Result<Stepped, CloseConnection> {
+    know_users(broker, &first.user).await?;
+    let image = broker.metadata.image();
+    let credential = if first.by_token {
+        let id = first.user.clone();
+        let made = compute(broker, move || accounts::of_token(&image, &id, mechanism)).await;
+        made.ok_or_else(|| {
+            CloseConnection::because("delegation token verification is temporarily unavailable")
+        })?
+    } else {
+        // Made up in any case: the time is not to tell who exists.
+        let made_up = Accounts::made_up(&image, &first.user, mechanism);
+        let known = broker.accounts.find(&image, &first.user, mechanism);
+        known.unwrap_or(made_up)
+    };
+    let mut nonce = [0; NONCE_BYTES];
+    if rand::fill(&mut nonce).is_err() {
+        return Ok(Err(Refused::Malformed));
+    }
+    let nonce = BASE64_STANDARD_NO_PAD.encode(nonce);
+    let (exchange, answer) = first.answer(mechanism, credential, &nonce);
+    Ok(Ok((Step::Named(Box::new(exchange)), answer)))
+}
+
+/// Whom a delegation token stands for, and for how long; `None` if it has ended.
+fn owner(broker: &Broker, id: &str) -> Option<(Proof, Duration)> {
+    let image = broker.metadata.image();
+    let token = image.tokens.get(id)?;
+    let left_ms = token.expires_at_ms - broker.raft.clock().now_ms();
+    let left_ms = u64::try_from(left_ms).ok().filter(|left_ms| *left_ms > 0)?;
+    let user = token.owner.strip_prefix("User:")?;
+    let proof = Proof {
+        token: Some(id.into()),
+        ..Proof::of(user)
+    };
+    Some((proof, Duration::from_millis(left_ms)))
+}
+
+/// PLAIN (RFC 4616): whom to act as, name and password, with NUL between them.
+async fn plain(broker: &Broker, message: &[u8]) -> Result<Stepped, CloseConnection> {
+    let parts: Vec<&[u8]> = message.split(|byte| *byte == 0).collect();
+    let [acts_as, user, password] = parts[..] else {
+        return Ok(Err(Refused::Malformed));
+    };
+    let Some(user) = std::str::from_utf8(user)
+        .ok()
+        .filter(|user| !user.is_empty())
+    else {
+        return Ok(Err(Refused::Malformed));
+    };
+    if !acts_as.is_empty() && acts_as != user.as_bytes() {
+        return Ok(Err(Refused::Malformed));
+    }
+    match is_password(broker, user, password.to_vec()).await {
+        Some(true) => Ok(Ok((Step::Proven(Proof::of(user)), String::new()))),
+        Some(false) => Ok(Err(Refused::Wrong)),
+        None => Err(CloseConnection::because(
+            "password verification is temporarily unavailable",
+        )),
+    }
+}
+
+/// Whether a user has this password, which takes as long for one who does not exist. `None` if the broker does not know its users
+/// yet, or stops.
+pub(crate) async fn is_password(broker: &Broker, user: &str, password: Vec<u8>) -> Option<bool> {
+    know_users(broker, user).await.ok()?;
+    let image = broker.metadata.image();
+    // Both, whichever the user has: the time is not to tell who exists.
+    let credentials = [scram::Mechanism::Sha512, scram::Mechanism::Sha256].map(|mechanism| {
+        let made_up = Accounts::made_up(&image, user, mechanism);
+        let known = broker.accounts.find(&image, user, mechanism);
+        (mechanism, known.unwrap_or(made_up))
+    });
+    let check = move || {
+        let checked = credentials.map(|(mechanism, it)| it.is_of(mechanism, &password));
+        checked.contains(&true)
+    };
+    compute(broker, check).await
+}
+
+/// Has passwords hashed, a few at a time, and not by the threads that producers need. `None` if the broker stops.
+async fn compute<T: Send + 'static>(
+    broker: &Broker,
+    hash: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    let turn = broker.accounts.checking.clone();
+    let turn = turn.acquire_owned().await.ok()?;
+    let hash = move || {
+        let hashed = hash();
+        drop(turn);
+        hashed
+    };
+    tokio::task::spawn_blocking(hash).await.ok()
+}

@@ -1,0 +1,272 @@
+//! DescribeClientQuotas and AlterClientQuotas: reads and stores quotas, which [`drave_auth::quotas`]
+//! enforces.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_base::limits::CLIENT_ENTITIES_MAX;
+use drave_metadata::state::clients::{self, Entity, IP, ROLE};
+use drave_metadata::state::command::{Command, ConfigResource, Refusal};
+use drave_metadata::state::feature_level::ROLES;
+use drave_metadata::state::image::Image;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData};
+use kafka_protocol::messages::alter_client_quotas_response as altered;
+use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use kafka_protocol::messages::describe_client_quotas_response as described;
+use kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::broker::Broker;
+use crate::handlers::configs::alter_configs::invalid_request;
+use crate::handlers::context::Context;
+use crate::handlers::groups::group_members::text;
+use crate::handlers::outcome::{done_or_refusal, nullable_text};
+
+pub(crate) async fn alter_client_quotas(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let mut seen = BTreeSet::new();
+    let mut entries = Vec::with_capacity(request.entries.len());
+    for entry in request.entries {
+        let outcome = match read_entity(&entry.entity) {
+            Ok(entity) if !seen.insert(entity.clone()) => {
+                Err(invalid_request("Duplicate entity in the request."))
+            }
+            Ok(entity) => alter(&broker, entity, &entry, request.validate_only).await,
+            Err(refusal) => Err(refusal),
+        };
+        let entity = entry.entity.into_iter().map(|part| {
+            altered::EntityData::default()
+                .with_entity_type(part.entity_type)
+                .with_entity_name(part.entity_name)
+        });
+        let response = altered::EntryData::default()
+            .with_error_message(None)
+            .with_entity(entity.collect());
+        entries.push(match outcome {
+            Ok(()) => response,
+            Err(refusal) => response
+                .with_error_code(refusal.code)
+                .with_error_message(nullable_text(refusal.message)),
+        });
+    }
+    AlterClientQuotasResponse::default().with_entries(entries)
+}
+
+pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
+    let mut entity = Entity::new();
+    for part in parts {
+        let mut name = part.entity_name.as_ref().map(|name| name.to_string());
+        if part.entity_type.as_str() == IP {
+            name = name.map(|name| clients::address(&name).unwrap_or(name));
+        }
+        if entity.insert(part.entity_type.to_string(), name).is_some() {
+            return Err(invalid_request("Duplicate entity type."));
+        }
+    }
+    clients::check_entity(&entity).map_err(invalid_request)?;
+    Ok(entity)
+}
+
+/// Owner of what a command changes for an entity. Refuses a new one if there are too many.
+pub(crate) fn resource(image: &Image, entity: &Entity) -> Result<ConfigResource, Refusal> {
+    if image.clients.has_room_for(entity) {
+        return Ok(ConfigResource::Broker(clients::key(entity)));
+    }
+    let message = format!(
+        "The limit of {CLIENT_ENTITIES_MAX} users, clients and IP addresses with quotas or \
+         credentials is reached."
+    );
+    Err(Refusal::new(ResponseError::PolicyViolation, message))
+}
+
+async fn alter(
+    broker: &Broker,
+    entity: Entity,
+    entry: &EntryData,
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let mut changes = BTreeMap::new();
+    for change in &entry.ops {
+        let name = change.key.as_str();
+        let value = if change.remove {
+            None
+        } else {
+            clients::check_quota(&entity, name, change.value).map_err(invalid_request)?;
+            Some(change.value.to_string())
+        };
+        if changes.insert(name.to_owned(), value).is_some() {
+            return Err(invalid_request(format!("Duplicate quota key {name}.")));
+        }
+    }
+    let image = broker.metadata.image();
+    if entity.contains_key(ROLE) && image.feature_level < ROLES {
+        let message = "Role quotas need feature level 7 of the cluster.";
+        return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
+    }
+    let resource = resource(&image, &entity)?;
+    if validate_only {
+        return Ok(());
+    }
+    let command = Command::AlterConfigs {
+        resource,
+        changes: changes.into_iter().collect(),
+        replace_all: false,
+    };
+    done_or_refusal(broker.metadata.submit(command).await)
+}
+
+pub(crate) async fn describe_client_quotas(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let response = DescribeClientQuotasResponse::default().with_error_message(None);
+    let filter = match Filter::read(&request) {
+        Ok(filter) => filter,
+        Err(refusal) => {
+            return response
+                .with_error_code(refusal.code)
+                .with_error_message(nullable_text(refusal.message))
+                .with_entries(None);
+        }
+    };
+    let image = broker.metadata.image();
+    let matching = image.clients.quotas.iter();
+    let matching = matching.filter(|(entity, _)| filter.matches(entity));
+    let entries = matching.map(|(entity, quotas)| {
+        let values = quotas.iter().map(|(name, value)| {
+            described::ValueData::default()
+                .with_key(StrBytes::from_static_str(name))
+                .with_value(*value)
+        });
+        let entity = entity.iter().map(|(kind, name)| {
+            described::EntityData::default()
+                .with_entity_type(text(kind.clone()))
+                .with_entity_name(name.clone().map(text))
+        });
+        described::EntryData::default()
+            .with_entity(entity.collect())
+            .with_values(values.collect())
+    });
+    response.with_entries(Some(entries.collect()))
+}
+
+/// What an entity must have of a type.
+#[derive(Debug, PartialEq)]
+enum Match {
+    /// This name, or the default.
+    Exactly(Option<String>),
+    /// Any name, or the default.
+    Anything,
+}
+
+#[derive(Debug)]
+struct Filter {
+    by_type: BTreeMap<String, Match>,
+    /// Entities have no other types.
+    strict: bool,
+}
+
+impl Filter {
+    fn read(request: &DescribeClientQuotasRequest) -> Result<Filter, Refusal> {
+        let mut by_type = BTreeMap::new();
+        for component in &request.components {
+            let (kind, wanted) = read_component(component)?;
+            if by_type.insert(kind, wanted).is_some() {
+                return Err(invalid_request("Duplicate entity type."));
+            }
+        }
+        if by_type.contains_key(IP) && by_type.len() > 1 {
+            let why = "An IP address can't be combined with a user or client.";
+            return Err(invalid_request(why));
+        }
+        Ok(Filter {
+            by_type,
+            strict: request.strict,
+        })
+    }
+
+    fn matches(&self, entity: &Entity) -> bool {
+        let mut wanted = self.by_type.iter();
+        let all = wanted.all(|(kind, wanted)| match (entity.get(kind), wanted) {
+            (Some(name), Match::Exactly(wanted)) => name == wanted,
+            (Some(_), Match::Anything) => true,
+            (None, _) => false,
+        });
+        all && (!self.strict || entity.len() == self.by_type.len())
+    }
+}
+
+fn read_component(component: &ComponentData) -> Result<(String, Match), Refusal> {
+    let kind = component.entity_type.as_str();
+    if kind.is_empty() {
+        return Err(invalid_request("The entity type must not be empty."));
+    }
+    if !clients::TYPES.contains(&kind) {
+        let message = format!("Unsupported entity type {kind}.");
+        return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
+    }
+    let name = component._match.as_ref().map(|name| name.to_string());
+    let wanted = match (component.match_type, name) {
+        (0, Some(name)) => Match::Exactly(Some(name)),
+        (1, None) => Match::Exactly(None),
+        (2, None) => Match::Anything,
+        (other, _) => {
+            let message =
+                format!("Match type {other} is unknown or invalid for the given entity name.");
+            return Err(invalid_request(message));
+        }
+    };
+    Ok((kind.to_owned(), wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_metadata::state::clients::{CLIENT_ID, USER};
+
+    use super::*;
+
+    fn component(kind: &'static str, match_type: i8, name: Option<&'static str>) -> ComponentData {
+        ComponentData::default()
+            .with_entity_type(StrBytes::from_static_str(kind))
+            .with_match_type(match_type)
+            .with_match(name.map(StrBytes::from_static_str))
+    }
+
+    #[test]
+    fn a_filter_finds_what_has_its_types() {
+        let alice = clients::user("alice");
+        let mut with_client = alice.clone();
+        with_client.insert(CLIENT_ID.to_owned(), None);
+        let found = |components: Vec<ComponentData>, strict| {
+            let request = DescribeClientQuotasRequest::default()
+                .with_components(components)
+                .with_strict(strict);
+            let filter = Filter::read(&request).unwrap();
+            [filter.matches(&alice), filter.matches(&with_client)]
+        };
+        let exactly = || component(USER, 0, Some("alice"));
+        assert_eq!(found(vec![exactly()], false), [true, true]);
+        assert_eq!(found(vec![exactly()], true), [true, false]);
+        assert_eq!(found(vec![component(USER, 1, None)], false), [false, false]);
+        let both = vec![exactly(), component(CLIENT_ID, 2, None)];
+        assert_eq!(found(both, true), [false, true]);
+        assert_eq!(found(Vec::new(), false), [true, true]);
+        for bad in [
+            vec![component(USER, 0, None)],
+            vec![component(USER, 3, None)],
+            vec![exactly(), exactly()],
+            vec![exactly(), component(IP, 1, None)],
+        ] {
+            let request = DescribeClientQuotasRequest::default().with_components(bad);
+            assert!(Filter::read(&request).is_err());
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Handlers for authentication, ACLs, credentials, roles and quotas.
+
+pub(crate) mod acls;
+pub(crate) mod authentication;
+pub(crate) mod client_quotas;
+pub(crate) mod delegation_tokens;
+pub(crate) mod role_configs;
+pub(crate) mod scram_credentials;

@@ -1,0 +1,7 @@
+//! Handlers for share groups.
+
+pub(crate) mod share_acknowledge;
+pub(crate) mod share_fetch;
+pub(crate) mod share_groups;
+pub(crate) mod share_offsets;
+pub(crate) mod share_reads;

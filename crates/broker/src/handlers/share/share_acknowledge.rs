@@ -1,0 +1,243 @@
+//! ShareAcknowledge: applies the acknowledgements of a share group member.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drave_base::limits::SHARE_ID_LENGTH_MAX;
+use drave_metadata::state::feature_level::SHARE_GROUPS;
+use drave_partition::Partitions;
+use drave_partition::registry::Registry;
+use drave_partition::share::Pending;
+use drave_partition::share::acquisitions::{Acknowledgement, Verdict};
+use drave_partition::share::ranges::Span;
+use drave_partition::share::sessions::{FINAL, SessionKey, TopicPartition};
+use drave_partition::share::settings::ShareSettings;
+use drave_protocol::newer_versions::{acknowledge_renews, with_lock_timeout};
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::share_acknowledge_request::AcknowledgementBatch;
+use kafka_protocol::messages::share_acknowledge_response::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
+use kafka_protocol::messages::{
+    BrokerId, GroupId, ShareAcknowledgeRequest, ShareAcknowledgeResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::handlers::context::Context;
+use crate::handlers::lookup;
+use crate::handlers::records::leader_hints::LeaderHints;
+
+/// Kafka's types of acknowledgements.
+const GAP: i8 = 0;
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+/// First version of ShareAcknowledge whose response says how long records are locked.
+const LOCK_TIMEOUTS: i16 = 2;
+
+/// Acknowledgements of a request by partition, or why those of a partition are refused.
+pub(crate) type Acknowledgements =
+    BTreeMap<TopicPartition, Result<Vec<Acknowledgement>, ResponseError>>;
+
+/// Result of each partition's acknowledgements.
+pub(crate) type Acknowledged = BTreeMap<TopicPartition, Result<(), ResponseError>>;
+
+pub(crate) async fn share_acknowledge(
+    partitions: Arc<Partitions>,
+    context: Context,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
+    let group = request.group_id.clone().unwrap_or_default();
+    let outcome = acknowledge_request(&partitions, request).await;
+    let acknowledged = match outcome {
+        Ok(acknowledged) => acknowledged,
+        Err(error) => {
+            return ShareAcknowledgeResponse::default()
+                .with_error_code(error.code())
+                .with_error_message(None);
+        }
+    };
+    let registry = partitions.registry();
+    let mut hints = LeaderHints::new(&partitions, &context.listener);
+    let mut topics = Vec::<ShareAcknowledgeTopicResponse>::new();
+    for ((topic, index), outcome) in acknowledged {
+        let code = outcome.map_or_else(|error| error.code(), |()| 0);
+        let mut data = PartitionData::default()
+            .with_partition_index(index)
+            .with_error_code(code);
+        let slot = registry.by_id(&topic).and_then(|it| it.partition(index));
+        if let Some(leader) = slot.and_then(|slot| hints.of(slot, code)) {
+            data.current_leader = LeaderIdAndEpoch::default()
+                .with_leader_id(leader.leader_id)
+                .with_leader_epoch(leader.leader_epoch);
+        }
+        match topics.last_mut().filter(|last| last.topic_id == topic) {
+            Some(last) => last.partitions.push(data),
+            None => topics.push(
+                ShareAcknowledgeTopicResponse::default()
+                    .with_topic_id(topic)
+                    .with_partitions(vec![data]),
+            ),
+        }
+    }
+    let endpoints = hints.endpoints.into_iter().map(|endpoint| {
+        NodeEndpoint::default()
+            .with_node_id(BrokerId(endpoint.node_id))
+            .with_host(StrBytes::from_string(endpoint.host))
+            .with_port(endpoint.port)
+            .with_rack(endpoint.rack.map(StrBytes::from_string))
+    });
+    let response = ShareAcknowledgeResponse::default()
+        .with_responses(topics)
+        .with_node_endpoints(endpoints.collect());
+    if context.version >= LOCK_TIMEOUTS {
+        with_lock_timeout(response, partitions.share_settings(&group).lock_ms())
+    } else {
+        response
+    }
+}
+
+async fn acknowledge_request(
+    partitions: &Arc<Partitions>,
+    request: ShareAcknowledgeRequest,
+) -> Result<Acknowledged, ResponseError> {
+    let (key, settings) = begin(partitions, &request.group_id, &request.member_id)?;
+    let renews = acknowledge_renews(&request);
+    let acknowledgements = request.topics.into_iter().flat_map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        partitions.map(move |partition| {
+            let batches = partition.acknowledgement_batches.iter().map(batch);
+            let at = (topic.topic_id, partition.partition_index);
+            (at, read_batches(batches, renews))
+        })
+    });
+    let acknowledgements = acknowledgements.collect();
+    if request.share_session_epoch == FINAL {
+        return end_session(partitions, &key, &settings, acknowledgements).await;
+    }
+    let sessions = &partitions.share_sessions;
+    sessions.acknowledge(&key, request.share_session_epoch)?;
+    Ok(acknowledge(partitions, &key, &settings, acknowledgements).await)
+}
+
+fn batch(batch: &AcknowledgementBatch) -> (i64, i64, &[i8]) {
+    (
+        batch.first_offset,
+        batch.last_offset,
+        &batch.acknowledge_types,
+    )
+}
+
+/// Checks what every request of a share group's member has.
+pub(crate) fn begin(
+    partitions: &Partitions,
+    group: &Option<GroupId>,
+    member: &Option<StrBytes>,
+) -> Result<(SessionKey, ShareSettings), ResponseError> {
+    if partitions.image().feature_level < SHARE_GROUPS {
+        return Err(ResponseError::UnsupportedVersion);
+    }
+    let lengths = 1..=SHARE_ID_LENGTH_MAX;
+    let group = group
+        .as_ref()
+        .filter(|group| lengths.contains(&group.len()));
+    let member = member
+        .as_ref()
+        .filter(|member| lengths.contains(&member.len()));
+    let (Some(group), Some(member)) = (group, member) else {
+        return Err(ResponseError::InvalidRequest);
+    };
+    let settings = partitions.share_settings(group);
+    Ok(((group.to_string(), member.to_string()), settings))
+}
+
+/// Reads the batches of a partition: first and last offset, and one type for all records or one for each. Only a request
+/// that `renews` locks may have that type.
+pub(crate) fn read_batches<'a>(
+    batches: impl Iterator<Item = (i64, i64, &'a [i8])>,
+    renews: bool,
+) -> Result<Vec<Acknowledgement>, ResponseError> {
+    let mut next = 0_i64;
+    let read = batches.map(|(first, last, types)| {
+        let count = last.checked_sub(first).and_then(|it| it.checked_add(1));
+        let count = count.filter(|count| *count > 0 && first >= (next - 1).max(0));
+        let count = count.ok_or(ResponseError::InvalidRequest)?;
+        if first < next {
+            // It is the last one of the batch before.
+            return Err(ResponseError::InvalidRecordState);
+        }
+        if types.is_empty() || (types.len() > 1 && types.len() as i64 != count) {
+            return Err(ResponseError::InvalidRequest);
+        }
+        next = first.saturating_add(count);
+        let verdicts = types.iter().map(|kind| match *kind {
+            GAP | ACCEPT => Ok(Verdict::Settle),
+            REJECT => Ok(Verdict::Reject),
+            RELEASE => Ok(Verdict::Release),
+            RENEW if renews => Ok(Verdict::Renew),
+            _ => Err(ResponseError::InvalidRequest),
+        });
+        Ok(Acknowledgement {
+            span: Span {
+                start: first,
+                end: next,
+            },
+            verdicts: verdicts.collect::<Result<_, _>>()?,
+        })
+    });
+    read.collect()
+}
+
+/// Acknowledges the records of a member. All partitions commit at the same time.
+pub(crate) async fn acknowledge(
+    partitions: &Partitions,
+    (group, member): &SessionKey,
+    settings: &ShareSettings,
+    acknowledgements: Acknowledgements,
+) -> Acknowledged {
+    let registry = partitions.registry();
+    let begun = acknowledgements.into_iter().map(|(at, batches)| {
+        let begin = || -> Result<Pending, ResponseError> {
+            let (replica, epoch) = find(&registry, at)?.leader()?;
+            let sharing = replica.shares.get(group, epoch);
+            let sharing = sharing.ok_or(ResponseError::UnknownTopicOrPartition)?;
+            let shares = &replica.shares;
+            Ok(shares.acknowledge(&sharing, member, &batches?, settings)?)
+        };
+        (at, begin())
+    });
+    let begun: Vec<_> = begun.collect();
+    let mut acknowledged = Acknowledged::new();
+    for (at, pending) in begun {
+        let outcome = match pending {
+            Ok(pending) => pending.wait().await.map_err(ResponseError::from),
+            Err(error) => Err(error),
+        };
+        acknowledged.insert(at, outcome);
+    }
+    acknowledged
+}
+
+/// Takes the last acknowledgements of a session, and gives its other records back to the group.
+pub(crate) async fn end_session(
+    partitions: &Partitions,
+    key: &SessionKey,
+    settings: &ShareSettings,
+    acknowledgements: Acknowledgements,
+) -> Result<Acknowledged, ResponseError> {
+    let held = partitions.share_sessions.end(key)?;
+    let acknowledged = acknowledge(partitions, key, settings, acknowledgements).await;
+    partitions.abandon_shared(key, &held);
+    Ok(acknowledged)
+}
+
+pub(crate) fn find(
+    registry: &Registry,
+    (topic, index): TopicPartition,
+) -> Result<&drave_partition::registry::PartitionSlot, ResponseError> {
+    let topic = lookup::topic(registry, &TopicRef::Id(topic))?;
+    let slot = topic.partition(index).map(|slot| &**slot);
+    slot.ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))
+}

@@ -1,0 +1,301 @@
+//! ShareFetch: applies a member's acknowledgements, and acquires available records for the member.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::FETCH_BYTES_MAX;
+use drave_metadata::state::acls::Operation;
+use drave_partition::Partitions;
+use drave_partition::delayed_fetch::DelayedFetch;
+use drave_partition::fetch_budget::BudgetPermit;
+use drave_partition::share::sessions::{FINAL, INITIAL, SessionChange, TopicPartition};
+use drave_protocol::newer_versions::{fetch_renews, has_record_limit};
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::share_fetch_request::FetchTopic;
+use kafka_protocol::messages::share_fetch_response::{
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
+};
+use kafka_protocol::messages::{BrokerId, ShareFetchRequest, ShareFetchResponse};
+use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
+
+use super::share_acknowledge::{
+    Acknowledged, Acknowledgements, acknowledge, begin, end_session, read_batches,
+};
+use super::share_reads::{Delivered, Delivery, Member, deliver};
+use crate::handlers::context::Context;
+use crate::handlers::records::leader_hints::LeaderHints;
+
+/// Bounds a request's `max_wait_ms`.
+const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// What a request gets of each partition.
+type Fetched = BTreeMap<TopicPartition, Result<Delivered, ResponseError>>;
+
+pub(crate) async fn share_fetch(
+    partitions: Arc<Partitions>,
+    context: Context,
+    request: ShareFetchRequest,
+) -> (ShareFetchResponse, Option<BudgetPermit>) {
+    match answer(&partitions, &context, request).await {
+        Ok(response) => response,
+        Err(error) => {
+            let response = ShareFetchResponse::default()
+                .with_error_code(error.code())
+                .with_error_message(None);
+            (response, None)
+        }
+    }
+}
+
+async fn answer(
+    partitions: &Arc<Partitions>,
+    context: &Context,
+    request: ShareFetchRequest,
+) -> Result<(ShareFetchResponse, Option<BudgetPermit>), ResponseError> {
+    let epoch = request.share_session_epoch;
+    let (key, settings) = begin(partitions, &request.group_id, &request.member_id)?;
+    let renews = fetch_renews(&request);
+    let asks = [
+        request.max_wait_ms,
+        request.min_bytes,
+        request.max_bytes,
+        request.max_records,
+    ];
+    if renews && asks != [0; 4] {
+        return Err(ResponseError::InvalidRequest);
+    }
+    let acknowledgements = acknowledgements(&request.topics, renews);
+    if epoch == INITIAL && !acknowledgements.is_empty() {
+        return Err(ResponseError::InvalidRequest);
+    }
+    let response =
+        ShareFetchResponse::default().with_acquisition_lock_timeout_ms(settings.lock_ms());
+    if epoch == FINAL {
+        let acknowledged = end_session(partitions, &key, &settings, acknowledgements).await?;
+        let response = respond(
+            partitions,
+            context,
+            response,
+            acknowledged,
+            Fetched::new(),
+            &[],
+        );
+        return Ok((response, None));
+    }
+    let change = session_change(&request);
+    let sessions = &partitions.share_sessions;
+    let known = sessions.fetch(&key, epoch, context.connection, &change)?;
+    // The session has partitions of earlier requests, and rights may have changed since.
+    let may_read = |(topic, _): &TopicPartition| context.rights.may_to_id(Operation::Read, topic);
+    let (wanted, denied): (Vec<_>, Vec<_>) = known.into_iter().partition(may_read);
+    let acknowledged = acknowledge(partitions, &key, &settings, acknowledgements).await;
+    let member = Member {
+        group: key.0,
+        id: key.1.into(),
+        settings,
+        records_max: request.max_records.into(),
+        is_strict: has_record_limit(&request),
+        range_records: request.batch_size.into(),
+    };
+    let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
+    let bytes_max = usize::try_from(request.max_bytes)
+        .unwrap_or(0)
+        .min(FETCH_BYTES_MAX);
+    // Each request begins with another partition, so that none starves.
+    let first = usize::try_from(epoch).unwrap_or(0) % wanted.len().max(1);
+    let order = [&wanted[first..], &wanted[..first]].concat();
+    let mut fetched = if request.max_records > 0 {
+        fetch(
+            partitions,
+            &member,
+            &order,
+            bytes_max,
+            Instant::now() + wait,
+        )
+        .await
+    } else {
+        Fetched::new()
+    };
+    let denied = denied.into_iter();
+    fetched.extend(denied.map(|at| (at, Err(ResponseError::TopicAuthorizationFailed))));
+    let delivered = fetched.values_mut().flatten();
+    let permits = delivered.filter_map(Delivered::take_permit);
+    let permit = permits.reduce(|mut all, more| {
+        all.merge(more);
+        all
+    });
+    // The first response of a session has all partitions, later ones those with news.
+    let named = match epoch {
+        INITIAL => &order[..],
+        _ => &[],
+    };
+    let response = respond(partitions, context, response, acknowledged, fetched, named);
+    Ok((response, permit))
+}
+
+/// Partitions that a request adds to its session, and those that it removes.
+fn session_change(request: &ShareFetchRequest) -> SessionChange {
+    let added = request.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|partition| (topic.topic_id, partition.partition_index))
+    });
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|partition| (topic.topic_id, *partition))
+    });
+    SessionChange {
+        added: added.collect(),
+        forgotten: forgotten.collect(),
+    }
+}
+
+fn acknowledgements(topics: &[FetchTopic], renews: bool) -> Acknowledgements {
+    let partitions = topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|partition| (topic.topic_id, partition))
+    });
+    let acknowledging = partitions.filter(|(_, it)| !it.acknowledgement_batches.is_empty());
+    let read = acknowledging.map(|(topic, partition)| {
+        let batches = partition.acknowledgement_batches.iter();
+        let batches =
+            batches.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
+        (
+            (topic, partition.partition_index),
+            read_batches(batches, renews),
+        )
+    });
+    read.collect()
+}
+
+/// Hands out records of the partitions, or waits for some.
+async fn fetch(
+    partitions: &Arc<Partitions>,
+    member: &Member,
+    wanted: &[TopicPartition],
+    bytes_max: usize,
+    deadline: Instant,
+) -> Fetched {
+    loop {
+        let mut fetched = Fetched::new();
+        let (mut views, mut shared) = (Vec::new(), Vec::new());
+        let (mut wake_at, mut is_urgent) = (deadline, wanted.is_empty());
+        let (mut records_left, mut bytes_left) = (member.records_max, bytes_max);
+        for at in wanted {
+            if records_left <= 0 || bytes_left == 0 {
+                break;
+            }
+            let has_none = records_left == member.records_max;
+            match deliver(partitions, member, *at, (records_left, bytes_left, has_none))
+                .await
+            {
+                Ok(Delivery::Records(delivered)) => {
+                    records_left -= delivered.count();
+                    bytes_left = bytes_left.saturating_sub(delivered.records.len());
+                    is_urgent = true;
+                    fetched.insert(*at, Ok(delivered));
+                }
+                Ok(Delivery::Nothing(seen)) => {
+                    wake_at = seen.next_deadline.map_or(wake_at, |lock| lock.min(wake_at));
+                    views.push((seen.view, seen.end_offset));
+                    shared.push((seen.sharing, seen.releases));
+                }
+                Err(error) => {
+                    is_urgent = true;
+                    fetched.insert(*at, Err(error));
+                }
+            }
+        }
+        if is_urgent || Instant::now() >= deadline {
+            return confirmed(member, fetched).await;
+        }
+        let mut wait = DelayedFetch::register(views, member.settings.isolation, 1);
+        for (sharing, releases) in shared {
+            wait.watch_releases(sharing, releases);
+        }
+        wait.until(wake_at).await;
+    }
+}
+
+/// Takes back what a leader has handed out that may have been replaced before.
+async fn confirmed(member: &Member, mut fetched: Fetched) -> Fetched {
+    let delivered = fetched.iter().filter_map(|(at, outcome)| {
+        let delivered = outcome.as_ref().ok()?;
+        Some(async move { (*at, delivered.confirm().await) })
+    });
+    for (at, outcome) in join_all(delivered).await {
+        if let Err(error) = outcome
+            && let Some(Ok(delivered)) = fetched.insert(at, Err(error))
+        {
+            delivered.take_back(member);
+        }
+    }
+    fetched
+}
+
+/// Builds the response: partitions with records, acknowledgements or errors, and those that are `named`.
+fn respond(
+    partitions: &Partitions,
+    context: &Context,
+    response: ShareFetchResponse,
+    acknowledged: Acknowledged,
+    fetched: Fetched,
+    named: &[TopicPartition],
+) -> ShareFetchResponse {
+    let named = named.iter().map(|at| (*at, PartitionData::default()));
+    let mut data: BTreeMap<TopicPartition, PartitionData> = named.collect();
+    for (at, outcome) in acknowledged {
+        let code = outcome.map_or_else(|error| error.code(), |()| 0);
+        data.entry(at).or_default().acknowledge_error_code = code;
+    }
+    for (at, outcome) in fetched {
+        let data = data.entry(at).or_default();
+        match outcome {
+            Ok(delivered) => {
+                let acquired = delivered.acquired.iter().map(|range| {
+                    AcquiredRecords::default()
+                        .with_first_offset(range.span.start)
+                        .with_last_offset(range.span.end - 1)
+                        .with_delivery_count(i16::try_from(range.deliveries).unwrap_or(i16::MAX))
+                });
+                data.acquired_records = acquired.collect();
+                data.records = Some(delivered.records);
+            }
+            Err(error) => data.error_code = error.code(),
+        }
+    }
+    let registry = partitions.registry();
+    let mut hints = LeaderHints::new(partitions, &context.listener);
+    let mut topics = Vec::<ShareFetchableTopicResponse>::new();
+    for ((topic, index), mut data) in data {
+        data.partition_index = index;
+        let slot = registry.by_id(&topic).and_then(|it| it.partition(index));
+        for code in [data.error_code, data.acknowledge_error_code] {
+            if let Some(leader) = slot.and_then(|slot| hints.of(slot, code)) {
+                data.current_leader = LeaderIdAndEpoch::default()
+                    .with_leader_id(leader.leader_id)
+                    .with_leader_epoch(leader.leader_epoch);
+            }
+        }
+        match topics.last_mut().filter(|last| last.topic_id == topic) {
+            Some(last) => last.partitions.push(data),
+            None => topics.push(
+                ShareFetchableTopicResponse::default()
+                    .with_topic_id(topic)
+                    .with_partitions(vec![data]),
+            ),
+        }
+    }
+    let endpoints = hints.endpoints.into_iter().map(|endpoint| {
+        NodeEndpoint::default()
+            .with_node_id(BrokerId(endpoint.node_id))
+            .with_host(StrBytes::from_string(endpoint.host))
+            .with_port(endpoint.port)
+            .with_rack(endpoint.rack.map(StrBytes::from_string))
+    });
+    response
+        .with_responses(topics)
+        .with_node_endpoints(endpoints.collect())
+}

@@ -1,0 +1,304 @@
+//! DescribeShareGroupOffsets, AlterShareGroupOffsets, DeleteShareGroupOffsets, and the share group
+//! part of DeleteGroups. The group coordinator delegates the work to the partition leaders.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_groups::group_type::GroupType;
+use drave_metadata::state::image::Image;
+use drave_partition::share::peers::Outcomes;
+use drave_partition::share::sessions::TopicPartition;
+use drave_partition::share::stored::ShareChange;
+use drave_protocol::newer_versions::with_lag;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
+};
+use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic;
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic,
+};
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::groups::group_admin::{self, NOT_EMPTY, deleted_group};
+use crate::handlers::groups::group_members::{code, text};
+use crate::handlers::outcome::nullable_text;
+
+/// Checks that there is a share group without members.
+fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    let coordinator = broker.groups.coordinator(group)?;
+    match coordinator.describe_assigned(group, GroupType::Share)? {
+        None => Err(ResponseError::GroupIdNotFound),
+        Some(found) if !found.group.members.is_empty() => Err(ResponseError::NonEmptyGroup),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Why offsets can't be altered or deleted where [`change`] leaves them.
+const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
+     not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
+     configs.";
+
+const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
+
+pub(crate) async fn describe(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for group in request.groups {
+        let response =
+            DescribeShareGroupOffsetsResponseGroup::default().with_group_id(group.group_id.clone());
+        groups.push(match describe_group(&broker, group).await {
+            Ok(topics) => response.with_topics(topics),
+            Err(error) => response
+                .with_error_code(error.code())
+                .with_error_message(None),
+        });
+    }
+    DescribeShareGroupOffsetsResponse::default().with_groups(groups)
+}
+
+async fn describe_group(
+    broker: &Broker,
+    asked: DescribeShareGroupOffsetsRequestGroup,
+) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ResponseError> {
+    // Only to find out whether this broker is the coordinator: a group that does not exist has no offsets.
+    let coordinator = broker.groups.coordinator(&asked.group_id)?;
+    coordinator.describe_assigned(&asked.group_id, GroupType::Share)?;
+    let known = broker.partitions.shared_offsets(&asked.group_id).await;
+    let image = broker.metadata.image();
+    let describe = |index: i32, at: TopicPartition| {
+        let offset = known.by_partition.get(&at);
+        let described = DescribeShareGroupOffsetsResponsePartition::default()
+            .with_partition_index(index)
+            .with_start_offset(offset.map_or(-1, |offset| offset.start_offset))
+            .with_leader_epoch(offset.map_or(0, |offset| offset.leader_epoch))
+            .with_error_message(None);
+        with_lag(described, offset.map_or(-1, |offset| offset.lag))
+    };
+    let Some(topics) = asked.topics else {
+        let ids: BTreeSet<_> = known.by_partition.keys().map(|(topic, _)| *topic).collect();
+        let named = ids
+            .iter()
+            .filter_map(|id| Some((id, image.topic_names.get(id)?)));
+        let topics = named.map(|(id, name)| {
+            let partitions = known.by_partition.keys().filter(|(topic, _)| topic == id);
+            DescribeShareGroupOffsetsResponseTopic::default()
+                .with_topic_name(TopicName(text(name.clone())))
+                .with_topic_id(*id)
+                .with_partitions(partitions.map(|at| describe(at.1, *at)).collect())
+        });
+        return Ok(topics.collect());
+    };
+    let topics = topics.into_iter().map(|topic| {
+        let found = image.topics.get(topic.topic_name.as_str());
+        let id = found.map(|found| found.id).unwrap_or_default();
+        let partitions = topic.partitions.iter();
+        DescribeShareGroupOffsetsResponseTopic::default()
+            .with_partitions(partitions.map(|at| describe(*at, (id, *at))).collect())
+            .with_topic_id(id)
+            .with_topic_name(topic.topic_name)
+    });
+    Ok(topics.collect())
+}
+
+/// As [`check_group`]. Creates a group that does not exist: it may get its offsets before its first member.
+async fn ensure_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    match broker.groups.has(GroupType::Share, true) {
+        Some(true) => {}
+        Some(false) => return Err(ResponseError::UnsupportedVersion),
+        None => return Err(ResponseError::CoordinatorLoadInProgress),
+    }
+    match check_group(broker, group) {
+        Err(ResponseError::GroupIdNotFound) => {
+            let coordinator = broker.groups.coordinator(group)?;
+            coordinator.create_share_group(group).await
+        }
+        checked => checked,
+    }
+}
+
+pub(crate) async fn alter(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let response = AlterShareGroupOffsetsResponse::default();
+    if let Err(error) = ensure_group(&broker, &request.group_id).await {
+        return response
+            .with_error_code(error.code())
+            .with_error_message(None);
+    }
+    let image = broker.metadata.image();
+    let mut changes = BTreeMap::new();
+    for topic in &request.topics {
+        let Some(found) = image.topics.get(topic.topic_name.as_str()) else {
+            continue;
+        };
+        for partition in &topic.partitions {
+            let start_offset = partition.start_offset.max(0);
+            let at = (found.id, partition.partition_index);
+            changes.insert(at, ShareChange::Reset { start_offset });
+        }
+    }
+    let changed = change(&broker, &request.group_id, changes).await;
+    let topics = request.topics.into_iter().map(|topic| {
+        let found = image.topics.get(topic.topic_name.as_str());
+        let id = found.map(|found| found.id).unwrap_or_default();
+        let partitions = topic.partitions.iter().map(|partition| {
+            let outcome = changed.get(&(id, partition.partition_index));
+            let outcome = outcome.unwrap_or(&Err(ResponseError::UnknownTopicOrPartition));
+            AlterShareGroupOffsetsResponsePartition::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(code(*outcome))
+                .with_error_message(outcome.err().and_then(message))
+        });
+        AlterShareGroupOffsetsResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_topic_id(id)
+            .with_topic_name(topic.topic_name)
+    });
+    response.with_responses(topics.collect())
+}
+
+/// Changes the group in these partitions, but for those with records that still have to go to its dead-letter queue: the
+/// partition's state is all that knows of them.
+async fn change(
+    broker: &Broker,
+    group: &str,
+    mut changes: BTreeMap<TopicPartition, ShareChange>,
+) -> Outcomes {
+    let partitions = &broker.partitions;
+    let at = changes.keys().copied();
+    let mut outcomes = partitions.clear_dead_letters(group, at).await;
+    outcomes.retain(|_, outcome| outcome.is_err());
+    changes.retain(|at, _| !outcomes.contains_key(at));
+    outcomes.extend(partitions.change_share_group(group, changes).await);
+    outcomes
+}
+
+/// Has the group forget what was delivered in these partitions.
+async fn forget(
+    broker: &Broker,
+    group: &str,
+    partitions: impl Iterator<Item = TopicPartition>,
+) -> Outcomes {
+    let changes = partitions.map(|at| (at, ShareChange::Delete)).collect();
+    change(broker, group, changes).await
+}
+
+/// Text for an error of a partition or topic, where clients have none of their own for its code.
+fn message(error: ResponseError) -> Option<StrBytes> {
+    match error {
+        ResponseError::NonEmptyGroup => nullable_text(DEAD_LETTERS_WAIT),
+        _ => None,
+    }
+}
+
+pub(crate) async fn delete(
+    broker: Arc<Broker>,
+    _context: Context,
+    request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    let response = DeleteShareGroupOffsetsResponse::default();
+    if let Err(error) = check_group(&broker, &request.group_id) {
+        return response
+            .with_error_code(error.code())
+            .with_error_message(None);
+    }
+    let image = broker.metadata.image();
+    let known = broker.partitions.shared_offsets(&request.group_id).await;
+    let ids = request
+        .topics
+        .iter()
+        .filter_map(|topic| id_of(&image, &topic.topic_name));
+    let ids: BTreeSet<_> = ids.collect();
+    let due = known
+        .by_partition
+        .into_keys()
+        .filter(|(topic, _)| ids.contains(topic));
+    let deleted = forget(&broker, &request.group_id, due).await;
+    let topics = request.topics.into_iter().map(|topic| {
+        let id = id_of(&image, &topic.topic_name).unwrap_or_default();
+        let mut outcomes = deleted.iter().filter(|((of, _), _)| *of == id).peekable();
+        let is_known = outcomes.peek().is_some();
+        let outcome = if is_known {
+            outcomes.try_for_each(|(_, outcome)| *outcome)
+        } else {
+            Err(ResponseError::UnknownTopicOrPartition)
+        };
+        let why = if is_known {
+            outcome.err().and_then(message)
+        } else {
+            nullable_text(NOTHING_TO_DELETE)
+        };
+        DeleteShareGroupOffsetsResponseTopic::default()
+            .with_topic_id(id)
+            .with_topic_name(topic.topic_name)
+            .with_error_code(code(outcome))
+            .with_error_message(why)
+    });
+    response.with_responses(topics.collect())
+}
+
+fn id_of(image: &Image, name: &str) -> Option<uuid::Uuid> {
+    image.topics.get(name).map(|topic| topic.id)
+}
+
+/// Deletes groups without members. A share group is deleted when no partition knows it any more.
+pub(crate) async fn delete_groups(
+    broker: Arc<Broker>,
+    context: Context,
+    mut request: DeleteGroupsRequest,
+) -> DeleteGroupsResponse {
+    let mut refused = Vec::new();
+    let names = std::mem::take(&mut request.groups_names);
+    for group in names {
+        let (forgotten, why) = match check_group(&broker, &group) {
+            Ok(()) => (forget_everywhere(&broker, &group).await, DEAD_LETTERS_WAIT),
+            // Groups of other types are looked at below.
+            Err(ResponseError::GroupIdNotFound) => (Ok(()), NOT_EMPTY),
+            Err(error) => (Err(error), NOT_EMPTY),
+        };
+        match forgotten {
+            Ok(()) => request.groups_names.push(group),
+            Err(_) => refused.push(deleted_group(group, forgotten, why, context.version)),
+        }
+    }
+    let mut response = group_admin::delete_groups(broker.groups.clone(), context, request).await;
+    response.results.extend(refused);
+    response
+}
+
+async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    let known = broker.partitions.shared_offsets(group).await;
+    if !known.are_complete {
+        return Err(ResponseError::CoordinatorNotAvailable);
+    }
+    // All or none: a group that stays keeps what it knows.
+    let at = known.by_partition.keys().copied();
+    let cleared = broker.partitions.clear_dead_letters(group, at).await;
+    if cleared
+        .values()
+        .any(|it| *it == Err(ResponseError::NonEmptyGroup))
+    {
+        return Err(ResponseError::NonEmptyGroup);
+    }
+    let forgotten = forget(broker, group, known.by_partition.into_keys()).await;
+    if forgotten.values().all(Result::is_ok) {
+        Ok(())
+    } else {
+        Err(ResponseError::CoordinatorNotAvailable)
+    }
+}

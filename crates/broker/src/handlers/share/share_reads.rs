@@ -1,0 +1,247 @@
+//! Reads a partition's records for a share group member, and acquires them for that member.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::SHARE_READ_BYTES_MAX;
+use drave_metadata::broker::confirmation::Premise;
+use drave_metadata::state::group_configs::OffsetReset;
+use drave_partition::fetch_budget::BudgetPermit;
+use drave_partition::irreversible::ShareStart;
+use drave_partition::log::read::ReadRange;
+use drave_partition::share::Sharing;
+use drave_partition::share::acquisitions::{AcquiredRange, FetchedBatch, Wanted};
+use drave_partition::share::ranges::Span;
+use drave_partition::share::sessions::TopicPartition;
+use drave_partition::share::settings::ShareSettings;
+use drave_partition::view::PartitionView;
+use drave_partition::{Partition, Partitions};
+use drave_protocol::batches::Batches;
+use drave_protocol::fetch::AbortedTransaction;
+use drave_protocol::marker::Marker;
+use kafka_protocol::ResponseError;
+use tokio::time::Instant;
+
+use super::share_acknowledge::find;
+use crate::handlers::records::record_reads;
+
+/// A quorum that has not confirmed its leader after this time is taken for lost.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+
+/// A member that fetches.
+pub(crate) struct Member {
+    pub group: String,
+    pub id: Arc<str>,
+    pub settings: ShareSettings,
+    /// Records that it wants in one response.
+    pub records_max: i64,
+    /// Whether it wants no more than those, even from the middle of a batch.
+    pub is_strict: bool,
+    /// Records of one range in the response.
+    pub range_records: i64,
+}
+
+/// Records that a member has acquired.
+pub(crate) struct Delivered {
+    /// Whole batches; some of their records may not be among the acquired ones.
+    pub records: Bytes,
+    pub acquired: Vec<AcquiredRange>,
+    replica: Arc<Partition>,
+    sharing: Arc<Sharing>,
+    permit: Option<BudgetPermit>,
+}
+
+impl Delivered {
+    /// Waits until a quorum has confirmed that the replica led the partition when it handed out the records: one that others
+    /// have replaced meanwhile does not know what is settled.
+    pub(crate) async fn confirm(&self) -> Result<(), ResponseError> {
+        let confirmed = self.replica.confirm_leadership(CONFIRMATION_WAIT).await;
+        confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)
+    }
+
+    /// Takes the records back from the member, which is told an error in their place.
+    pub(crate) fn take_back(&self, member: &Member) {
+        let (shares, acquired) = (&self.replica.shares, &self.acquired);
+        shares.take_back(&self.sharing, &member.id, acquired);
+    }
+
+    /// What the records take of the budget for those that are not sent yet.
+    pub(crate) fn take_permit(&mut self) -> Option<BudgetPermit> {
+        self.permit.take()
+    }
+
+    /// Number of acquired records.
+    pub(crate) fn count(&self) -> i64 {
+        self.acquired.iter().map(|range| range.span.len()).sum()
+    }
+}
+
+/// How a partition was when it had no records for the group.
+pub(crate) struct Seen {
+    pub view: Arc<PartitionView>,
+    pub end_offset: i64,
+    pub sharing: Arc<Sharing>,
+    pub releases: u64,
+    /// When the next lock ends.
+    pub next_deadline: Option<Instant>,
+}
+
+/// Result of reading a partition for a member.
+pub(crate) enum Delivery {
+    Records(Delivered),
+    Nothing(Seen),
+}
+
+    /// Acquires records of a partition for a member. The tuple has the records and bytes that still fit
+/// into the response, and whether the response is empty so far.
+    pub(crate) async fn deliver(
+        partitions: &Arc<Partitions>,
+        member: &Member,
+        at: TopicPartition,
+        (records_left, bytes_left, has_none): (i64, usize, bool),
+    ) -> Result<Delivery, ResponseError> {
+        let registry = partitions.registry();
+        let (replica, epoch) = find(&registry, at)?.leader()?;
+        let sharing = sharing(partitions, &replica, epoch, member).await?;
+        let (shares, settings) = (&replica.shares, &member.settings);
+        let reading = sharing.reading.lock().await;
+        let releases = sharing.releases();
+        shares.expire(&sharing, settings.rules).await?;
+        let mut end_offset;
+        loop {
+            end_offset = replica.view.end_offset(settings.isolation);
+            let next = shares.next_offset(&sharing, settings.acquired_max);
+            let next = next?.filter(|next| *next < end_offset);
+            let Some(offset) = next else { break };
+            let range = ReadRange {
+                offset,
+                bytes_max: bytes_left.min(SHARE_READ_BYTES_MAX),
+                at_least_one: has_none,
+                isolation: settings.isolation,
+            };
+            let (read, permit) = record_reads::read(partitions, &replica, range).await?;
+            let records = Bytes::from(read.chunks.concat());
+            let batches = batches(&records, read.aborted);
+            let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
+            let wanted = Wanted {
+                records_max: records_left,
+                is_strict: member.is_strict,
+                range_records: member.range_records,
+                acquired_max: settings.acquired_max,
+                deliveries_max: settings.rules.deliveries_max,
+            };
+            let acquired = shares.acquire(
+                &sharing,
+                &member.id,
+                (offset, &fetched),
+                wanted,
+                settings.lock,
+            );
+            let (acquired, had_unreadable) = acquired.await?;
+            if !acquired.is_empty() {
+                let records = records.slice(bytes_of(&acquired, &batches));
+                replica.traffic.sent(records.len());
+                return Ok(Delivery::Records(Delivered {
+                    records,
+                    acquired,
+                    replica,
+                    sharing: Arc::clone(&sharing),
+                    permit,
+                }));
+            }
+            if !had_unreadable {
+                break;
+            }
+        }
+        drop(reading);
+        Ok(Delivery::Nothing(Seen {
+            end_offset,
+            releases,
+            next_deadline: shares.next_deadline(&sharing),
+            view: Arc::clone(&replica.view),
+            sharing,
+        }))
+    }
+
+    /// Returns the state of the member's group in a partition. A new group starts at the offset that
+/// its `share.auto.offset.reset` selects.
+    async fn sharing(
+        partitions: &Arc<Partitions>,
+        replica: &Arc<Partition>,
+        epoch: i32,
+        member: &Member,
+    ) -> Result<Arc<Sharing>, ResponseError> {
+        if let Some(sharing) = replica.shares.get(&member.group, epoch) {
+            return Ok(sharing);
+        }
+        let (image, mut time) = (partitions.image(), None);
+        let start_offset = match partitions.share_settings_in(&image, &member.group).reset {
+            OffsetReset::Earliest => replica.view.log_start_offset(),
+            OffsetReset::Latest => replica.view.high_watermark(),
+            OffsetReset::ByDuration { ms } => {
+                let now_ms = *time.insert(partitions.now_ms());
+                let (log, from) = (Arc::clone(&replica.log), now_ms.saturating_sub(ms));
+                let found = partitions.run_blocking(move || log.find_by_timestamp(from)).await;
+                let found = found.map_err(|error| record_reads::code_of(replica, error))?;
+                found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
+            }
+        };
+        let start = ShareStart {
+            group: member.group.clone(),
+            start_offset,
+        };
+        let decision = (replica.decide(start, &image))
+            .given([Premise::GroupConfigs(member.group.clone())])
+            .given(time.map(Premise::Time));
+        let start = partitions.confirm(decision).await;
+        let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
+        replica.start_sharing(start).await?;
+        let sharing = replica.shares.get(&member.group, epoch);
+        sharing.ok_or(ResponseError::NotLeaderOrFollower)
+    }
+
+/// Batches with the places of their bytes. Markers and records of the `aborted` transactions are not for consumers.
+fn batches(
+    records: &[u8],
+    mut aborted: Vec<AbortedTransaction>,
+) -> Vec<(FetchedBatch, Range<usize>)> {
+    aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
+    let mut aborting = BTreeSet::new();
+    let batches = Batches::of(records).map(|batch| {
+        let start = batch.base_offset();
+        let span = Span {
+            start,
+            end: start + batch.offset_count(),
+        };
+        while let Some(begun) = aborted.pop_if(|it| it.first_offset < span.end) {
+            aborting.insert(begun.producer_id);
+        }
+        let is_aborted = batch.is_transactional() && aborting.contains(&batch.producer_id());
+        if Marker::decode(&batch).is_some_and(|marker| !marker.committed) {
+            aborting.remove(&batch.producer_id());
+        }
+        let is_readable = !batch.is_control() && !is_aborted;
+        let place = batch.start..batch.start + batch.bytes.len();
+        (FetchedBatch { span, is_readable }, place)
+    });
+    batches.collect()
+}
+
+/// Place of all batches from the first one with acquired records to the last one.
+fn bytes_of(acquired: &[AcquiredRange], batches: &[(FetchedBatch, Range<usize>)]) -> Range<usize> {
+    let has_any = |(batch, _): &&(FetchedBatch, Range<usize>)| {
+        let mut acquired = acquired.iter();
+        acquired.any(|range| range.span.shared_with(batch.span).is_some())
+    };
+    let (first, last) = (
+        batches.iter().find(has_any),
+        batches.iter().rev().find(has_any),
+    );
+    match (first, last) {
+        (Some((_, first)), Some((_, last))) => first.start..last.end,
+        _ => 0..0,
+    }
+}

@@ -1,0 +1,168 @@
+//! Throttles clients that exceed their quotas.
+//!
+//! The response is sent immediately and contains the throttle time. The connection is muted for
+//! that time.
+
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use drave_auth::quotas::{Client, ClientQuotas, Delay};
+use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
+use drave_kafka_server::{
+    CompletedRequest, Connection, Dispatch, Dispatched, Outcome, Pending, Response,
+};
+use drave_metadata::state::command::Refusal;
+use drave_protocol::api_key::ApiKey;
+use drave_protocol::header::{Request, RequestHeader};
+use drave_protocol::throttle_time;
+use kafka_protocol::ResponseError;
+
+use super::context::Context;
+
+/// Refuses to create or delete so many partitions while the client has used up its quota. Versions before `knows_error_from` only
+/// have it wait.
+pub(super) fn check_mutation(
+    context: &Context,
+    partitions: usize,
+    knows_error_from: i16,
+) -> Result<(), Refusal> {
+    let knows_error = context.version >= knows_error_from;
+    // More are refused anyway.
+    let is_possible = (1..=PARTITIONS_PER_COMMAND_MAX).contains(&partitions);
+    match &context.quotas {
+        Some(client)
+            if is_possible && !client.may_change(partitions, knows_error, Instant::now()) =>
+        {
+            Err(Refusal::new(
+                ResponseError::ThrottlingQuotaExceeded,
+                "The throttling quota has been exceeded.",
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Handlers whose clients have quotas.
+pub struct Throttling<D> {
+    pub handlers: D,
+    pub quotas: Arc<ClientQuotas>,
+}
+
+impl<D: Dispatch> Dispatch for Throttling<D> {
+    #[expect(
+        clippy::async_yields_async,
+        reason = "the connection awaits both futures, and can start other requests in between"
+    )]
+    fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched {
+        let Some(client) = self.client(connection, &request.header) else {
+            return self.handlers.dispatch(connection, request);
+        };
+        let begun = Instant::now();
+        let mut delay = Delay::default();
+        if request.header.api_key == ApiKey::Produce as i16 {
+            delay = client.produce(request.body.len(), begun);
+            connection.mute.extend(delay.time);
+        }
+        let header = request.header.clone();
+        let dispatched = self.handlers.dispatch(connection, request);
+        let running = Running {
+            header,
+            connection: connection.clone(),
+            client,
+            quotas: self.quotas.clone(),
+            delay,
+            busy: begun.elapsed(),
+        };
+        match dispatched {
+            Dispatched::Running(pending) => Dispatched::Running(Box::pin(running.answer(pending))),
+            Dispatched::Preparing(preparing) => Dispatched::Preparing(Box::pin(async move {
+                Box::pin(running.answer(preparing.await)) as Pending
+            })),
+        }
+    }
+
+    fn completed(&self, request: &CompletedRequest) {
+        self.handlers.completed(request);
+    }
+
+    fn closed(&self, connection: &Connection) {
+        self.handlers.closed(connection);
+    }
+
+    fn certified(&self, connection: &Connection) {
+        self.handlers.certified(connection);
+    }
+
+    fn uncertified(&self, address: IpAddr, reason: &str) {
+        self.handlers.uncertified(address, reason);
+    }
+
+    fn may_connect(&self, address: IpAddr) -> Result<(), Duration> {
+        match self.quotas.connect(address, Instant::now()) {
+            Duration::ZERO => Ok(()),
+            wait => Err(wait),
+        }
+    }
+}
+
+impl<D> Throttling<D> {
+    fn client(&self, connection: &Connection, header: &RequestHeader) -> Option<Arc<Client>> {
+        if !self.quotas.are_set(&connection.quotas) || connection.login.is_missing() {
+            return None;
+        }
+        let (principal, roles) = connection.login.principal_and_roles();
+        let user = principal.strip_prefix("User:").unwrap_or(&principal);
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        (self.quotas).client(&connection.quotas, (user, &roles), client_id)
+    }
+}
+
+/// A request of a client with quotas.
+struct Running {
+    header: RequestHeader,
+    connection: Arc<Connection>,
+    client: Arc<Client>,
+    quotas: Arc<ClientQuotas>,
+    delay: Delay,
+    /// How long it has kept a thread busy.
+    busy: Duration,
+}
+
+impl Running {
+    async fn answer(mut self, mut pending: Pending) -> Outcome {
+        let polled = poll_fn(|context| {
+            let begun = Instant::now();
+            let polled = pending.as_mut().poll(context);
+            self.busy += begun.elapsed();
+            polled
+        });
+        let mut outcome = polled.await;
+        let now = Instant::now();
+        let mut delay = self.delay.or_longer(self.client.decided());
+        if let Ok(Some(response)) = &outcome {
+            delay = delay.or_longer(self.client.work(self.busy, now));
+            if self.header.api_key == ApiKey::ShareFetch as i16 {
+                delay = delay.or_longer(self.client.send(bytes(response), now));
+            }
+        }
+        if delay.time.is_zero() {
+            return outcome;
+        }
+        self.connection.mute.extend(delay.time);
+        self.quotas.throttled.count(&self.client.user, delay);
+        if let Ok(Some(response)) = &mut outcome {
+            let ms = i32::try_from(delay.time.as_millis()).unwrap_or(i32::MAX);
+            throttle_time::set(&self.header, &mut response.chunks, ms);
+        }
+        outcome
+    }
+}
+
+fn bytes(response: &Response) -> usize {
+    response.chunks.iter().map(|chunk| chunk.len()).sum()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! Verifies the first batch of a transaction in each partition.
+//!
+//! The transaction coordinator must confirm that the transaction is open and includes the
+//! partition. With newer versions of Produce, the coordinator also adds the partition to the
+//! transaction (KIP-890). [`drave_partition::transactions`] explains how the confirmation is used.
+
+use std::sync::Arc;
+
+use drave_partition::Partition;
+use drave_partition::confirmations::Standing;
+use drave_partition::incoming::ADDS_PARTITIONS;
+use drave_protocol::produce::ProduceRequest;
+use drave_protocol::record_batch::BatchHeader;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout_at};
+
+use crate::transactions::{TopicPartition, TransactionalProducer, Transactions};
+
+/// From this version on, clients know TRANSACTION_ABORTABLE.
+const KNOWS_ABORTABLE: i16 = 11;
+/// How often the coordinator is asked while the producer's last transaction is still ending.
+const QUESTIONS_MAX: u32 = 3;
+
+/// An error, and its message for the client.
+pub(crate) type Fault = (ResponseError, &'static str);
+
+/// Knows the open transactions of producers.
+pub(crate) trait TransactionCoordinator: Send + Sync + 'static {
+    /// See [`Transactions::verify`].
+    fn verify(
+        &self,
+        producer: &TransactionalProducer,
+        partitions: Vec<TopicPartition>,
+        adds: bool,
+    ) -> impl Future<Output = Result<(), ResponseError>> + Send;
+}
+
+impl TransactionCoordinator for Transactions {
+    fn verify(
+        &self,
+        producer: &TransactionalProducer,
+        partitions: Vec<TopicPartition>,
+        adds: bool,
+    ) -> impl Future<Output = Result<(), ResponseError>> + Send {
+        Transactions::verify(self, producer, partitions, adds)
+    }
+}
+
+/// Whether clients leave it to the brokers to add partitions to a transaction.
+pub(crate) fn adds_partitions(produce_version: i16) -> bool {
+    produce_version >= ADDS_PARTITIONS
+}
+
+/// How the coordinator knows these partitions.
+pub(crate) fn names(partitions: &[Arc<Partition>]) -> Vec<TopicPartition> {
+    let name = |partition: &Arc<Partition>| TopicPartition {
+        topic: partition.topic.clone(),
+        partition: partition.index,
+    };
+    partitions.iter().map(name).collect()
+}
+
+/// Returns the producer of the transactional batches in a request, if it has any. A fault concerns the whole
+/// request.
+pub(crate) fn producer_of(
+    request: &ProduceRequest,
+) -> Result<Option<TransactionalProducer>, Fault> {
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let headers = partitions.filter_map(|sent| BatchHeader::parse(sent.records.as_ref()?));
+    let mut producers = headers
+        .filter(|header| header.magic == 2 && header.is_transactional())
+        .map(|header| (header.producer_id, header.producer_epoch));
+    let Some((producer_id, producer_epoch)) = producers.next() else {
+        return Ok(None);
+    };
+    let Some(transactional_id) = &request.transactional_id else {
+        // Kafka takes it for an id that the client may not use.
+        let error = ResponseError::TransactionalIdAuthorizationFailed;
+        return Err((error, "a transactional batch without a transactional id"));
+    };
+    if producers.any(|other| other != (producer_id, producer_epoch)) {
+        let error = ResponseError::InvalidProducerIdMapping;
+        return Err((error, "transactional batches of more than one producer"));
+    }
+    Ok(Some(TransactionalProducer {
+        transactional_id: transactional_id.to_string(),
+        producer_id,
+        producer_epoch,
+    }))
+}
+
+/// Asks the coordinator until the producer's batches may enter the logs of all `partitions`. Returns the fault of
+/// batches that have no confirmation even then.
+pub(crate) async fn confirm(
+    coordinator: &impl TransactionCoordinator,
+    producer: &TransactionalProducer,
+    mut partitions: Vec<Arc<Partition>>,
+    produce_version: i16,
+    deadline: Instant,
+) -> Fault {
+    let adds = adds_partitions(produce_version);
+    let (id, epoch) = (producer.producer_id, producer.producer_epoch);
+    for _ in 0..QUESTIONS_MAX {
+        let names = names(&partitions);
+        let log_ends: Vec<i64> = partitions.iter().map(|it| it.view.log_end()).collect();
+        let answer = timeout_at(deadline, coordinator.verify(producer, names, adds)).await;
+        if let Err(error) = answer.unwrap_or(Err(ResponseError::RequestTimedOut)) {
+            return fault_of(error, produce_version);
+        }
+        for (partition, log_end) in partitions.iter().zip(log_ends) {
+            partition.confirm(id, epoch, log_end);
+        }
+        // The producer's last transaction may have ended while the coordinator was asked.
+        partitions.retain(|partition| partition.standing(id, epoch) == Standing::Unconfirmed);
+        if partitions.is_empty() {
+            break;
+        }
+    }
+    fault_of(ResponseError::ConcurrentTransactions, produce_version)
+}
+
+/// Translates the coordinator's error for a producer, as Kafka does.
+fn fault_of(error: ResponseError, produce_version: i16) -> Fault {
+    use ResponseError::*;
+    match error {
+        InvalidTxnState => (error, "the partition was not added to the transaction"),
+        TransactionAbortable if produce_version < KNOWS_ABORTABLE => (
+            InvalidTxnState,
+            "the partition was not added to the transaction",
+        ),
+        ProducerFenced => (
+            InvalidProducerEpoch,
+            "a newer producer has the transactional id",
+        ),
+        ConcurrentTransactions if produce_version >= ADDS_PARTITIONS => (
+            error,
+            "the producer's last transaction is still being completed",
+        ),
+        // Producers retry NOT_ENOUGH_REPLICAS, and don't look for another leader.
+        ConcurrentTransactions
+        | NetworkException
+        | CoordinatorLoadInProgress
+        | CoordinatorNotAvailable
+        | NotCoordinator
+        | RequestTimedOut => (
+            NotEnoughReplicas,
+            "the transaction coordinator is temporarily unable to verify the transaction",
+        ),
+        _ => (error, "the transaction coordinator rejected the batch"),
+    }
+}

@@ -1,0 +1,160 @@
+//! AddPartitionsToTxn, AddOffsetsToTxn and EndTxn: requests from transactional producers to their
+//! coordinator.
+//!
+//! This module only translates between Kafka's messages and [`crate::transactions`].
+
+use std::sync::Arc;
+
+use drave_groups::transactions::{EndTransaction, Participants, Producer};
+use drave_metadata::audit_topic::is_protected;
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse, ProducerId, TransactionalId,
+};
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+use crate::handlers::groups::group_members::code;
+use crate::transactions::{TransactionalProducer, Transactions};
+
+/// First version of these requests whose clients know PRODUCER_FENCED.
+const KNOWS_FENCED: i16 = 2;
+/// First version of EndTxn whose clients take another epoch from the response (transaction version 2).
+const BUMPS_EPOCH: i16 = 5;
+
+/// Error code for a client that may know only the older error for a fenced producer.
+pub(crate) fn fenced_code<T>(result: Result<T, ResponseError>, knows_fenced: bool) -> i16 {
+    match result {
+        Err(ResponseError::ProducerFenced) if !knows_fenced => {
+            ResponseError::InvalidProducerEpoch.code()
+        }
+        result => code(result),
+    }
+}
+
+fn producer(id: &TransactionalId, producer: ProducerId, epoch: i16) -> TransactionalProducer {
+    TransactionalProducer {
+        transactional_id: id.to_string(),
+        producer_id: producer.0,
+        producer_epoch: epoch,
+    }
+}
+
+/// Versions from 4 on, which Kafka's brokers use, have several transactions, and may only ask whether the partitions
+/// are in them.
+pub(crate) async fn add_partitions(
+    broker: Arc<Broker>,
+    context: Context,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    let response = AddPartitionsToTxnResponse::default();
+    if context.version < 4 {
+        let producer = producer(
+            &request.v3_and_below_transactional_id,
+            request.v3_and_below_producer_id,
+            request.v3_and_below_producer_epoch,
+        );
+        let topics = request.v3_and_below_topics;
+        let results = add_topics(&broker, &context, &producer, topics, false).await;
+        return response.with_results_by_topic_v3_and_below(results);
+    }
+    let results = request.transactions.into_iter().map(async |asked| {
+        let id = asked.transactional_id;
+        let producer = producer(&id, asked.producer_id, asked.producer_epoch);
+        let only_checks = asked.verify_only;
+        let topics = add_topics(&broker, &context, &producer, asked.topics, only_checks);
+        AddPartitionsToTxnResult::default()
+            .with_topic_results(topics.await)
+            .with_transactional_id(id)
+    });
+    response.with_results_by_transaction(join_all(results).await)
+}
+
+/// Adds all partitions, or none if one does not exist or is internal.
+async fn add_topics(
+    broker: &Broker,
+    context: &Context,
+    producer: &TransactionalProducer,
+    topics: Vec<AddPartitionsToTxnTopic>,
+    only_checks: bool,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let image = broker.metadata.image();
+    let mut participants = Participants::default();
+    let check = |topic: &str, partition| match image.topic(topic) {
+        Some(known) if !known.has_partition(partition) => Err(broker.groups.missing_partition()),
+        Some(known) if known.is_internal() || is_protected(&broker.config, &known.name) => {
+            Err(ResponseError::TopicAuthorizationFailed)
+        }
+        Some(_) => Ok(()),
+        None => Err(broker.groups.missing_partition()),
+    };
+    let mut all_can_be = true;
+    for topic in &topics {
+        for partition in &topic.partitions {
+            all_can_be &= check(&topic.name, *partition).is_ok();
+            participants.insert_partition(&topic.name, *partition);
+        }
+    }
+    let added = match (all_can_be, only_checks) {
+        (false, _) => Err(ResponseError::OperationNotAttempted),
+        (true, false) => broker.transactions.add(producer, &participants).await,
+        (true, true) => broker.transactions.check(producer, &participants).await,
+    };
+    let topics = topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            let result = check(&topic.name, *partition).and(added);
+            AddPartitionsToTxnPartitionResult::default()
+                .with_partition_index(*partition)
+                .with_partition_error_code(fenced_code(result, context.version >= KNOWS_FENCED))
+        });
+        AddPartitionsToTxnTopicResult::default()
+            .with_results_by_partition(partitions.collect())
+            .with_name(topic.name)
+    });
+    topics.collect()
+}
+
+/// Adds the offsets of a consumer group.
+pub(crate) async fn add_offsets(
+    transactions: Arc<Transactions>,
+    context: Context,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
+    let producer = producer(
+        &request.transactional_id,
+        request.producer_id,
+        request.producer_epoch,
+    );
+    let group = Participants::of_group(&request.group_id);
+    let added = transactions.add(&producer, &group).await;
+    let error_code = fenced_code(added, context.version >= KNOWS_FENCED);
+    AddOffsetsToTxnResponse::default().with_error_code(error_code)
+}
+
+/// Commits or aborts a transaction.
+pub(crate) async fn end(
+    transactions: Arc<Transactions>,
+    context: Context,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
+    let end = EndTransaction {
+        producer: Producer {
+            id: request.producer_id.0,
+            epoch: request.producer_epoch,
+        },
+        committed: request.committed,
+        bumps_epoch: context.version >= BUMPS_EPOCH,
+    };
+    let ended = transactions.end(&request.transactional_id, end).await;
+    let next = ended.unwrap_or(Producer { id: -1, epoch: -1 });
+    EndTxnResponse::default()
+        .with_error_code(fenced_code(ended, context.version >= KNOWS_FENCED))
+        .with_producer_id(ProducerId(next.id))
+        .with_producer_epoch(next.epoch)
+}

@@ -1,0 +1,349 @@
+//! The HTTP listener: serves `/health` for load balancers, scripts and operators, `/metrics` for
+//! Prometheus, and the console. [`access`] authenticates and authorizes the requests.
+//!
+//! One task owns the tasks of all connections. A connection serves one request and lasts at most
+//! [`HTTP_CONNECTION_MS_MAX`]. At the connection limit, a new connection closes the oldest one, so
+//! that idle clients can't lock others out.
+
+mod access;
+#[cfg(test)]
+mod fuzz_tests;
+mod remembered;
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Extension, Request};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::{Next, from_fn};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use drave_auth::tls::Tls;
+use drave_base::limits::{ACCEPT_RETRY_MS, HTTP_CONNECTION_MS_MAX, HTTP_REQUEST_MS_MAX};
+use drave_base::log_message_rate;
+use futures_util::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use serde::Serialize;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+pub use self::access::{Access, Visitor};
+use crate::metrics::summed::Detail;
+use crate::metrics::text_format::TextFormat;
+
+/// Response of `/health`, as JSON.
+#[derive(Clone, Debug, Serialize)]
+pub struct Health {
+    /// Whether the broker takes part in the cluster and serves clients.
+    pub ready: bool,
+    pub node_id: u32,
+    /// `None` until the broker has joined a cluster.
+    pub cluster_id: Option<String>,
+    /// Leader of the metadata group; `None` while it has no quorum.
+    pub controller_id: Option<u32>,
+    /// Time without a known controller: 0 while there is one, `None` if there was none since the
+    /// broker started.
+    pub metadata_age_ms: Option<u64>,
+    /// As this broker sees them.
+    pub brokers_alive: Vec<u32>,
+    /// As this broker sees them.
+    pub brokers_dead: Vec<u32>,
+    /// Single points of failure, and stalled replicas in the groups that this broker leads. Neither
+    /// affects `ready`.
+    pub degraded: Vec<String>,
+    /// Reasons why producers are refused, such as a full disk. The broker can be ready all the same.
+    pub refuses_records: Vec<String>,
+    /// Why the broker is not ready.
+    pub reasons: Vec<String>,
+}
+
+/// The readiness condition that `/health` checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Serves,
+    /// `?in-sync`: its replicas have caught up too, so that the next broker can be stopped.
+    InSync,
+}
+
+pub(crate) type HealthSource = Arc<dyn Fn(Readiness) -> Health + Send + Sync>;
+
+/// Returns the current metrics as text; `None` if the broker stops.
+pub(crate) type MetricsSource =
+    Arc<dyn Fn(TextFormat, Detail) -> BoxFuture<'static, Option<String>> + Send + Sync>;
+
+/// Who sends a request.
+#[derive(Clone)]
+struct Client {
+    address: IpAddr,
+    /// What its certificate says, with Kafka's type.
+    principal: Option<Arc<str>>,
+}
+
+/// Serves until the task is aborted.
+pub async fn serve(
+    listener: TcpListener,
+    connections_max: usize,
+    health: HealthSource,
+    metrics: MetricsSource,
+    console: Router,
+    access: Access,
+) {
+    let tls = access.tls.clone();
+    let router = routes(health, metrics, console, access);
+    accept(listener, connections_max, router, tls).await;
+}
+
+/// `/health` answers 200 if the broker is ready, else 503, and who does not log in where that is needed learns no more.
+fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access: Access) -> Router {
+    let for_health = access.clone();
+    let health = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
+        let mut asked = uri.query().unwrap_or_default().split('&');
+        let readiness = if asked.any(|it| matches!(it, "in-sync" | "in-sync=" | "in-sync=true")) {
+            Readiness::InSync
+        } else {
+            Readiness::Serves
+        };
+        let (health, access) = (health.clone(), for_health.clone());
+        async move {
+            let allowed = access.check(&headers, client).await;
+            let health = health(readiness);
+            let status = if health.ready {
+                StatusCode::OK
+            } else {
+                StatusCode::SERVICE_UNAVAILABLE
+            };
+            match allowed {
+                Ok(()) => (status, Json(health)).into_response(),
+                Err(refused) if headers.contains_key(AUTHORIZATION) => refused.into_response(),
+                Err(_) => (status, Json(json!({ "ready": health.ready }))).into_response(),
+            }
+        }
+    };
+    // A scrape takes time in proportion to the partitions. There is one at a time, also when clients give up and ask again.
+    let writing = Arc::new(Semaphore::new(1));
+    let for_metrics = access.clone();
+    let metrics = move |Extension(client): Extension<Client>, uri: Uri, headers: HeaderMap| {
+        let detail = Detail::asked(uri.query().unwrap_or_default());
+        let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+        let format = TextFormat::accepted(accept.unwrap_or_default());
+        let (metrics, writing) = (metrics.clone(), writing.clone());
+        let access = for_metrics.clone();
+        async move {
+            let allowed = access.check(&headers, client).await;
+            allowed.map_err(IntoResponse::into_response)?;
+            let known = "invalid query: expected by=partition, by=topic or by=broker\n";
+            let detail = detail.ok_or_else(|| (StatusCode::BAD_REQUEST, known).into_response())?;
+            let turn = writing.acquire_owned().await;
+            let writing = tokio::spawn(async move {
+                let _turn = turn;
+                metrics(format, detail).await
+            });
+            let written = (writing.await.ok().flatten())
+                .ok_or_else(|| StatusCode::INTERNAL_SERVER_ERROR.into_response())?;
+            Ok::<_, Response>(([(CONTENT_TYPE, format.content_type())], written))
+        }
+    };
+    let identify = from_fn(move |request, next| identify(access.clone(), request, next));
+    Router::new()
+        .route("/health", get(health))
+        .route("/metrics", get(metrics))
+        .merge(console.layer(identify))
+}
+
+/// Tells the console who asks, or refuses them.
+async fn identify(access: Access, mut request: Request, next: Next) -> Response {
+    let Some(client) = request.extensions().get::<Client>().cloned() else {
+        return StatusCode::INTERNAL_SERVER_ERROR.into_response();
+    };
+    match access.visitor(request.headers(), client).await {
+        Ok(visitor) => {
+            request.extensions_mut().insert(visitor);
+            next.run(request).await
+        }
+        Err(refused) => refused.into_response(),
+    }
+}
+
+fn protocol() -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(Duration::from_millis(HTTP_REQUEST_MS_MAX))
+        .keep_alive(false);
+    http
+}
+
+async fn accept(
+    listener: TcpListener,
+    connections_max: usize,
+    router: Router,
+    tls: Option<Arc<Tls>>,
+) {
+    let service = TowerToHyperService::new(router);
+    let http = protocol();
+    let mut tasks = JoinSet::new();
+    let mut connections: VecDeque<AbortHandle> = VecDeque::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(_) = tasks.join_next() => continue,
+        };
+        let (stream, address) = match accepted {
+            Ok((stream, peer)) => (stream, peer.ip()),
+            Err(error) => {
+                if let Some(withheld) = log_message_rate::pass("http client not accepted") {
+                    warn!(%error, withheld, "cannot accept an http connection");
+                }
+                sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
+                continue;
+            }
+        };
+        connections.retain(|connection| !connection.is_finished());
+        if connections.len() >= connections_max
+            && let Some(oldest) = connections.pop_front()
+        {
+            oldest.abort();
+        }
+        // A socket is closed when its task has ended.
+        while tasks.len() >= connections_max && tasks.join_next().await.is_some() {}
+        let (http, router, tls) = (http.clone(), service.clone(), tls.clone());
+        let serve = async move {
+            let service = |principal: Option<Arc<str>>| {
+                let client = Client { address, principal };
+                service_fn(move |mut request: axum::http::Request<Incoming>| {
+                    request.extensions_mut().insert(client.clone());
+                    router.call(request)
+                })
+            };
+            let served = match tls {
+                None => {
+                    let stream = TokioIo::new(stream);
+                    http.serve_connection(stream, service(None)).await
+                }
+                Some(tls) => match tls.accept_http(stream).await {
+                    Ok(stream) => {
+                        let service = service(tls.principal(&stream).ok().flatten());
+                        http.serve_connection(TokioIo::new(stream), service).await
+                    }
+                    Err(error) => {
+                        debug!(%error, "tls handshake with an http client failed");
+                        return;
+                    }
+                },
+            };
+            if let Err(error) = served {
+                debug!(%error, "an http connection failed");
+            }
+        };
+        connections.push_back(tasks.spawn(async move {
+            let lasting = Duration::from_millis(HTTP_CONNECTION_MS_MAX);
+            drop(timeout(lasting, serve).await);
+        }));
+        assert!(
+            connections.len() <= connections_max,
+            "more http connections than descriptors"
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    async fn ask(address: std::net::SocketAddr, path: &str, accept: &str) -> String {
+        let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        let request = format!(
+            "GET {path} HTTP/1.1\r\nHost: x\r\nAccept: {accept}\r\nConnection: close\r\n\r\n"
+        );
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).await.unwrap();
+        answer
+    }
+
+    #[tokio::test]
+    async fn every_scrape_gets_current_metrics_with_their_content_type() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let scrapes = std::sync::atomic::AtomicU32::new(0);
+        let metrics = move |_, _| {
+            let scrape = scrapes.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            ready(Some(format!("scrape {scrape}"))).boxed()
+        };
+        let health: HealthSource = Arc::new(|_| panic!("nobody asks"));
+        let server = tokio::spawn(serve(
+            listener,
+            8,
+            health,
+            Arc::new(metrics),
+            Router::new(),
+            Access::default(),
+        ));
+        for (scrape, content_type) in ["text/plain", "application/openmetrics-text"]
+            .into_iter()
+            .enumerate()
+        {
+            let answer = ask(address, "/metrics", content_type).await;
+            assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+            let header = format!("content-type: {content_type}; version=");
+            assert!(answer.contains(&header), "{answer}");
+            assert!(
+                answer.ends_with(&format!("\r\n\r\nscrape {scrape}")),
+                "{answer}"
+            );
+        }
+        server.abort();
+    }
+
+    #[tokio::test]
+    async fn a_broker_that_is_not_ready_answers_503() {
+        for (ready, status) in [(true, "200"), (false, "503")] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let source = move |_| Health {
+                ready,
+                node_id: 7,
+                cluster_id: None,
+                controller_id: Some(7),
+                metadata_age_ms: Some(0),
+                brokers_alive: vec![7],
+                brokers_dead: vec![],
+                degraded: Vec::new(),
+                refuses_records: Vec::new(),
+                reasons: vec![],
+            };
+            let metrics: MetricsSource = Arc::new(|_, _| panic!("nobody asks"));
+            let server = tokio::spawn(serve(
+                listener,
+                8,
+                Arc::new(source),
+                metrics,
+                Router::new(),
+                Access::default(),
+            ));
+            let answer = ask(address, "/health", "*/*").await;
+            assert!(
+                answer.starts_with(&format!("HTTP/1.1 {status}")),
+                "{answer}"
+            );
+            assert!(answer.contains("\"node_id\":7"), "{answer}");
+            server.abort();
+        }
+    }
+}

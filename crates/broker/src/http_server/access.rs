@@ -1,0 +1,288 @@
+//! Authentication and authorization on the HTTP listener. Only the broker's readiness is always
+//! public.
+//!
+//! If Kafka clients authenticate with a password, HTTP clients use HTTP Basic. If Kafka clients
+//! need a certificate, HTTP clients need one too.
+
+use std::future::Future;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::tls::Tls;
+use drave_metadata::state::acls::Operation;
+
+use super::Client;
+use super::remembered::{Remembered, Said};
+use crate::broker::Broker;
+use crate::handlers::security::authentication::is_password;
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refused {
+    /// No user, or the wrong password.
+    Unknown,
+    /// No certificate.
+    Uncertified,
+    /// ACLs don't allow it.
+    Denied,
+    /// The password was sent over the network without TLS.
+    Readable,
+}
+
+impl IntoResponse for Refused {
+    fn into_response(self) -> Response {
+        match self {
+            Refused::Unknown => {
+                let ask = [(WWW_AUTHENTICATE, "Basic realm=\"drave\"")];
+                (
+                    StatusCode::UNAUTHORIZED,
+                    ask,
+                    "authentication required: provide a valid username and password\n",
+                )
+                    .into_response()
+            }
+            Refused::Uncertified => {
+                let why = "a client certificate is required, as on the Kafka listener\n";
+                (StatusCode::UNAUTHORIZED, why).into_response()
+            }
+            Refused::Denied => {
+                let why =
+                    "not authorized: the user needs an ACL that allows describe on the cluster\n";
+                (StatusCode::FORBIDDEN, why).into_response()
+            }
+            Refused::Readable => {
+                let why = "passwords are accepted only over TLS or from loopback: enable TLS with \
+                           http.security.protocol\n";
+                (StatusCode::FORBIDDEN, why).into_response()
+            }
+        }
+    }
+}
+
+/// The principal of an HTTP request, and its permissions.
+#[derive(Clone, Debug)]
+pub struct Visitor {
+    /// Includes the principal type, as in ACLs: `User:alice`.
+    pub principal: Arc<str>,
+    pub address: IpAddr,
+    /// Whether the principal has authenticated.
+    pub is_known: bool,
+    pub rights: Rights,
+}
+
+type Judging = Pin<Box<dyn Future<Output = Result<Visitor, Refused>> + Send>>;
+/// Judges somebody at an address.
+type Judge = Arc<dyn Fn(Proof, IpAddr) -> Judging + Send + Sync>;
+
+/// Says who somebody is.
+enum Proof {
+    Password(String, String),
+    /// By this name of Kafka's.
+    Certificate(Arc<str>),
+}
+
+/// The TLS and authentication settings of the HTTP listener.
+#[derive(Clone, Default)]
+pub struct Access {
+    pub(super) tls: Option<Arc<Tls>>,
+    /// `None` if everybody may.
+    judge: Option<Judge>,
+    by_certificate: bool,
+}
+
+impl Access {
+    /// With a `broker`, HTTP clients authenticate as its users, and its ACLs apply.
+    pub fn new(
+        tls: Option<Arc<Tls>>,
+        broker: Option<Arc<Broker>>,
+        by_certificate: bool,
+    ) -> Access {
+        let judge = broker.map(|broker| -> Judge {
+            let remembered = Arc::new(Remembered::default());
+            Arc::new(move |proof, address| {
+                let (broker, remembered) = (broker.clone(), remembered.clone());
+                Box::pin(async move { judge(&broker, &remembered, proof, address).await })
+            })
+        });
+        Access {
+            tls,
+            judge,
+            by_certificate,
+        }
+    }
+
+    /// Whether authentication is required.
+    pub fn knows_visitors(&self) -> bool {
+        self.judge.is_some()
+    }
+
+    /// Requires the Describe permission on the cluster.
+    pub(super) async fn check(&self, headers: &HeaderMap, client: Client) -> Result<(), Refused> {
+        let visitor = self.visitor(headers, client).await?;
+        let may = (visitor.rights).may(Operation::Describe, Resource::Cluster);
+        may.then_some(()).ok_or(Refused::Denied)
+    }
+
+    /// Authenticates a request. If authentication is off, the principal has all permissions.
+    pub(super) async fn visitor(
+        &self,
+        headers: &HeaderMap,
+        client: Client,
+    ) -> Result<Visitor, Refused> {
+        let Client { address, principal } = client;
+        let Some(judge) = &self.judge else {
+            return Ok(Visitor {
+                principal: principal.unwrap_or_else(|| "User:ANONYMOUS".into()),
+                address,
+                is_known: false,
+                rights: Rights::everything(),
+            });
+        };
+        if self.by_certificate {
+            let principal = principal.ok_or(Refused::Uncertified)?;
+            return judge(Proof::Certificate(principal), address).await;
+        }
+        let (user, password) = credentials(headers).ok_or(Refused::Unknown)?;
+        if self.tls.is_none() && !address.to_canonical().is_loopback() {
+            return Err(Refused::Readable);
+        }
+        judge(Proof::Password(user, password), address).await
+    }
+}
+
+/// User and password of HTTP Basic (RFC 7617).
+pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
+    let said = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = said.split_once(' ')?;
+    let decoded = BASE64_STANDARD.decode(encoded.trim()).ok()?;
+    let text = String::from_utf8(decoded).ok()?;
+    let (user, password) = text.split_once(':')?;
+    let is_basic = scheme.eq_ignore_ascii_case("basic");
+    is_basic.then(|| (user.to_owned(), password.to_owned()))
+}
+
+async fn judge(
+    broker: &Broker,
+    remembered: &Remembered,
+    proof: Proof,
+    address: IpAddr,
+) -> Result<Visitor, Refused> {
+    let principal = match proof {
+        Proof::Certificate(principal) => principal,
+        Proof::Password(user, password) => {
+            log_in(broker, remembered, &user, &password, address).await?;
+            format!("User:{user}").into()
+        }
+    };
+    let rights = (broker.authorizer).rights_of(principal.clone(), address);
+    Ok(Visitor {
+        principal,
+        address,
+        is_known: true,
+        rights,
+    })
+}
+
+/// Checks a password, unless it was right a moment ago.
+async fn log_in(
+    broker: &Broker,
+    remembered: &Remembered,
+    user: &str,
+    password: &str,
+    address: IpAddr,
+) -> Result<(), Refused> {
+    let said = Said {
+        user,
+        password,
+        address,
+    };
+    let credentials = broker.metadata.image().clients.users.get(user).cloned();
+    if remembered.has(said, &credentials, Instant::now()) {
+        return Ok(());
+    }
+    let is_right = is_password(broker, user, password.into()).await == Some(true);
+    let wrong = (!is_right).then_some("wrong user or password");
+    (broker.audit).login(Some(&format!("User:{user}")), address, "HTTP Basic", wrong);
+    if !is_right {
+        let failures = &broker.accounts.failures;
+        tokio::time::sleep(failures.pause(address, Instant::now())).await;
+        return Err(Refused::Unknown);
+    }
+    remembered.note(said, credentials, Instant::now());
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(value: &str) -> HeaderMap {
+        [(AUTHORIZATION, value.parse().unwrap())]
+            .into_iter()
+            .collect()
+    }
+
+    #[test]
+    fn only_basic_has_a_user_and_a_password() {
+        let read = |value| credentials(&headers(value));
+        let pair = |user: &str, password: &str| Some((user.to_owned(), password.to_owned()));
+        assert_eq!(read("Basic YWxpY2U6YTpi"), pair("alice", "a:b"));
+        assert_eq!(read("basic YWxpY2U6"), pair("alice", ""));
+        for bad in [
+            "Bearer YWxpY2U6YTpi",
+            "Basic YWxpY2U=",
+            "Basic ?",
+            "Basic",
+            "",
+        ] {
+            assert_eq!(read(bad), None, "{bad}");
+        }
+    }
+
+    #[tokio::test]
+    async fn no_password_is_taken_where_others_can_read_it() {
+        let judge: Judge = Arc::new(|proof, address| {
+            let known = if matches!(proof, Proof::Password(user, _) if user == "alice") {
+                Ok(Visitor {
+                    principal: "User:alice".into(),
+                    address,
+                    is_known: true,
+                    rights: Rights::everything(),
+                })
+            } else {
+                Err(Refused::Unknown)
+            };
+            Box::pin(std::future::ready(known))
+        });
+        let access = Access {
+            tls: None,
+            judge: Some(judge),
+            by_certificate: false,
+        };
+        let (here, there) = ([127, 0, 0, 1], [10, 0, 0, 1]);
+        let at = |address: [u8; 4]| Client {
+            address: address.into(),
+            principal: None,
+        };
+        let alice = headers("Basic YWxpY2U6YTpi");
+        assert_eq!(access.check(&alice, at(here)).await, Ok(()));
+        assert_eq!(
+            access.check(&alice, at(there)).await,
+            Err(Refused::Readable)
+        );
+        let nobody = HeaderMap::new();
+        assert_eq!(
+            access.check(&nobody, at(there)).await,
+            Err(Refused::Unknown)
+        );
+        assert_eq!(Access::default().check(&nobody, at(there)).await, Ok(()));
+    }
+}

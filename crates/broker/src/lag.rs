@@ -1,0 +1,150 @@
+//! Computes consumer lag for `/metrics` and the console.
+//!
+//! A group's coordinator has the committed offsets, and the partition leaders have the log end
+//! offsets. The coordinator's broker therefore queries the leaders, in one batch for all of its
+//! groups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::{LAG_DISK_READS_MAX, LAG_POSITIONS_MAX};
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_partition::Partitions;
+use drave_partition::unread::Unread;
+use drave_raft::{FormatError, GroupId, RaftNode};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::broker::Broker;
+
+/// A leader that is silent for longer is left out.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where somebody reads next. Sent between brokers: never reorder the fields.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Position {
+    pub topic: Uuid,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+/// Of a group in one partition.
+pub struct Lag {
+    pub group: Arc<str>,
+    pub position: Position,
+    /// `None` if no replica says it.
+    pub unread: Option<Unread>,
+}
+
+/// Of the consumer groups that this broker coordinates, and of the share groups in the partitions that it leads.
+pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
+    let (groups, partitions) = (broker.groups.clone(), broker.partitions.clone());
+    let listed = broker.partitions.run_cpu_bound(move || {
+        let coordinators = groups.coordinators().into_iter();
+        let committed = coordinators.flat_map(|coordinator| coordinator.committed());
+        let committed = committed.map(|it| (it.group, (it.topic, it.partition), it.offset));
+        let shared = partitions.led_share_groups().into_iter();
+        let shared = shared.map(|(group, at, offset)| (group.into(), at, offset));
+        let place = |(group, (topic, partition), offset)| {
+            let position = Position {
+                topic,
+                partition,
+                offset,
+            };
+            (group, position)
+        };
+        committed.chain(shared).map(place).unzip()
+    });
+    let (groups, positions): (Vec<Arc<str>>, Vec<Position>) = listed.await.unwrap_or_default();
+    let unread = unread_at(broker, &positions).await;
+    let all = groups.into_iter().zip(positions).zip(unread);
+    all.map(|((group, position), unread)| Lag {
+        group,
+        position,
+        unread,
+    })
+    .collect()
+}
+
+/// What is unread behind each of these. A replica here stands in for a leader that does not answer, and may be behind it.
+pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Unread>> {
+    let mut by_leader: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
+    let registry = broker.partitions.registry();
+    for (at, position) in positions.iter().enumerate() {
+        let topic = registry.by_id(&position.topic);
+        if let Some(slot) = topic.and_then(|topic| topic.partition(position.partition)) {
+            let leader = leader_of(&broker.raft, slot.group);
+            by_leader.entry(leader).or_default().push(at);
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    let asked = by_leader.iter().map(async |(leader, led)| {
+        let mut found = Vec::new();
+        let mut leader = Some(*leader);
+        for some in led.chunks(LAG_POSITIONS_MAX) {
+            let asked = AskUnread(some.iter().map(|at| positions[*at]).collect());
+            let answer = match leader {
+                Some(leader) => {
+                    (peer_calls::call(&broker.raft, leader, &asked, TIMEOUT).await).ok()
+                }
+                None => None,
+            };
+            let unread = match answer {
+                Some(unread) => unread,
+                None => {
+                    leader = None;
+                    answer_here(broker.partitions.clone(), asked).await
+                }
+            };
+            found.extend(some.iter().copied().zip(unread));
+        }
+        found
+    });
+    let mut all = vec![None; positions.len()];
+    for (at, unread) in join_all(asked).await.into_iter().flatten() {
+        all[at] = unread;
+    }
+    all
+}
+
+/// This broker, if it knows of none.
+fn leader_of(raft: &RaftNode, group: GroupId) -> u32 {
+    let known = raft.leadership(group);
+    known.map_or(raft.replica(), |known| known.leader).broker
+}
+
+#[derive(Serialize, Deserialize)]
+struct AskUnread(Vec<Position>);
+
+impl PeerRequest for AskUnread {
+    /// In the same order; `None` without a replica there.
+    type Response = Vec<Option<Unread>>;
+    const SERVICE: Service = Service::Unread;
+
+    fn refuse(_: Option<FormatError>) -> Vec<Option<Unread>> {
+        Vec::new()
+    }
+}
+
+/// Registers the service that other brokers call.
+pub fn serve(broker: &Broker) {
+    peer_calls::serve(&broker.raft, &broker.partitions, |partitions, _, asked| {
+        answer_here(partitions, asked)
+    });
+}
+
+async fn answer_here(partitions: Arc<Partitions>, asked: AskUnread) -> Vec<Option<Unread>> {
+    let registry = partitions.registry();
+    let found = partitions.run_blocking(move || {
+        let mut disk_reads = LAG_DISK_READS_MAX;
+        let unread = asked.0.iter().map(|position| {
+            let topic = registry.by_id(&position.topic)?;
+            let replica = topic.partition(position.partition)?.replica()?;
+            Some(replica.unread(position.offset, &mut disk_reads))
+        });
+        Ok(unread.collect())
+    });
+    found.await.unwrap_or_default()
+}

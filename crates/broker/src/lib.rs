@@ -1,0 +1,30 @@
+//! A running broker: its request handlers, transaction coordinator, metrics and HTTP server.
+//!
+//! [`startup`] assembles a [`broker::Broker`], and [`handlers`] serves requests with it.
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+pub mod audit_writer;
+pub mod broker;
+pub mod broker_records;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+pub mod dead_letters;
+pub mod descriptors;
+pub(crate) mod diagnostics;
+pub mod disk_reports;
+pub mod envelope;
+pub mod handlers;
+pub mod http_server;
+pub mod lag;
+pub mod metrics;
+pub(crate) mod replica_digests;
+pub mod restart;
+pub mod scrub;
+#[cfg(feature = "simulation")]
+pub mod simulated_broker;
+pub mod startup;
+pub(crate) mod transactions;

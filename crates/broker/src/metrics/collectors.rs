@@ -1,0 +1,59 @@
+//! Metrics of the services that are started on top of the broker, such as listeners and the console.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+
+/// The values that collectors provide.
+#[derive(Debug, Default)]
+pub struct Collected {
+    /// Bytes of requests that are being read or handled.
+    pub request_bytes_in_use: usize,
+    /// Open client connections.
+    pub connections: usize,
+    /// Client listeners that accept unauthenticated remote clients.
+    pub open_listeners: usize,
+    /// Days until the certificate in each file expires.
+    pub certificates: BTreeMap<String, f64>,
+    /// The scrubber's progress.
+    pub scrub: ScrubMetrics,
+    /// Requests that the console has refused for their Origin, and for their Host.
+    pub forged: (u64, u64),
+}
+
+/// The scrubber's metrics. Counters start at zero with the process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScrubMetrics {
+    pub bytes: u64,
+    pub passes: u64,
+    pub corruptions: u64,
+    pub repairs: u64,
+    /// Corrupt entries and tables that are known and not repaired.
+    pub unrepaired: usize,
+    /// The time since the last pass was completed, or since scrubbing began.
+    pub age: Duration,
+    pub interval: Duration,
+}
+
+type Collector = Box<dyn Fn(&mut Collected) + Send>;
+
+/// The registered collectors.
+#[derive(Default)]
+pub struct Collectors(Mutex<Vec<Collector>>);
+
+impl Collectors {
+    /// Adds a function that is called at each scrape. It must not own the broker.
+    pub fn register(&self, collector: impl Fn(&mut Collected) + Send + 'static) {
+        self.0.lock().unpoisoned().push(Box::new(collector));
+    }
+
+    pub(super) fn collect(&self) -> Collected {
+        let mut collected = Collected::default();
+        for collector in self.0.lock().unpoisoned().iter() {
+            collector(&mut collected);
+        }
+        collected
+    }
+}

@@ -1,0 +1,20 @@
+//! Produces the text of all metrics, for `/metrics` and for support bundles.
+
+use std::sync::Arc;
+
+use super::snapshot::Snapshot;
+use super::summed::Detail;
+use super::text_format::TextFormat;
+use crate::broker::Broker;
+use crate::lag;
+
+/// Returns `None` if the runtime is shutting down.
+pub async fn scrape(broker: Arc<Broker>, format: TextFormat, detail: Detail) -> Option<String> {
+    let lags = lag::of_groups(&broker).await;
+    // The time is proportional to the number of partitions.
+    let write = move || {
+        let snapshot = Snapshot::of(&broker, lags);
+        snapshot.summed(detail).into_text(format)
+    };
+    tokio::task::spawn_blocking(write).await.ok()
+}

@@ -1,0 +1,759 @@
+//! The table of all metrics: name, help text, labels and the source of the samples. The table in
+//! docs/MONITORING.md is generated from it.
+
+use std::borrow::Cow;
+
+use drave_auth::quotas::ThrottledUser;
+use drave_base::version;
+use drave_kafka_server::error_counts;
+use drave_kafka_server::request_metrics::ApiRequestMetrics;
+use drave_protocol::api_versions;
+use drave_protocol::cleaning_status::CleaningStatus;
+use drave_storage::DurationCounts;
+use prometheus_client::metrics::MetricType;
+
+use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
+use super::summed::label;
+
+/// Prefix of all names but those of [`super::process`].
+const PREFIX: &str = "drave_";
+const PROCESS: &str = "process_";
+
+/// A metric, with one sample for each combination of labels.
+pub struct Series {
+    /// Without `drave_` and a counter's `_total`.
+    pub name: &'static str,
+    /// Counter, gauge or histogram.
+    pub kind: MetricType,
+    /// Label names.
+    pub labels: &'static [&'static str],
+    /// Description for Prometheus and docs/MONITORING.md.
+    pub help: &'static str,
+    pub(super) samples: fn(&Snapshot) -> Vec<Sample<'_>>,
+}
+
+/// A value with its labels.
+pub(super) struct Sample<'a> {
+    /// Label values, in the order of [`Series::labels`].
+    pub(super) labels: Vec<Cow<'a, str>>,
+    pub(super) value: Value<'a>,
+}
+
+pub(super) enum Value<'a> {
+    Counter(u64),
+    /// A counter of seconds.
+    Seconds(f64),
+    Gauge(i64),
+    Real(f64),
+    Histogram(&'a DurationCounts),
+}
+
+impl Series {
+    /// Full name, without a counter's `_total`.
+    pub fn family(&self) -> String {
+        if self.name.starts_with(PROCESS) {
+            self.name.to_owned()
+        } else {
+            format!("{PREFIX}{}", self.name)
+        }
+    }
+
+    /// Name of its samples; a histogram's have `_bucket`, `_count` or `_sum` after it.
+    pub fn sample_name(&self) -> String {
+        let suffix = match self.kind {
+            MetricType::Counter => "_total",
+            _ => "",
+        };
+        format!("{}{suffix}", self.family())
+    }
+}
+
+/// All metrics, in the order of `/metrics` and docs/MONITORING.md.
+pub const SERIES: &[Series] = &[
+    Series {
+        name: "requests",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Client requests completed.",
+        samples: |now| per_api(now, |api| Value::Counter(api.durations.count())),
+    },
+    Series {
+        name: "request_errors",
+        kind: MetricType::Counter,
+        labels: &["api", "code"],
+        help: "Errors in responses to clients, counted once for each affected topic, partition or \
+               group.",
+        samples: |now| {
+            let sample = |((api, code), count): (&(i16, i16), &u64)| Sample {
+                labels: vec![api_name(*api), error_counts::name(*code)],
+                value: Value::Counter(*count),
+            };
+            now.errors.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "throttled_requests",
+        kind: MetricType::Counter,
+        labels: &["quota", "user"],
+        help: "Requests that a quota throttled, by user. Series without a user count refused \
+               connections.",
+        samples: |now| per_throttled(now, |user| Value::Counter(user.times)),
+    },
+    Series {
+        name: "throttled_seconds",
+        kind: MetricType::Counter,
+        labels: &["quota", "user"],
+        help: "Total throttle time that quotas imposed on clients.",
+        samples: |now| per_throttled(now, |user| Value::Seconds(user.time.as_secs_f64())),
+    },
+    Series {
+        name: "connections",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Open client connections.",
+        samples: |now| one(Value::Gauge(now.connections as i64)),
+    },
+    Series {
+        name: "denials",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Operations that ACLs denied, or would have denied with authorizer=audit.",
+        samples: |now| one(Value::Counter(now.denials)),
+    },
+    Series {
+        name: "console_refusals",
+        kind: MetricType::Counter,
+        labels: &["header"],
+        help: "Console requests that were refused as cross-site (origin), or for a host name that \
+               is not allowed (host; see console.hosts).",
+        samples: |now| {
+            let sample = |(header, count)| Sample {
+                labels: vec![Cow::Borrowed(header)],
+                value: Value::Counter(count),
+            };
+            let (origin, host) = now.forged;
+            [("origin", origin), ("host", host)].map(sample).into()
+        },
+    },
+    Series {
+        name: "audit_records",
+        kind: MetricType::Counter,
+        labels: &["outcome"],
+        help: "Audit records that this broker generated for the topic __audit, by outcome: \
+               written or lost.",
+        samples: |now| {
+            let (written, lost) = now.audit;
+            let outcomes = [("written", written), ("lost", lost)];
+            let sample = |(outcome, count)| Sample {
+                labels: vec![Cow::Borrowed(outcome)],
+                value: Value::Counter(count),
+            };
+            outcomes.map(sample).into()
+        },
+    },
+    Series {
+        name: "open_listeners",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Non-loopback listeners without authentication, on which every client has all \
+               permissions.",
+        samples: |now| one(Value::Gauge(now.open_listeners as i64)),
+    },
+    Series {
+        name: "request_bytes",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Bytes of completed client requests, including length prefix and header.",
+        samples: |now| per_api(now, |api| Value::Counter(api.request_bytes)),
+    },
+    Series {
+        name: "response_bytes",
+        kind: MetricType::Counter,
+        labels: &["api"],
+        help: "Bytes of responses to clients, including length prefix and header.",
+        samples: |now| per_api(now, |api| Value::Counter(api.response_bytes)),
+    },
+    Series {
+        name: "request_duration_seconds",
+        kind: MetricType::Histogram,
+        labels: &["api"],
+        help: "Time from reading a request until its response is ready to send, including the \
+               wait time of fetches and group requests.",
+        samples: |now| per_api(now, |api| Value::Histogram(&api.durations)),
+    },
+    Series {
+        name: "request_bytes_in_use",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Bytes of requests that are being read or processed; limited by \
+               request_bytes_in_flight_max.",
+        samples: |now| one(Value::Gauge(now.request_bytes_in_use as i64)),
+    },
+    Series {
+        name: "request_bytes_max",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Limit of drave_request_bytes_in_use, above which the broker stops reading from \
+               client sockets.",
+        samples: |now| one(Value::Gauge(now.request_bytes_max as i64)),
+    },
+    Series {
+        name: "partition_log_end_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Offset after the last record that this replica has applied. Offsets are assigned \
+               at commit.",
+        samples: |now| per_partition(now, |offsets| offsets.log_end),
+    },
+    Series {
+        name: "partition_high_watermark",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "High watermark of this replica: the offset after the last committed record that \
+               clients can read.",
+        samples: |now| per_partition(now, |offsets| offsets.high_watermark),
+    },
+    Series {
+        name: "partition_log_start_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Log start offset: the first offset that can be read.",
+        samples: |now| per_partition(now, |offsets| offsets.log_start),
+    },
+    Series {
+        name: "partition_compacted_offset",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Offset up to which this replica is compacted; absent if it was never compacted.",
+        samples: |now| {
+            let compacted = now.partitions.iter().filter_map(|offsets| {
+                Some(Sample {
+                    value: Value::Gauge(offsets.compacted?),
+                    labels: partition_labels(offsets),
+                })
+            });
+            compacted.collect()
+        },
+    },
+    Series {
+        name: "partition_dirty_ratio",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Fraction of a compacted log that is not yet compacted, as last measured by its \
+               leader.",
+        samples: |now| per_compacted(now, |status| Some(dirty_ratio(status))),
+    },
+    Series {
+        name: "partition_cleaned_seconds",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Time since the last compaction round was initiated, reported by the leader; absent \
+               before the first round.",
+        samples: |now| {
+            per_compacted(now, |status| {
+                let ms = u64::try_from(status.cleaned_ms_ago).ok()?;
+                Some(ms as f64 / 1_000.0)
+            })
+        },
+    },
+    Series {
+        name: "cleaner_dirty_ratio_max",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Highest drave_partition_dirty_ratio among the partitions that this broker leads.",
+        samples: |now| {
+            let all = now.partitions.iter().filter_map(|it| it.cleaning.as_ref());
+            one(Value::Real(all.map(dirty_ratio).fold(0.0, f64::max)))
+        },
+    },
+    Series {
+        name: "cleaner_rounds",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Compaction rounds that this broker has completed.",
+        samples: |now| one(Value::Counter(now.cleaned.rounds)),
+    },
+    Series {
+        name: "cleaner_read_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes of record batches that compaction has read, including previously compacted \
+               batches.",
+        samples: |now| one(Value::Counter(now.cleaned.read_bytes)),
+    },
+    Series {
+        name: "cleaner_left_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes that compaction has retained and rewritten. Divide by \
+               drave_cleaner_read_bytes for the retained fraction.",
+        samples: |now| one(Value::Counter(now.cleaned.left_bytes)),
+    },
+    Series {
+        name: "cleaner_postponed",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Attempts to compact a log, or to copy a compacted log, that were postponed for lack of disk space.",
+        samples: |now| one(Value::Counter(now.cleaner_postponements)),
+    },
+    Series {
+        name: "partition_pending_entries",
+        kind: MetricType::Gauge,
+        labels: &["topic", "partition"],
+        help: "Log entries of this replica that are stored but not yet committed and applied.",
+        samples: |now| per_partition(now, |offsets| offsets.pending_entries as i64),
+    },
+    Series {
+        name: "partition_received_bytes",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Bytes of record batches that producers sent for the partition to this broker.",
+        samples: |now| per_partition_total(now, |offsets| offsets.received_bytes),
+    },
+    Series {
+        name: "partition_received_records",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Records that producers sent for the partition to this broker.",
+        samples: |now| per_partition_total(now, |offsets| offsets.received_records),
+    },
+    Series {
+        name: "partition_sent_bytes",
+        kind: MetricType::Counter,
+        labels: &["topic", "partition"],
+        help: "Bytes of the partition's record batches that this broker sent to clients.",
+        samples: |now| per_partition_total(now, |offsets| offsets.sent_bytes),
+    },
+    Series {
+        name: "partitions_without_leader",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with a replica on this broker and no leader. They cannot be written or \
+               read.",
+        samples: |now| one(Value::Gauge(now.unhealthy.without_leader as i64)),
+    },
+    Series {
+        name: "partitions_offline",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Leaderless partitions with a replica on this broker and no live majority of \
+               replicas. They stay offline until brokers return.",
+        samples: |now| one(Value::Gauge(now.unhealthy.offline as i64)),
+    },
+    Series {
+        name: "partitions_under_replicated",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with a replica that is down or out of sync, among those that this \
+               broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.unhealthy.under_replicated as i64)),
+    },
+    Series {
+        name: "partitions_under_min_isr",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Partitions with fewer in-sync replicas than min.insync.replicas, among those that \
+               this broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.unhealthy.under_min_isr as i64)),
+    },
+    Series {
+        name: "leader_changes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Times that this broker became the leader of a Raft group; the sum over all brokers counts every change.",
+        samples: |now| one(Value::Counter(now.leaderships_won)),
+    },
+    Series {
+        name: "metadata_age_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Time since this broker last knew a controller; 0 while it knows one, absent until \
+               the first is known.",
+        samples: |now| real(now.metadata_age_ms.map(|age| age as f64 / 1_000.0)),
+    },
+    Series {
+        name: "group_committed_offset",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Committed offset of a consumer group, reported by its coordinator. For a share \
+               group, the start offset, reported by the partition leader.",
+        samples: |now| per_lag(now, |lag| Some(Value::Gauge(lag.committed))),
+    },
+    Series {
+        name: "group_lag_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Consumer lag in records; absent while no replica of the partition responds.",
+        samples: |now| per_lag(now, |lag| lag.records.map(Value::Gauge)),
+    },
+    Series {
+        name: "group_lag_seconds",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Age of the group's oldest unread record by its timestamp; 0 without lag. Can be \
+               absent at first if many timestamps must be read from disk.",
+        samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
+    },
+    Series {
+        name: "dead_letters",
+        kind: MetricType::Counter,
+        labels: &["outcome"],
+        help: "Records that share groups could not process, reported by the partition leader: \
+               written to the dead-letter queue, or dropped because the queue cannot accept them.",
+        samples: |now| {
+            let sample = |(outcome, count): &(&'static str, u64)| Sample {
+                labels: vec![Cow::Borrowed(*outcome)],
+                value: Value::Counter(*count),
+            };
+            now.dead_letters.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "replicas_behind",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Replicas on any broker that are down or out of sync, in partitions that this \
+               broker leads or that have no leader.",
+        samples: |now| one(Value::Gauge(now.replicas_behind as i64)),
+    },
+    Series {
+        name: "replicas_catching_up",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Replicas assigned to this broker that are being rebuilt or know no leader, \
+               including those of internal Raft groups.",
+        samples: |now| {
+            let known = now.replicas_catching_up.into_iter();
+            known
+                .flat_map(|count| one(Value::Gauge(i64::from(count))))
+                .collect()
+        },
+    },
+    Series {
+        name: "groups_led",
+        kind: MetricType::Gauge,
+        labels: &["kind"],
+        help: "Raft groups that this broker leads: metadata, coordinator or partition.",
+        samples: |now| {
+            let sample = |(kind, count): (&&'static str, &usize)| Sample {
+                labels: vec![Cow::Borrowed(*kind)],
+                value: Value::Gauge(*count as i64),
+            };
+            now.groups_led.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "storage_sync_duration_seconds",
+        kind: MetricType::Histogram,
+        labels: &[],
+        help: "Duration of each fsync of the journal.",
+        samples: |now| one(Value::Histogram(&now.store.syncs)),
+    },
+    Series {
+        name: "storage_queue_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Bytes queued for writing to the store.",
+        samples: |now| one(Value::Gauge(now.store.queued_bytes as i64)),
+    },
+    Series {
+        name: "storage_unsynced_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Bytes written to the store but not yet fsynced.",
+        samples: |now| one(Value::Gauge(now.store.unsynced_bytes as i64)),
+    },
+    Series {
+        name: "scrub_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes that the scrubber has read from the disk and verified.",
+        samples: |now| one(Value::Counter(now.scrub.bytes)),
+    },
+    Series {
+        name: "scrub_passes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Complete passes of the scrubber over all stored data.",
+        samples: |now| one(Value::Counter(now.scrub.passes)),
+    },
+    Series {
+        name: "scrub_corruptions",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Corrupt log entries and tables that the scrubber has found.",
+        samples: |now| one(Value::Counter(now.scrub.corruptions)),
+    },
+    Series {
+        name: "scrub_repairs",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Corrupt log entries that were repaired or deleted after the scrubber found them.",
+        samples: |now| one(Value::Counter(now.scrub.repairs)),
+    },
+    Series {
+        name: "scrub_unrepaired",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Corrupt log entries and tables that the scrubber has found and that are not repaired.",
+        samples: |now| one(Value::Gauge(now.scrub.unrepaired as i64)),
+    },
+    Series {
+        name: "scrub_age_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Time since the scrubber completed its last pass, or since it first ran on this data directory.",
+        samples: |now| one(Value::Real(now.scrub.age.as_secs_f64())),
+    },
+    Series {
+        name: "scrub_interval_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "The setting scrub.interval.ms; 0 if the scrubber is disabled.",
+        samples: |now| one(Value::Real(now.scrub.interval.as_secs_f64())),
+    },
+    Series {
+        name: "storage_journal_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Total size of the journal files.",
+        samples: |now| one(Value::Gauge(now.store.journal_bytes as i64)),
+    },
+    Series {
+        name: "storage_gathered_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes that garbage collection has rewritten to reclaim sparsely used journal files.",
+        samples: |now| one(Value::Counter(now.store.gathered_bytes)),
+    },
+    Series {
+        name: "disk_free_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Free space on the disk of the data directory, minus the store's pending writes.",
+        samples: |now| one(Value::Gauge(now.disk.free as i64)),
+    },
+    Series {
+        name: "disk_reserve_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Disk reserve: producers are refused while free space is below it.",
+        samples: |now| one(Value::Gauge(now.disk_reserve as i64)),
+    },
+    Series {
+        name: "disk_size_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Size of the disk of the data directory.",
+        samples: |now| one(Value::Gauge(now.disk.total as i64)),
+    },
+    Series {
+        name: "broker_up",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Whether each broker, including this one, is up (1) or down (0), as this broker \
+               last learned from the controller.",
+        samples: |now| per_peer(&now.brokers_up),
+    },
+    Series {
+        name: "clock_ahead_seconds",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Clock offset of each live broker from the majority of brokers; negative if the \
+               clock is behind.",
+        samples: |now| {
+            let sample = |(broker, ahead_ms): (&u32, &i64)| Sample {
+                labels: vec![Cow::Owned(broker.to_string())],
+                value: Value::Gauge(ahead_ms / 1_000),
+            };
+            now.clocks.iter().map(sample).collect()
+        },
+    },
+    Series {
+        name: "peer_queue_bytes",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Bytes queued for sending to another broker.",
+        samples: |now| per_peer(&now.peers),
+    },
+    Series {
+        name: "peer_plaintext_connections",
+        kind: MetricType::Gauge,
+        labels: &["broker"],
+        help: "Connections with another broker that do not use TLS. Each pair of brokers has two \
+               connections.",
+        samples: |now| per_peer(&now.plaintext_peers),
+    },
+    Series {
+        name: "certificate_days_left",
+        kind: MetricType::Gauge,
+        labels: &["file"],
+        help: "Days until the certificate in the file expires.",
+        samples: |now| {
+            let each = now.certificates.iter();
+            each.map(|(file, days)| Sample {
+                labels: vec![Cow::Borrowed(file.as_str())],
+                value: Value::Real(*days),
+            })
+            .collect()
+        },
+    },
+    Series {
+        name: "build_info",
+        kind: MetricType::Gauge,
+        labels: &["version", "commit"],
+        help: "Always 1. The labels give the running version and the commit that it was built \
+               from.",
+        samples: |_| {
+            let commit = version::commit().map_or("unknown", |commit| commit.hash);
+            let version = env!("CARGO_PKG_VERSION");
+            let labels = vec![Cow::Borrowed(version), Cow::Borrowed(commit)];
+            let value = Value::Gauge(1);
+            vec![Sample { labels, value }]
+        },
+    },
+    Series {
+        name: "process_cpu_seconds",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Total user and system CPU time.",
+        samples: |now| {
+            now.process
+                .cpu_seconds
+                .into_iter()
+                .flat_map(|seconds| one(Value::Seconds(seconds)))
+                .collect()
+        },
+    },
+    Series {
+        name: "process_resident_memory_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Resident memory of the process.",
+        samples: |now| whole(now.process.resident_bytes),
+    },
+    Series {
+        name: "process_start_time_seconds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Start time of the process, in seconds since the Unix epoch.",
+        samples: |now| real(now.process.started_at),
+    },
+    Series {
+        name: "process_open_fds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Open file descriptors.",
+        samples: |now| whole(now.process.open_files),
+    },
+    Series {
+        name: "process_max_fds",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Maximum number of open file descriptors.",
+        samples: |now| whole(now.process.open_files_max),
+    },
+];
+
+fn api_name(key: i16) -> Cow<'static, str> {
+    let api = api_versions::find(key);
+    Cow::Owned(api.map_or_else(|| key.to_string(), |api| format!("{:?}", api.key)))
+}
+
+fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {
+    let sample = |(broker, value): &(u32, usize)| Sample {
+        labels: vec![Cow::Owned(broker.to_string())],
+        value: Value::Gauge(*value as i64),
+    };
+    values.iter().map(sample).collect()
+}
+
+fn whole(value: Option<u64>) -> Vec<Sample<'static>> {
+    let value = value.map(|value| i64::try_from(value).unwrap_or(i64::MAX));
+    value.map_or_else(Vec::new, |value| one(Value::Gauge(value)))
+}
+
+fn real(value: Option<f64>) -> Vec<Sample<'static>> {
+    value.map_or_else(Vec::new, |value| one(Value::Real(value)))
+}
+
+fn per_lag(now: &Snapshot, value: fn(&GroupLag) -> Option<Value<'static>>) -> Vec<Sample<'_>> {
+    let sample = |lag: &'_ GroupLag| {
+        let value = value(lag)?;
+        let labels = vec![
+            Cow::Owned(lag.group.clone()),
+            Cow::Owned(lag.topic.clone()),
+            label(lag.partition),
+        ];
+        Some(Sample { labels, value })
+    };
+    now.lags.iter().filter_map(sample).collect()
+}
+
+fn one(value: Value<'_>) -> Vec<Sample<'_>> {
+    let labels = Vec::new();
+    vec![Sample { labels, value }]
+}
+
+fn per_throttled(now: &Snapshot, value: fn(&ThrottledUser) -> Value<'static>) -> Vec<Sample<'_>> {
+    let sample = |user: &ThrottledUser| Sample {
+        labels: vec![Cow::Borrowed(user.quota), Cow::Owned(user.user.to_string())],
+        value: value(user),
+    };
+    now.throttled.iter().map(sample).collect()
+}
+
+fn per_api<'a>(
+    now: &'a Snapshot,
+    value: fn(&'a ApiRequestMetrics) -> Value<'a>,
+) -> Vec<Sample<'a>> {
+    let sample = |requests: &'a ApiRequestMetrics| Sample {
+        labels: vec![Cow::Owned(format!("{:?}", requests.api))],
+        value: value(requests),
+    };
+    now.requests.iter().map(sample).collect()
+}
+
+fn dirty_ratio(status: &CleaningStatus) -> f64 {
+    f64::from(status.dirty_millionths) / 1e6
+}
+
+/// Samples of the compacted partitions that this broker leads.
+fn per_compacted<'a>(
+    now: &'a Snapshot,
+    value: fn(&CleaningStatus) -> Option<f64>,
+) -> Vec<Sample<'a>> {
+    let sample = |partition: &'a PartitionMetrics| {
+        let value = value(partition.cleaning.as_ref()?)?;
+        Some((Value::Real(value), partition_labels(partition)))
+    };
+    let samples = now.partitions.iter().filter_map(sample);
+    let samples = samples.map(|(value, labels)| Sample { labels, value });
+    samples.collect()
+}
+
+fn per_partition(now: &Snapshot, value: fn(&PartitionMetrics) -> i64) -> Vec<Sample<'_>> {
+    of_partitions(now, |offsets| Value::Gauge(value(offsets)))
+}
+
+fn per_partition_total(now: &Snapshot, value: fn(&PartitionMetrics) -> u64) -> Vec<Sample<'_>> {
+    of_partitions(now, |offsets| Value::Counter(value(offsets)))
+}
+
+fn of_partitions(
+    now: &Snapshot,
+    value: impl Fn(&PartitionMetrics) -> Value<'static>,
+) -> Vec<Sample<'_>> {
+    let sample = |offsets| Sample {
+        labels: partition_labels(offsets),
+        value: value(offsets),
+    };
+    now.partitions.iter().map(sample).collect()
+}
+
+fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
+    vec![
+        Cow::Borrowed(offsets.topic.as_str()),
+        label(offsets.partition),
+    ]
+}

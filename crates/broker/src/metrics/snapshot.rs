@@ -1,0 +1,285 @@
+//! Reads the values of all metrics from the live broker, at each scrape.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use drave_auth::quotas::ThrottledUser;
+use drave_config::memory::Memory;
+use drave_kafka_server::request_metrics::ApiRequestMetrics;
+use drave_metadata::broker::progress;
+use drave_metadata::broker::view::PartitionInfo;
+use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
+use drave_partition::compaction::pace::Cleaned;
+use drave_partition::traffic::{self, Totals};
+use drave_protocol::cleaning_status::CleaningStatus;
+use drave_storage::{DiskSpace, StoreActivity};
+
+use super::collectors::ScrubMetrics;
+use super::process::Process;
+use crate::broker::Broker;
+use crate::lag::Lag;
+
+/// Values of all metrics at one scrape.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Snapshot {
+    pub requests: Vec<ApiRequestMetrics>,
+    /// Partitions with a replica on this broker, ordered by topic and index.
+    pub partitions: Vec<PartitionMetrics>,
+    /// Counters of replicas that are closed, by topic; of deleted topics without a name.
+    pub closed: BTreeMap<String, Totals>,
+    /// Replicas that are dead or out of sync, on any broker. See [`UnhealthyPartitions`] for the
+    /// partitions that count.
+    pub replicas_behind: usize,
+    pub unhealthy: UnhealthyPartitions,
+    /// Elections that this broker has won, over all Raft groups.
+    pub leaderships_won: u64,
+    /// Time without a known controller: 0 while there is one, `None` before the first.
+    pub metadata_age_ms: Option<u64>,
+    /// Client connections.
+    pub connections: usize,
+    /// Times that ACLs denied something.
+    pub denials: u64,
+    /// Requests that the console has refused for their Origin, and for their Host.
+    pub forged: (u64, u64),
+    /// Records of the audit that are written, and lost.
+    pub audit: (u64, u64),
+    /// Listeners for clients that let in whoever reaches them from other machines.
+    pub open_listeners: usize,
+    /// Errors in responses by (API key, error code).
+    pub errors: BTreeMap<(i16, i16), u64>,
+    /// Whom quotas have had wait.
+    pub throttled: Vec<ThrottledUser>,
+    /// Of the groups that this broker coordinates.
+    pub lags: Vec<GroupLag>,
+    /// Records that this broker has written to dead-letter queues, and those that it has dropped.
+    pub dead_letters: [(&'static str, u64); 2],
+    pub process: Process,
+    /// Replicas on this broker that are still being rebuilt; `None` until the broker is registered.
+    pub replicas_catching_up: Option<u32>,
+    /// Raft groups that this broker leads: metadata, coordinator and partition.
+    pub groups_led: BTreeMap<&'static str, usize>,
+    pub store: StoreActivity,
+    pub scrub: ScrubMetrics,
+    /// Work of the rounds that clean compacted logs.
+    pub cleaned: Cleaned,
+    pub cleaner_postponements: u64,
+    /// Of the file system with the data directory.
+    pub disk: DiskSpace,
+    /// Bytes kept free there.
+    pub disk_reserve: u64,
+    /// Bytes of requests that are being read or not yet answered.
+    pub request_bytes_in_use: usize,
+    /// The most that they may be.
+    pub request_bytes_max: usize,
+    /// Every broker of the cluster, and 1 if it is up, else 0.
+    pub brokers_up: Vec<(u32, usize)>,
+    /// Milliseconds that the clock of each live broker is ahead of the majority's.
+    pub clocks: BTreeMap<u32, i64>,
+    /// Bytes queued for each of the other brokers.
+    pub peers: Vec<(u32, usize)>,
+    /// Connections with each of them that are not secured.
+    pub plaintext_peers: Vec<(u32, usize)>,
+    /// Days until the certificate in each file ends.
+    pub certificates: BTreeMap<String, f64>,
+}
+
+/// Numbers of partitions with a problem. A broker counts the partitions that it leads, and those
+/// without a leader that it has a replica of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UnhealthyPartitions {
+    pub without_leader: usize,
+    /// No majority of the replicas is alive, so none can be elected.
+    pub offline: usize,
+    /// At least one replica is dead or out of sync.
+    pub under_replicated: usize,
+    /// Fewer replicas in sync than acks=all needs.
+    pub under_min_isr: usize,
+}
+
+impl UnhealthyPartitions {
+    /// `needed` replicas in sync are enough for acks=all.
+    fn count(&mut self, partition: &PartitionInfo, needed: usize) {
+        let alive = partition.replicas.len() - partition.offline.len();
+        self.without_leader += usize::from(partition.leader.is_none());
+        self.offline += usize::from(alive <= partition.replicas.len() / 2);
+        self.under_replicated +=
+            usize::from(partition.in_sync.len() < partition.replication_factor);
+        self.under_min_isr += usize::from(partition.in_sync.len() < needed);
+    }
+}
+
+/// Lag of a consumer group or a share group in one partition.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupLag {
+    pub group: String,
+    pub topic: String,
+    /// `None`: of all.
+    pub partition: Option<usize>,
+    /// Committed offset: the next one that the group reads.
+    pub committed: i64,
+    /// Unread records; `None` if no replica of the partition says it.
+    pub records: Option<i64>,
+    /// Age of the oldest unread record, 0 without any; `None` if it is not known yet.
+    pub seconds: Option<f64>,
+}
+
+/// Values of one replica on this broker.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PartitionMetrics {
+    pub topic: String,
+    /// `None`: of all.
+    pub partition: Option<usize>,
+    /// Offset after the last applied record.
+    pub log_end: i64,
+    /// Offset after the last record that clients may read.
+    pub high_watermark: i64,
+    pub log_start: i64,
+    /// Offset up to which the log is compacted, if it ever was.
+    pub compacted: Option<i64>,
+    /// State of a compacted log that this broker leads.
+    pub cleaning: Option<CleaningStatus>,
+    /// Raft entries in the log that are not applied yet.
+    pub pending_entries: u64,
+    /// From producers to this broker.
+    pub received_bytes: u64,
+    /// From producers to this broker.
+    pub received_records: u64,
+    /// From this broker to consumers.
+    pub sent_bytes: u64,
+}
+
+impl Snapshot {
+    /// Takes time in proportion to the partitions with a replica on this broker.
+    pub(crate) fn of(broker: &Broker, lags: Vec<Lag>) -> Snapshot {
+        let collected = broker.collectors.collect();
+        let mut snapshot = Snapshot {
+            request_bytes_in_use: collected.request_bytes_in_use,
+            connections: collected.connections,
+            open_listeners: collected.open_listeners,
+            certificates: collected.certificates,
+            scrub: collected.scrub,
+            forged: collected.forged,
+            requests: broker.request_metrics.by_api(),
+            denials: broker.authorizer.denied(),
+            audit: broker.audit.counts(),
+            groups_led: groups_led(broker),
+            store: broker.store.activity(),
+            cleaned: broker.partitions.cleaning.cleaned(),
+            cleaner_postponements: broker.partitions.cleaning.postponements(),
+            disk: broker.partitions.disk.room(),
+            disk_reserve: broker.partitions.disk.reserve(),
+            request_bytes_max: Memory::of(&broker.config).requests,
+            clocks: broker.raft.clock().skews(),
+            peers: broker.raft.queued_bytes(),
+            plaintext_peers: broker.raft.plaintext_connections(),
+            leaderships_won: broker.raft.leaderships_won(),
+            metadata_age_ms: broker.metadata.age_ms(),
+            errors: broker.request_metrics.errors.by_api_and_code(),
+            throttled: broker.quotas.throttled.by_user(),
+            lags: named(&broker.metadata.image(), lags),
+            dead_letters: {
+                let counts = &broker.partitions.dead_letters;
+                [("written", &counts.written), ("dropped", &counts.dropped)]
+                    .map(|(outcome, count)| (outcome, count.load(Ordering::Relaxed)))
+            },
+            process: Process::this(),
+            ..Snapshot::default()
+        };
+        snapshot.peers.sort_unstable();
+        let cluster = broker.metadata.view();
+        snapshot.closed = traffic::of_closed(|topic| cluster.image.topic(topic).is_some());
+        let progress = progress::of_this_broker(&cluster.image, &broker.raft);
+        snapshot.replicas_catching_up = progress.map(|progress| progress.catching_up);
+        let brokers = cluster.image.brokers.values();
+        let brokers = brokers.map(|it| (it.replica.broker, usize::from(cluster.is_up(it))));
+        snapshot.brokers_up = brokers.collect();
+        let registry = broker.partitions.registry();
+        let mut topics: Vec<_> = registry.topics().collect();
+        topics.sort_unstable_by_key(|topic| &topic.topic.name);
+        for topic in topics {
+            let placements = topic.topic.partitions.iter();
+            for (number, (slot, placement)) in topic.partitions.iter().zip(placements).enumerate() {
+                let Some(replica) = slot.replica() else {
+                    continue;
+                };
+                if replica.serving_epoch().is_some() || cluster.leader(placement).is_none() {
+                    let shown = cluster.partition(placement);
+                    let in_sync = shown.in_sync.len();
+                    snapshot.replicas_behind += shown.replication_factor.saturating_sub(in_sync);
+                    let needed = topic.settings.replicas_needed(shown.replication_factor);
+                    snapshot.unhealthy.count(&shown, needed);
+                }
+                snapshot.partitions.push(PartitionMetrics {
+                    topic: topic.topic.name.clone(),
+                    partition: Some(number),
+                    log_end: replica.view.read().log.next_offset(),
+                    high_watermark: replica.view.high_watermark(),
+                    log_start: replica.view.log_start_offset(),
+                    compacted: replica.log.compacted_offset(),
+                    cleaning: (topic.settings.compaction).and_then(|_| replica.cleaning_status()),
+                    pending_entries: replica.pending_entries(),
+                    received_bytes: replica.traffic.received_bytes(),
+                    received_records: replica.traffic.received_records(),
+                    sent_bytes: replica.traffic.sent_bytes(),
+                });
+            }
+        }
+        snapshot
+    }
+}
+
+/// Without those in topics that are deleted.
+fn named(image: &Image, lags: Vec<Lag>) -> Vec<GroupLag> {
+    let named = lags.into_iter().filter_map(|lag| {
+        Some(GroupLag {
+            topic: image.topic_names.get(&lag.position.topic)?.clone(),
+            group: lag.group.to_string(),
+            partition: usize::try_from(lag.position.partition).ok(),
+            committed: lag.position.offset,
+            records: lag.unread.map(|it| it.records),
+            seconds: lag.unread.and_then(|it| it.seconds),
+        })
+    });
+    named.collect()
+}
+
+fn groups_led(broker: &Broker) -> BTreeMap<&'static str, usize> {
+    let mut led = BTreeMap::from([("coordinator", 0), ("metadata", 0), ("partition", 0)]);
+    for group in broker.raft.groups_led() {
+        let kind = match group {
+            METADATA_GROUP => "metadata",
+            group if group.0 < PARTITION_GROUP_MIN => "coordinator",
+            _ => "partition",
+        };
+        *led.entry(kind).or_default() += 1;
+    }
+    led
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_counts_for_each_of_its_problems() {
+        let mut unhealthy = UnhealthyPartitions::default();
+        let view = |leader: Option<u32>, in_sync: &[i32], offline: &[i32]| PartitionInfo {
+            leader: leader.map(|leader| (leader, 1)),
+            replicas: vec![1, 2, 3],
+            replication_factor: 3,
+            in_sync: in_sync.to_vec(),
+            offline: offline.to_vec(),
+        };
+        unhealthy.count(&view(Some(1), &[1, 2, 3], &[]), 2);
+        assert_eq!(unhealthy, UnhealthyPartitions::default());
+        unhealthy.count(&view(Some(1), &[1, 2], &[3]), 2);
+        unhealthy.count(&view(None, &[1], &[2, 3]), 2);
+        let expected = UnhealthyPartitions {
+            without_leader: 1,
+            offline: 1,
+            under_replicated: 2,
+            under_min_isr: 1,
+        };
+        assert_eq!(unhealthy, expected);
+    }
+}

@@ -1,0 +1,240 @@
+//! The background scrubber: reads all stored data from the device, so that silent corruption is
+//! repaired while other replicas still have intact copies.
+//!
+//! One task per broker drives the store's scrub steps ([`drave_storage::LogStore::scrub`]) at the
+//! rate that completes a pass within `scrub.interval.ms`. A corrupt log entry is repaired from
+//! another replica, as if a client had read it. A corrupt RocksDB table can't be repaired in place:
+//! the broker replaces its data directory if that is safe, and otherwise only reports the table.
+
+mod progress;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_base::limits::SCRUB_UNREPAIRED_MAX;
+use drave_config::OnDamage;
+use drave_metadata::state::stored_image::groups;
+use drave_raft::{GroupId, ReplicaId};
+use drave_storage::{ScrubStep, StorageError, Unpoisoned};
+use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
+
+use crate::broker::Broker;
+use crate::metrics::collectors::ScrubMetrics;
+use crate::restart::restart_process;
+use progress::{Progress, pause_after};
+
+/// The file with the progress, in the store's directory.
+pub const PROGRESS_FILE: &str = "scrub-progress";
+/// After a start the scrubber leaves the disk to replicas that catch up for this long.
+const START_DELAY_MAX: Duration = Duration::from_secs(600);
+/// A restart repeats at most this much of a pass.
+const SAVE_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The interval of checks whether corrupt entries were repaired.
+const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a step that failed without proving corruption.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+
+/// Scrubs until the task is aborted, and publishes its metrics to `published`.
+pub async fn run(broker: Arc<Broker>, path: PathBuf, published: Arc<Mutex<ScrubMetrics>>) {
+    if broker.config.scrub_interval_ms == 0 {
+        return;
+    }
+    // A blocking task only fails to return when it panics, or when the process exits.
+    if let Err(error) = scrub(broker, path, &published).await
+        && error.is_panic()
+    {
+        std::panic::resume_unwind(error.into_panic());
+    }
+}
+
+async fn scrub(
+    broker: Arc<Broker>,
+    path: PathBuf,
+    published: &Mutex<ScrubMetrics>,
+) -> Result<(), JoinError> {
+    let interval = Duration::from_millis(broker.config.scrub_interval_ms);
+    let (file, now_ms) = (path.clone(), broker.raft.clock().now_ms());
+    let mut scrubber = Scrubber {
+        broker,
+        path,
+        interval,
+        progress: spawn_blocking(move || Progress::load(&file, now_ms)).await?,
+        saved: None,
+        repairs_checked_at: Instant::now(),
+        stored_bytes: None,
+        metrics: ScrubMetrics::default(),
+    };
+    let mut pause = START_DELAY_MAX.min(interval / 10);
+    loop {
+        *published.lock().unpoisoned() = scrubber.metrics();
+        sleep(pause).await;
+        scrubber.check_repairs().await?;
+        pause = scrubber.step().await?;
+        if !scrubber.progress.unrepaired.is_empty() && scrubber.progress.cursor.is_none() {
+            pause = pause.min(REPAIR_CHECK_INTERVAL);
+        }
+        scrubber.save_if_due(pause).await?;
+    }
+}
+
+struct Scrubber {
+    broker: Arc<Broker>,
+    path: PathBuf,
+    interval: Duration,
+    progress: Progress,
+    /// What was last written to the file, and when.
+    saved: Option<(Progress, Instant)>,
+    repairs_checked_at: Instant,
+    /// The size of the store at the last step.
+    stored_bytes: Option<u64>,
+    metrics: ScrubMetrics,
+}
+
+impl Scrubber {
+    fn metrics(&self) -> ScrubMetrics {
+        let progress = &self.progress;
+        let age_ms = (self.broker.raft.clock().now_ms()).saturating_sub(progress.completed_at_ms);
+        ScrubMetrics {
+            unrepaired: progress.unrepaired.len() + usize::from(progress.has_corrupt_table),
+            age: Duration::from_millis(age_ms.try_into().unwrap_or(0)),
+            interval: self.interval,
+            ..self.metrics
+        }
+    }
+
+    /// Takes the next step of a pass, if one is due. Returns the pause after it.
+    async fn step(&mut self) -> Result<Duration, JoinError> {
+        let now_ms = self.broker.raft.clock().now_ms();
+        let cursor = match self.progress.next_step(now_ms, self.interval) {
+            Ok(cursor) => cursor,
+            // The wall clock may jump meanwhile.
+            Err(wait) => return Ok(wait.min(SAVE_INTERVAL_MAX)),
+        };
+        let store = self.broker.store.clone();
+        Ok(match spawn_blocking(move || store.scrub(&cursor)).await? {
+            Ok(step) => self.advance(step),
+            Err(damage @ StorageError::Damaged { .. }) => {
+                self.abandon_pass(damage).await?;
+                Duration::ZERO
+            }
+            Err(error) => {
+                warn!(%error, "the scrubber can't read the store, retrying");
+                RETRY_PAUSE.min(self.interval)
+            }
+        })
+    }
+
+    fn advance(&mut self, step: ScrubStep) -> Duration {
+        for corrupt in &step.corrupt {
+            let StorageError::Corrupt { group, index, .. } = corrupt else {
+                continue;
+            };
+            error!(error = %corrupt, "the scrubber found a corrupt log entry, repairing it");
+            self.metrics.corruptions += 1;
+            self.broker.raft.repair(corrupt);
+            if self.progress.unrepaired.len() < SCRUB_UNREPAIRED_MAX {
+                self.progress.unrepaired.insert((group.0, *index));
+            }
+        }
+        self.metrics.bytes += step.bytes;
+        self.stored_bytes = Some(step.stored_bytes);
+        self.progress.cursor = step.next;
+        if self.progress.cursor.is_none() {
+            self.metrics.passes += 1;
+            self.progress.completed_at_ms = self.broker.raft.clock().now_ms();
+            self.progress.has_corrupt_table = false;
+            let unrepaired = self.progress.unrepaired.len();
+            info!(unrepaired, "the scrubber completed a pass");
+        }
+        let rate_max = self.broker.config.scrub_io_max_bytes_per_second;
+        pause_after(step.bytes, step.stored_bytes, self.interval, rate_max)
+    }
+
+    /// Handles a corrupt table. A broker that stops to replace its data directory stays down if the
+    /// others can't rebuild it, which would be worse than corruption that no client has met yet.
+    async fn abandon_pass(&mut self, damage: StorageError) -> Result<(), JoinError> {
+        self.metrics.corruptions += 1;
+        self.progress.has_corrupt_table = true;
+        self.progress.cursor = None;
+        // Saved first, so that a broker that is started again does not stop at the same table.
+        let is_saved = self.save().await?;
+        if is_saved && self.can_be_rebuilt() {
+            return spawn_blocking(move || restart_process(&damage)).await;
+        }
+        error!(error = %damage, "the scrubber found a corrupt table and can't repair it");
+        Ok(())
+    }
+
+    /// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
+    /// for a second data directory.
+    fn can_be_rebuilt(&self) -> bool {
+        let broker = &self.broker;
+        let (image, peers) = (broker.metadata.image(), broker.raft.peers());
+        let is_other_live = |voter: &&ReplicaId| {
+            voter.broker != broker.config.node_id && peers.iter().any(|it| it.has_live(**voter))
+        };
+        let mut replicas = groups(&image).filter_map(|(group, _)| broker.raft.group(group));
+        let is_redundant = replicas.all(|replica| {
+            let voters = replica.voters();
+            voters.iter().filter(is_other_live).count() * 2 > voters.len()
+        });
+        let disk = broker.partitions.disk.room();
+        let needed = (self.stored_bytes).unwrap_or(disk.total.saturating_sub(disk.free));
+        broker.config.on_damage == OnDamage::Replace
+            && broker.metadata.has_caught_up()
+            && is_redundant
+            && broker.metadata.is_all_in_sync()
+            && disk.free >= needed
+    }
+
+    /// Forgets the corrupt entries that were repaired or deleted, and requests the repair of the
+    /// others again: a group runs one repair at a time, and repairs end with the process.
+    async fn check_repairs(&mut self) -> Result<(), JoinError> {
+        if self.progress.unrepaired.is_empty()
+            || self.repairs_checked_at.elapsed() < REPAIR_CHECK_INTERVAL
+        {
+            return Ok(());
+        }
+        let (broker, mut unrepaired) = (self.broker.clone(), self.progress.unrepaired.clone());
+        let checked = spawn_blocking(move || {
+            unrepaired.retain(|&(group, index)| {
+                let log = broker.store.log(GroupId(group));
+                let read = log.and_then(|log| log.read(index, index.saturating_add(1), 1));
+                read.inspect_err(|error| broker.raft.repair(error)).is_err()
+            });
+            unrepaired
+        });
+        let unrepaired = checked.await?;
+        self.metrics.repairs += (self.progress.unrepaired.len() - unrepaired.len()) as u64;
+        self.progress.unrepaired = unrepaired;
+        self.repairs_checked_at = Instant::now();
+        Ok(())
+    }
+
+    /// Saves changed progress if it would otherwise be too old at the end of `pause`.
+    async fn save_if_due(&mut self, pause: Duration) -> Result<(), JoinError> {
+        let is_due = self.saved.as_ref().is_none_or(|(saved, at)| {
+            let is_old = at.elapsed() + pause >= SAVE_INTERVAL_MAX.min(self.interval / 10);
+            let has_finding = saved.unrepaired != self.progress.unrepaired;
+            *saved != self.progress && (is_old || has_finding)
+        });
+        if is_due {
+            self.save().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the progress was written. A failure only makes a restart repeat work.
+    async fn save(&mut self) -> Result<bool, JoinError> {
+        let (progress, path) = (self.progress.clone(), self.path.clone());
+        let written = spawn_blocking(move || progress.save(&path)).await?;
+        self.saved = Some((self.progress.clone(), Instant::now()));
+        if let Err(error) = &written {
+            warn!(path = %self.path.display(), %error, "can't save the scrubber's progress");
+        }
+        Ok(written.is_ok())
+    }
+}

@@ -1,0 +1,130 @@
+//! The scrubber's schedule, and the file in which its progress survives restarts.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use drave_base::limits::{SCRUB_BYTES_PER_SECOND_MIN, SCRUB_STEP_BYTES_MIN};
+use drave_storage::ScrubCursor;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+/// A pass is planned to take this share of the interval. The rest is for the reads themselves.
+const PLANNED_SHARE: f64 = 0.8;
+
+/// Persisted as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// When the current or last pass began, in ms since 1970.
+    started_at_ms: Option<i64>,
+    /// When the last pass was completed; before the first one, when scrubbing began.
+    pub completed_at_ms: i64,
+    /// The position of the current pass; `None` between passes.
+    pub cursor: Option<ScrubCursor>,
+    /// Corrupt log entries, by group and index.
+    pub unrepaired: BTreeSet<(u64, u64)>,
+    /// The last pass ended at a corrupt table.
+    pub has_corrupt_table: bool,
+}
+
+impl Progress {
+    /// Starts from the beginning if the file is missing or unreadable. Blocks.
+    pub(super) fn load(path: &Path, now_ms: i64) -> Progress {
+        let loaded = fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
+        loaded.unwrap_or_else(|error: io::Error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                let path = path.display();
+                warn!(%path, %error, "can't read the scrubber's progress, starting a new pass");
+            }
+            Progress {
+                completed_at_ms: now_ms,
+                ..Progress::default()
+            }
+        })
+    }
+
+    /// A crash leaves the old or the new file. Blocks.
+    pub(super) fn save(&self, path: &Path) -> io::Result<()> {
+        let next = path.with_extension("new");
+        let mut file = File::create(&next)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_data()?;
+        fs::rename(next, path)
+    }
+
+    /// Returns the cursor of the next step, starting a pass if one is due; else the time until then.
+    pub(super) fn next_step(
+        &mut self,
+        now_ms: i64,
+        interval: Duration,
+    ) -> Result<ScrubCursor, Duration> {
+        if self.cursor.is_none() {
+            // A start in the future comes from a wrong clock, and must not postpone the pass.
+            let since = self.started_at_ms.map(|at| now_ms.saturating_sub(at));
+            let since = since.and_then(|ms| u64::try_from(ms).ok());
+            match since.map(Duration::from_millis) {
+                Some(since) if since < interval => return Err(interval - since),
+                _ => self.started_at_ms = Some(now_ms),
+            }
+        }
+        Ok(self.cursor.get_or_insert_default().clone())
+    }
+}
+
+/// The pause after a step of `bytes` that spreads a pass over the interval. A small store is read
+/// faster than that, and no store faster than `bytes_per_second_max`.
+pub(super) fn pause_after(
+    bytes: u64,
+    stored_bytes: u64,
+    interval: Duration,
+    bytes_per_second_max: u64,
+) -> Duration {
+    let needed = stored_bytes as f64 / (interval.as_secs_f64() * PLANNED_SHARE);
+    let rate = needed.max(SCRUB_BYTES_PER_SECOND_MIN as f64);
+    let rate = rate.min(bytes_per_second_max as f64);
+    Duration::from_secs_f64(bytes.max(SCRUB_STEP_BYTES_MIN) as f64 / rate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+
+    #[test]
+    fn a_pass_is_spread_over_the_interval_within_the_rate_limits() {
+        let pass = |stored: u64, max| pause_after(stored, stored, WEEK, max).as_secs();
+        assert_eq!(pass(4 << 40, 64 << 20), WEEK.as_secs() * 4 / 5);
+        assert_eq!(pass(100 << 20, 64 << 20), 100);
+        assert_eq!(pass(4 << 40, 1 << 20), 4 << 20);
+        assert!(pause_after(0, 0, WEEK, u64::MAX) > Duration::ZERO);
+    }
+
+    #[test]
+    fn a_pass_begins_one_interval_after_the_last_one_began() {
+        let (mut progress, interval) = (Progress::default(), Duration::from_secs(10));
+        assert!(progress.next_step(5_000, interval).is_ok());
+        assert!(progress.next_step(9_000, interval).is_ok());
+        progress.cursor = None;
+        let wait = progress.next_step(14_999, interval);
+        assert_eq!(wait, Err(Duration::from_millis(1)));
+        assert!(progress.clone().next_step(15_000, interval).is_ok());
+        assert!(progress.next_step(4_000, interval).is_ok(), "a wrong clock");
+    }
+
+    #[test]
+    fn progress_is_read_back_and_a_corrupt_file_starts_a_new_pass() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("progress");
+        let mut progress = Progress::load(&path, 7);
+        progress.next_step(8, WEEK).unwrap();
+        progress.unrepaired.insert((1024, 3));
+        progress.save(&path).unwrap();
+        assert_eq!(Progress::load(&path, 9), progress);
+        fs::write(&path, "{").unwrap();
+        let restarted = Progress::load(&path, 9);
+        assert_eq!((restarted.cursor, restarted.completed_at_ms), (None, 9));
+    }
+}

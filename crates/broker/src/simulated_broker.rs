@@ -1,0 +1,204 @@
+//! [`SimulatedBroker`]: a whole broker on a simulated network and disk, for tests/simulation. It has all parts but the
+//! data directory and the listeners for clients and for HTTP; a test passes it the requests of clients.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use bytes::Bytes;
+use drave_config::Config;
+use drave_kafka_server::{Connection, Dispatch, Dispatched};
+use drave_metadata::state::feature_level::KNOWN;
+use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
+use drave_partition::Partition;
+use drave_partition::disk::Disk;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::read::ReadRange;
+use drave_protocol::header;
+use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId};
+use drave_storage::SharedStore;
+use tokio::task::JoinHandle;
+
+use crate::broker::Broker;
+use crate::handlers::dispatch::Handlers;
+use crate::http_server::Readiness;
+use crate::startup::{health, start_parts};
+
+/// The state of a simulated broker that survives a restart.
+#[derive(Clone)]
+pub struct SimulatedDirectory {
+    /// Id of the data directory.
+    pub id: u128,
+    /// Cluster that it belongs to, once it has joined one.
+    pub cluster_id: Arc<OnceLock<u128>>,
+    /// Store in the directory.
+    pub store: SharedStore,
+}
+
+/// A running broker.
+pub struct SimulatedBroker {
+    broker: Arc<Broker>,
+    handlers: Handlers,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+/// A replica of a partition. Replicas that have applied the same entries and cleaned the same rounds are equal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaState {
+    /// Offset of the first record.
+    pub log_start_offset: i64,
+    /// Offset after the last committed record.
+    pub high_watermark: i64,
+    /// Offset below which every transaction has ended.
+    pub last_stable_offset: i64,
+    /// Last round of cleaning that it has run, and the digest of what the round has left.
+    pub cleaned: (u64, u64),
+    /// Offset up to which that round has compacted the log.
+    pub compacted_offset: i64,
+    /// Whether a round is ordered that is not confirmed, or that this replica does not serve yet.
+    pub has_open_round: bool,
+    /// All record batches, as readers get them.
+    pub batches: Bytes,
+}
+
+impl SimulatedBroker {
+    /// Starts a broker. Clients are told to connect to `config.advertise`.
+    pub async fn start(
+        config: Config,
+        directory: SimulatedDirectory,
+        listener: PeerListener,
+    ) -> anyhow::Result<SimulatedBroker> {
+        let SimulatedDirectory {
+            id,
+            cluster_id,
+            store,
+        } = directory;
+        let node = NodeConfig {
+            replica: ReplicaId {
+                broker: config.node_id,
+                directory: id,
+            },
+            directory: None,
+            cluster_id: cluster_id.get().copied(),
+            peers: config.brokers(),
+            listener,
+            peer_dead_after: Duration::from_millis(config.peer_dead_after_ms),
+            peers_max: 16,
+            levels: KNOWN,
+            security: None,
+        };
+        let raft = RaftNode::start(node, store.clone()).await?;
+        let advertised = config.advertise.clone().context("advertise is not set")?;
+        let endpoints = vec![Endpoint::of(advertised)];
+        let persist_cluster_id = Box::new(move |joined: uuid::Uuid| {
+            let known = *cluster_id.get_or_init(|| joined.as_u128());
+            anyhow::ensure!(
+                known == joined.as_u128(),
+                "the data directory belongs to a different cluster"
+            );
+            Ok(())
+        });
+        // The disk is in memory: it never fills up.
+        let disk = Disk::new(&std::env::temp_dir(), config.node_id, Some(0))?;
+        let config = Arc::new(config);
+        let started = start_parts(config, raft, store, disk, endpoints, persist_cluster_id);
+        let (broker, tasks) = started.await?;
+        Ok(SimulatedBroker {
+            handlers: Handlers(broker.clone()),
+            broker,
+            tasks,
+        })
+    }
+
+    /// Handles a client request. Request and response have no length prefix. Returns `None` if the
+    /// client expects no response; an error closes the connection.
+    pub async fn answer(
+        &self,
+        client: SocketAddr,
+        request: &Bytes,
+    ) -> anyhow::Result<Option<Bytes>> {
+        let request = header::decode(request)?;
+        let connection = Arc::new(Connection::new(client));
+        let running = match self.handlers.dispatch(&connection, request) {
+            Dispatched::Running(running) => running,
+            Dispatched::Preparing(preparing) => preparing.await,
+        };
+        let response = running.await.map_err(|close| anyhow!(close.reason))?;
+        Ok(response.map(|response| response.chunks.concat().into()))
+    }
+
+    /// Reads the replica of a partition.
+    pub fn replica(&self, topic: &str, partition: i32) -> anyhow::Result<ReplicaState> {
+        let replica = self.open_replica(topic, partition)?;
+        let (offsets, rounds) = (replica.view.offsets(), replica.view.read().rounds);
+        let prefix = replica.log.prefix();
+        Ok(ReplicaState {
+            log_start_offset: offsets.log_start_offset,
+            high_watermark: offsets.high_watermark,
+            last_stable_offset: offsets.last_stable_offset,
+            cleaned: (prefix.round, prefix.digest),
+            compacted_offset: prefix.end.base_offset.0,
+            has_open_round: rounds.unconfirmed().is_some() || rounds.last() != prefix.round,
+            batches: read(&replica, offsets.log_start_offset, usize::MAX)?,
+        })
+    }
+
+    /// Reads the batch with `offset`, or the next one, from the replica of a partition.
+    pub fn first_batch(&self, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Bytes> {
+        let replica = self.open_replica(topic, partition)?;
+        read(&replica, offset, 1)
+    }
+
+    fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {
+        let replica = self.broker.partitions.partition(topic, partition);
+        replica.context("the replica is not open")
+    }
+
+    /// Ids of the metadata group and the coordinators, each with its last applied index here.
+    pub fn internal_applied(&self) -> Vec<(u64, Option<u64>)> {
+        let open = (0..PARTITION_GROUP_MIN).filter_map(|id| self.broker.raft.group(GroupId(id)));
+        open.map(|group| (group.id().0, group.status().applied))
+            .collect()
+    }
+
+    /// The last applied and the last stored index of a partition's replica.
+    pub fn applied_and_stored(&self, topic: &str, partition: i32) -> Option<[Option<u64>; 2]> {
+        let replica = self.open_replica(topic, partition).ok()?;
+        let status = self.broker.raft.group(replica.group())?.status();
+        Some([status.applied, status.last_index])
+    }
+
+    /// Lets a replica purge the records that its leader has deleted, as it does on a full disk.
+    pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
+        if let Ok(replica) = self.open_replica(topic, partition) {
+            self.broker.partitions.find_obsolete(&replica).await;
+        }
+    }
+
+    /// Whether `/health?in-sync` returns 200.
+    pub fn reports_in_sync(&self) -> bool {
+        health(&self.broker, Readiness::InSync).ready
+    }
+
+    /// Shuts the broker down gracefully.
+    pub async fn stop(&self) {
+        self.broker.raft.hand_over().await;
+        self.broker.partitions.stop();
+        self.broker.metadata.stop();
+        for task in &self.tasks {
+            task.abort();
+        }
+        self.broker.raft.shutdown().await;
+    }
+}
+
+fn read(replica: &Partition, offset: i64, bytes_max: usize) -> anyhow::Result<Bytes> {
+    let range = ReadRange {
+        offset,
+        bytes_max,
+        at_least_one: true,
+        isolation: Isolation::ReadUncommitted,
+    };
+    Ok(replica.log.read(range)?.chunks.concat().into())
+}

@@ -1,0 +1,144 @@
+//! Starts the components of a broker above its store and Raft node, and reports their health.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_auth::accounts::Accounts;
+use drave_metadata::audit_topic;
+use drave_auth::audit::recorder::Recorder;
+use drave_auth::authorizer::Authorizer;
+use drave_auth::oauth::Provider;
+use drave_config::{AuditFailurePolicy, Config};
+use drave_groups::{Groups, GroupsConfig, offset_expiry};
+use drave_metadata::audit_topic;
+use drave_metadata::broker::follower_lag;
+use drave_metadata::state::image::Endpoint;
+use drave_metadata::state::names::kafka_uuid;
+use drave_metadata::{Metadata, PersistClusterId};
+use drave_partition::Partitions;
+use drave_partition::disk::Disk;
+use drave_raft::RaftNode;
+use drave_storage::SharedStore;
+use tokio::task::JoinHandle;
+
+use crate::broker::Broker;
+use crate::broker_records;
+use crate::dead_letters;
+use crate::http_server::{Health, Readiness};
+use crate::transactions::Transactions;
+
+/// Starts what a broker has above its store and its Raft node. The tasks are to be aborted when it stops.
+pub async fn start_parts(
+    config: Arc<Config>,
+    raft: Arc<RaftNode>,
+    store: SharedStore,
+    disk: Arc<Disk>,
+    endpoints: Vec<Endpoint>,
+    persist_cluster_id: PersistClusterId,
+) -> anyhow::Result<(Arc<Broker>, Vec<JoinHandle<()>>)> {
+    let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
+    let token_provider = Provider::load(&config).await?;
+    let settings = drave_metadata::Settings {
+        endpoints,
+        peer_address: config.peer_advertised().clone(),
+        rack: config.rack.clone(),
+        peers: config.brokers(),
+        coordinator_groups: config.coordinator_groups as usize,
+        default_replication_factor: config.default_replication_factor,
+        partitions_max: config.partitions_max as usize,
+    };
+    let metadata =
+        Metadata::start(settings, raft.clone(), store.clone(), persist_cluster_id).await?;
+    let clock = raft.clock();
+    let audit = Recorder::new(
+        config.node_id,
+        audit_topic::is_on(&config),
+        config.audit_failure_policy == AuditFailurePolicy::Reject,
+        Arc::new(move || clock.now_ms()),
+    );
+    let authorizer = Arc::new(Authorizer::new(&config, metadata.watch()).with_audit(audit.clone()));
+    let (groups, groups_task) =
+        Groups::start(raft.clone(), metadata.watch(), GroupsConfig::of(&config));
+    let partitions = Partitions::start(
+        config.clone(),
+        raft.clone(),
+        store.clone(),
+        metadata.clone(),
+        disk,
+    );
+    let (transactions, transactions_upkeep) = Transactions::start(
+        &config,
+        raft.clone(),
+        metadata.clone(),
+        groups.clone(),
+        partitions.clone(),
+    );
+    let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);
+    let mut tasks = vec![
+        groups_task,
+        transactions_upkeep,
+        tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
+        tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
+    ];
+    if let Some(provider) = &token_provider {
+        tasks.push(tokio::spawn(provider.watch()));
+    }
+    let broker = Arc::new(Broker {
+        config,
+        raft,
+        store,
+        metadata,
+        partitions,
+        groups,
+        transactions,
+        accounts,
+        token_provider,
+        authorizer,
+        audit,
+        quotas: Arc::default(),
+        request_metrics: Arc::default(),
+        collectors: Default::default(),
+    });
+    broker_records::serve(&broker);
+    tasks.push(dead_letters::start(&broker));
+    tasks.extend(crate::audit_writer::start(&broker));
+    Ok((broker, tasks))
+}
+
+pub fn health(broker: &Broker, readiness: Readiness) -> Health {
+    let image = broker.metadata.image();
+    let registered = image.brokers.get(&broker.config.node_id);
+    let controller_id = broker.metadata.controller();
+    let mut reasons = Vec::new();
+    if let Some(reason) = broker.metadata.outage() {
+        reasons.push(format!("no controller: {reason}"));
+    }
+    if !broker.metadata.has_caught_up() {
+        reasons.push("this broker has not caught up with the cluster's metadata".to_owned());
+    } else if registered.is_some_and(|here| here.fenced) {
+        reasons.push("the controller has fenced this broker".to_owned());
+    }
+    if readiness == Readiness::InSync {
+        let behind = broker.metadata.view().behind_here();
+        reasons
+            .extend((behind > 0).then(|| format!("out-of-sync replicas on this broker: {behind}")));
+    }
+    let (alive, dead): (Vec<_>, Vec<_>) =
+        broker.raft.peers().into_iter().partition(|peer| peer.alive);
+    Health {
+        ready: reasons.is_empty(),
+        node_id: broker.config.node_id,
+        cluster_id: (broker.raft.cluster_id()).map(|id| kafka_uuid(uuid::Uuid::from_u128(id))),
+        controller_id,
+        metadata_age_ms: broker.metadata.age_ms(),
+        brokers_alive: alive.iter().map(|peer| peer.broker).collect(),
+        brokers_dead: dead.iter().map(|peer| peer.broker).collect(),
+        degraded: [
+            broker.metadata.weak_points(),
+            broker.metadata.stalled_replicas(),
+        ]
+        .concat(),
+        refuses_records: broker.partitions.refusal_reasons(),
+        reasons,
+    }
+}

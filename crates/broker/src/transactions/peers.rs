@@ -1,0 +1,188 @@
+//! The inter-broker service for transactions. The leaders of partitions and groups send
+//! verification requests to the transaction coordinator, and the coordinator sends them markers to
+//! write.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_groups::transactions::Participants;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::VERIFIED_GROUP_IDS;
+use drave_protocol::marker::Marker;
+use drave_raft::FormatError;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::{TransactionalProducer, Transactions, routing};
+
+/// The coordinator is asked again for this long while it has no leader, or another one.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(4);
+/// Time-out of one question; more than a request waits for its turn.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const ASK_PAUSE: Duration = Duration::from_millis(20);
+/// Time-out of one attempt to write markers.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    /// As [`Request::AskWithIds`], from and to brokers that don't support [`VERIFIED_GROUP_IDS`].
+    Ask(Question),
+    /// Has the leaders of partitions and of groups' coordinators write a marker.
+    WriteMarkers {
+        producer_id: i64,
+        producer_epoch: i16,
+        coordinator_epoch: i32,
+        committed: bool,
+        participants: Participants,
+    },
+    /// A question, with the sender's [`routing::group_ids`] of its partitions.
+    AskWithIds(Question, Vec<Option<u64>>),
+}
+
+/// Asks the coordinator whether participants are in the producer's open transaction, and with
+/// `adds` to add them. Sent between brokers: never reorder the fields.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Question {
+    producer: TransactionalProducer,
+    participants: Participants,
+    adds: bool,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    /// Kafka's error code; 0 if the participants are in the transaction.
+    Asked(i16),
+    /// Participants that have no marker yet.
+    Missing(Participants),
+}
+
+impl PeerRequest for Request {
+    type Response = Response;
+    const SERVICE: Service = Service::Transactions;
+
+    fn refuse(error: Option<FormatError>) -> Response {
+        Response::Asked(match error {
+            None => ResponseError::NotCoordinator.code(),
+            Some(_) => ResponseError::InvalidRequest.code(),
+        })
+    }
+}
+
+/// Registers the service.
+pub(super) fn serve(transactions: &Arc<Transactions>) {
+    let raft = &transactions.raft;
+    peer_calls::serve(raft, transactions, |transactions, _, request| async move {
+        handle(&transactions, request).await
+    });
+}
+
+async fn answer(
+    transactions: &Arc<Transactions>,
+    question: Question,
+    group_ids: &[Option<u64>],
+) -> Response {
+    let (producer, participants) = (&question.producer, &question.participants);
+    let image = transactions.metadata.image();
+    (transactions.routing).compare(&image, participants, group_ids);
+    let asked = if question.adds {
+        transactions.add(producer, participants).await
+    } else {
+        transactions.check(producer, participants).await
+    };
+    Response::Asked(asked.map_or_else(|error| error.code(), |()| 0))
+}
+
+async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response {
+    match request {
+        Request::Ask(question) => answer(transactions, question, &[]).await,
+        Request::AskWithIds(question, ids) => answer(transactions, question, &ids).await,
+        Request::WriteMarkers {
+            producer_id,
+            producer_epoch,
+            coordinator_epoch,
+            committed,
+            participants,
+        } => {
+            let marker = Marker {
+                producer_id,
+                producer_epoch,
+                coordinator_epoch,
+                committed,
+            };
+            Response::Missing(transactions.write_markers_here(marker, participants).await)
+        }
+    }
+}
+
+impl Transactions {
+    /// Asks the coordinator of a transactional id, which may be another broker, or soon another one than now.
+    pub(super) async fn ask_coordinator(
+        &self,
+        producer: &TransactionalProducer,
+        participants: Participants,
+        adds: bool,
+    ) -> Result<(), ResponseError> {
+        let question = Question {
+            producer: producer.clone(),
+            participants,
+            adds,
+        };
+        let deadline = Instant::now() + COORDINATOR_WAIT;
+        loop {
+            let asked = match self.groups.leader(&producer.transactional_id) {
+                Ok(leader) => self.ask(leader, question.clone()).await,
+                Err(error) => Err(error),
+            };
+            match asked {
+                Err(
+                    ResponseError::NotCoordinator
+                    | ResponseError::CoordinatorNotAvailable
+                    | ResponseError::CoordinatorLoadInProgress,
+                ) if Instant::now() + ASK_PAUSE < deadline => sleep(ASK_PAUSE).await,
+                asked => return asked,
+            }
+        }
+    }
+
+    async fn ask(&self, broker: u32, question: Question) -> Result<(), ResponseError> {
+        let takes_ids = (self.raft.watch_peers().borrow().iter())
+            .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
+        let request = if takes_ids {
+            let ids = routing::group_ids(&self.metadata.image(), &question.participants).collect();
+            Request::AskWithIds(question, ids)
+        } else {
+            Request::Ask(question)
+        };
+        match peer_calls::call(&self.raft, broker, &request, ASK_TIMEOUT).await {
+            Ok(Response::Asked(0)) => Ok(()),
+            Ok(Response::Asked(code)) => {
+                let error = ResponseError::try_from_code(code);
+                Err(error.unwrap_or(ResponseError::UnknownServerError))
+            }
+            _ => Err(ResponseError::CoordinatorNotAvailable),
+        }
+    }
+
+    /// Has a broker write a marker to participants that it leads. Returns those that may lack it.
+    pub(super) async fn write_markers_at(
+        &self,
+        broker: u32,
+        marker: Marker,
+        participants: Participants,
+    ) -> Participants {
+        let request = Request::WriteMarkers {
+            producer_id: marker.producer_id,
+            producer_epoch: marker.producer_epoch,
+            coordinator_epoch: marker.coordinator_epoch,
+            committed: marker.committed,
+            participants: participants.clone(),
+        };
+        match peer_calls::call(&self.raft, broker, &request, WRITE_TIMEOUT).await {
+            Ok(Response::Missing(missing)) => missing,
+            _ => participants,
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Handles requests for the transactional ids that this broker coordinates, one at a time per id.
+//!
+//! A request waits if the previous transaction is still completing. It fails with
+//! `CONCURRENT_TRANSACTIONS`, which makes clients back off, only if that wait times out.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_groups::coordinator::Coordinator;
+use drave_groups::transactions::{
+    self, EndTransaction, InitProducer, Participants, Producer, Step, TransactionRecord,
+};
+use kafka_protocol::ResponseError;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::id_locks::IdLock;
+use super::{TransactionalProducer, Transactions, markers};
+
+/// A request waits this long for its turn.
+const TURN_WAIT: Duration = Duration::from_secs(2);
+/// The end of a transaction is answered after this time, even if markers are missing: its outcome is certain.
+const MARKERS_WAIT: Duration = Duration::from_millis(50);
+
+/// Exclusive access to a transactional id, until it is dropped.
+pub(super) struct Turn {
+    transactions: Arc<Transactions>,
+    coordinator: Arc<Coordinator>,
+    lock: IdLock,
+}
+
+impl Transactions {
+    /// Handles InitProducerId. A transaction that is open is aborted first.
+    pub(crate) async fn init_producer(
+        self: &Arc<Self>,
+        id: &str,
+        request: InitProducer,
+    ) -> Result<Producer, ResponseError> {
+        // Once for the open transaction, once for the new epoch.
+        for _ in 0..2 {
+            let turn = self.turn(id).await?;
+            let step = |stored: Option<&_>, new_producer_id, now| {
+                transactions::init_producer(stored, request, new_producer_id, now)
+            };
+            let record = turn.change(step).await?;
+            if !record.is_prepared() {
+                return Ok(record.producer);
+            }
+            drop(turn.finish(record));
+        }
+        // Another producer has begun a transaction in between.
+        Err(ResponseError::ConcurrentTransactions)
+    }
+
+    /// Adds partitions and groups to the producer's transaction, and opens it if there is none.
+    pub async fn add(
+        self: &Arc<Self>,
+        producer: &TransactionalProducer,
+        added: &Participants,
+    ) -> Result<(), ResponseError> {
+        let turn = self.turn(&producer.transactional_id).await?;
+        let step =
+            |stored: Option<&_>, _, now| transactions::add(stored, producer.producer(), added, now);
+        turn.change(step).await.map(drop)
+    }
+
+    /// Checks that partitions and groups belong to the producer's open transaction.
+    pub async fn check(
+        &self,
+        producer: &TransactionalProducer,
+        participants: &Participants,
+    ) -> Result<(), ResponseError> {
+        let id = &producer.transactional_id;
+        let coordinator = self.coordinator(id)?;
+        coordinator.confirm_leadership().await?;
+        coordinator.read_transactions(|stored| {
+            transactions::verify(stored.get(id), producer.producer(), participants)
+        })?
+    }
+
+    /// Handles EndTxn. Returns the producer of the next transaction.
+    pub async fn end(
+        self: &Arc<Self>,
+        id: &str,
+        request: EndTransaction,
+    ) -> Result<Producer, ResponseError> {
+        let turn = self.turn(id).await?;
+        let step = |stored: Option<&_>, new_producer_id, now| {
+            transactions::end(stored, request, new_producer_id, now)
+        };
+        let record = turn.change(step).await?;
+        let next_producer = record.next_producer();
+        if record.is_prepared() {
+            drop(timeout(MARKERS_WAIT, turn.finish(record)).await);
+        }
+        Ok(next_producer)
+    }
+
+    /// Waits until nobody else changes the id, and its last transaction has ended.
+    async fn turn(self: &Arc<Self>, id: &str) -> Result<Turn, ResponseError> {
+        let coordinator = self.coordinator(id)?;
+        let wait = async {
+            loop {
+                let lock = self.locks.lock(id).await;
+                let turn = Turn::new(self, &coordinator, lock);
+                match turn.stored()? {
+                    Some(record) if record.is_prepared() => drop(turn.finish(record)),
+                    _ => return Ok(turn),
+                }
+            }
+        };
+        timeout(TURN_WAIT, wait)
+            .await
+            .unwrap_or(Err(ResponseError::ConcurrentTransactions))
+    }
+}
+
+impl Turn {
+    pub(super) fn new(
+        transactions: &Arc<Transactions>,
+        coordinator: &Arc<Coordinator>,
+        lock: IdLock,
+    ) -> Turn {
+        Turn {
+            transactions: transactions.clone(),
+            coordinator: coordinator.clone(),
+            lock,
+        }
+    }
+
+    pub(super) fn stored(&self) -> Result<Option<TransactionRecord>, ResponseError> {
+        let id = &self.lock.id;
+        (self.coordinator).read_transactions(|stored| stored.get(id).cloned())
+    }
+
+    pub(super) async fn store(&self, record: &TransactionRecord) -> Result<(), ResponseError> {
+        let stored = self
+            .coordinator
+            .store_transaction(&self.lock.id, record.clone());
+        stored.await
+    }
+
+    /// Takes the step that `decide` returns for the stored record, a new producer id if it needs one, and the time.
+    /// Returns the record with the answer.
+    async fn change(
+        &self,
+        decide: impl Fn(Option<&TransactionRecord>, Option<i64>, i64) -> Result<Step, ResponseError>,
+    ) -> Result<TransactionRecord, ResponseError> {
+        let mut new_producer_id = None;
+        let mut is_confirmed = false;
+        loop {
+            let stored = self.stored()?;
+            let now = self.transactions.clock.now_ms();
+            let answer = match decide(stored.as_ref(), new_producer_id, now) {
+                Ok(Step::Store(record)) => {
+                    self.store(&record).await?;
+                    return Ok(record);
+                }
+                Ok(Step::NeedsProducerId) => {
+                    new_producer_id = Some(self.transactions.new_producer_id().await?);
+                    continue;
+                }
+                Ok(Step::Known) => stored.ok_or(ResponseError::InvalidProducerIdMapping),
+                Err(error) => Err(error),
+            };
+            if is_confirmed {
+                return answer;
+            }
+            // What was read is outdated if another broker has become the coordinator. Storing a record proves that
+            // none has; an answer without one needs another proof.
+            self.coordinator.confirm_leadership().await?;
+            is_confirmed = true;
+        }
+    }
+
+    /// Completes a prepared transaction in a separate task, which continues if the client
+    /// disconnects. The receiver gets a message when all markers are written, and is closed on
+    /// failure.
+    pub(super) fn finish(self, prepared: TransactionRecord) -> oneshot::Receiver<()> {
+        let (written, all_written) = oneshot::channel();
+        tokio::spawn(async move {
+            let id = &self.lock.id;
+            if !markers::write(&self.transactions, &self.coordinator, id, &prepared).await {
+                return;
+            }
+            // Fails if nobody waits for it.
+            written.send(()).ok();
+            let now = self.transactions.clock.now_ms();
+            let completed = transactions::complete(&prepared, now);
+            if let Err(error) = self.store(&completed).await {
+                debug!(
+                    transactional_id = id,
+                    %error,
+                    "cannot store the completion of a transaction yet"
+                );
+            }
+        });
+        all_written
+    }
+}
+
+impl Transactions {
+    async fn new_producer_id(&self) -> Result<i64, ResponseError> {
+        let id = self.metadata.next_producer_id().await;
+        id.map_err(|refusal| {
+            debug!(%refusal, "cannot get a producer id from the controller");
+            ResponseError::CoordinatorLoadInProgress
+        })
+    }
+}

@@ -1,0 +1,272 @@
+//! Tests of transactions on one broker, with real Raft groups on an in-memory disk.
+
+use std::time::Duration;
+
+use drave_groups::GroupsConfig;
+use drave_groups::transactions::{
+    EndTransaction, InitProducer, TransactionRecord, TransactionState,
+};
+use drave_metadata::Settings;
+use drave_metadata::controller::planning::{Assignment, NewTopic};
+use drave_metadata::state::feature_level::KNOWN;
+use drave_metadata::state::image::Endpoint;
+use drave_partition::disk::Disk;
+use drave_raft::{HostPort, NodeConfig, ReplicaId};
+use drave_storage::memory::Sync;
+use drave_storage::{MemoryDisk, SharedStore};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::*;
+
+const ID: &str = "payments";
+const TOPIC: &str = "orders";
+const LONG: Duration = Duration::from_secs(20);
+
+/// The parts of a broker that take part in transactions.
+struct Broker {
+    metadata: Arc<Metadata>,
+    groups: Arc<Groups>,
+    partitions: Arc<Partitions>,
+    transactions: Arc<Transactions>,
+}
+
+/// Polls until there is something.
+async fn eventually<T>(what: &str, find: impl AsyncFn() -> Option<T>) -> T {
+    let deadline = Instant::now() + LONG;
+    loop {
+        if let Some(found) = find().await {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "{what}");
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+impl Broker {
+    /// Starts a broker whose topic has two partitions.
+    async fn start() -> Broker {
+        let store: SharedStore = Arc::new(MemoryDisk::new(Sync::Always));
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let peer_address: HostPort = listener.local_addr().expect("bound").into();
+        let node = NodeConfig {
+            replica: ReplicaId {
+                broker: 1,
+                directory: 7,
+            },
+            directory: None,
+            cluster_id: None,
+            peers: vec![(1, peer_address.clone())],
+            listener,
+            peer_dead_after: Duration::from_secs(1),
+            peers_max: 16,
+            levels: KNOWN,
+            security: None,
+        };
+        let raft = RaftNode::start(node, store.clone()).await.expect("a node");
+        let settings = Settings {
+            endpoints: vec![Endpoint::of("localhost:9092".parse().expect("an address"))],
+            peer_address: peer_address.clone(),
+            rack: None,
+            peers: vec![(1, peer_address)],
+            coordinator_groups: 1,
+            default_replication_factor: 0,
+            partitions_max: 1_000,
+        };
+        let formed = Box::new(|_| Ok(()));
+        let metadata = Metadata::start(settings, raft.clone(), store.clone(), formed).await;
+        let metadata = metadata.expect("metadata");
+        let config = Arc::new(Config::default());
+        let (groups, _task) =
+            Groups::start(raft.clone(), metadata.watch(), GroupsConfig::default());
+        let disk = Disk::new(&std::env::temp_dir(), 1, Some(0)).expect("a disk");
+        let partitions =
+            Partitions::start(config.clone(), raft.clone(), store, metadata.clone(), disk);
+        let (transactions, _upkeep) = Transactions::start(
+            &config,
+            raft,
+            metadata.clone(),
+            groups.clone(),
+            partitions.clone(),
+        );
+        let broker = Broker {
+            metadata,
+            groups,
+            partitions,
+            transactions,
+        };
+        broker.create_topic().await;
+        broker
+    }
+
+    async fn create_topic(&self) {
+        let new = NewTopic {
+            name: TOPIC.into(),
+            id: Uuid::new_v4(),
+            partitions: Assignment::Automatic {
+                partitions: 2,
+                replication_factor: 1,
+            },
+            configs: Default::default(),
+        };
+        eventually("partitions with leaders", async || {
+            let topics = vec![new.clone()];
+            drop(self.metadata.create_topics(topics, false, LONG).await);
+            let leads = |index| {
+                let replica = self.partitions.partition(TOPIC, index)?;
+                replica.serving_epoch()
+            };
+            leads(0).and(leads(1))
+        })
+        .await;
+    }
+
+    async fn init(&self, timeout_ms: i32) -> TransactionalProducer {
+        let request = InitProducer {
+            timeout_ms,
+            expected: None,
+        };
+        let producer = eventually("a coordinator", async || {
+            let producer = self.transactions.init_producer(ID, request).await;
+            producer.ok()
+        });
+        producer_of(producer.await)
+    }
+
+    async fn end(&self, producer: &TransactionalProducer) -> Result<Producer, ResponseError> {
+        let request = EndTransaction {
+            producer: producer.producer(),
+            committed: true,
+            bumps_epoch: true,
+        };
+        self.transactions.end(ID, request).await
+    }
+
+    fn record(&self) -> TransactionRecord {
+        let coordinator = self.groups.coordinator(ID).expect("the coordinator");
+        let record = coordinator.read_transactions(|stored| stored.get(ID).cloned());
+        record.expect("it leads").expect("a record")
+    }
+
+    async fn wait_for(&self, state: TransactionState) {
+        let reached = async || (self.record().state == state).then_some(());
+        eventually(state.name(), reached).await;
+    }
+
+    /// Offsets after the last records of both partitions.
+    fn ends(&self) -> [i64; 2] {
+        [0, 1].map(|index| {
+            let replica = self.partitions.partition(TOPIC, index);
+            replica.expect("a replica").view.high_watermark()
+        })
+    }
+}
+
+fn producer_of(Producer { id, epoch }: Producer) -> TransactionalProducer {
+    TransactionalProducer {
+        transactional_id: ID.into(),
+        producer_id: id,
+        producer_epoch: epoch,
+    }
+}
+
+fn partition(partition: i32) -> Vec<TopicPartition> {
+    let topic = TOPIC.into();
+    vec![TopicPartition { topic, partition }]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_partition_of_a_transaction_has_the_marker_when_the_client_has_the_answer() {
+    let broker = Broker::start().await;
+    let transactions = &broker.transactions;
+    let mut producer = broker.init(60_000).await;
+    for round in 1..=5 {
+        transactions
+            .verify(&producer, partition(0), true)
+            .await
+            .unwrap();
+        let checked = transactions.verify(&producer, partition(1), false).await;
+        assert_eq!(checked, Err(ResponseError::TransactionAbortable));
+        transactions
+            .verify(&producer, partition(1), true)
+            .await
+            .unwrap();
+        transactions
+            .verify(&producer, partition(1), false)
+            .await
+            .unwrap();
+        transactions.add_group(&producer, "readers").await.unwrap();
+        transactions
+            .verify_group(&producer, "readers")
+            .await
+            .unwrap();
+        let next = broker.end(&producer).await.unwrap();
+        assert_eq!(broker.ends(), [round, round]);
+        assert_eq!(broker.end(&producer).await, Ok(next), "a repetition");
+        producer = producer_of(next);
+    }
+    broker.wait_for(TransactionState::CompleteCommit).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_coordinator_ends_what_the_last_one_has_prepared() {
+    let broker = Broker::start().await;
+    let producer = broker.init(60_000).await;
+    let transactions = &broker.transactions;
+    transactions
+        .verify(&producer, partition(0), true)
+        .await
+        .unwrap();
+    let open = broker.record();
+    let prepared = TransactionRecord {
+        revision: open.revision + 1,
+        state: TransactionState::PrepareCommit,
+        ..open
+    };
+    let coordinator = broker.groups.coordinator(ID).unwrap();
+    coordinator.store_transaction(ID, prepared).await.unwrap();
+    broker.wait_for(TransactionState::CompleteCommit).await;
+    assert_eq!(broker.ends(), [1, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_nobody_ends_is_aborted() {
+    let broker = Broker::start().await;
+    let producer = broker.init(100).await;
+    let transactions = &broker.transactions;
+    transactions
+        .verify(&producer, partition(0), true)
+        .await
+        .unwrap();
+    broker.wait_for(TransactionState::CompleteAbort).await;
+    assert_eq!(broker.ends(), [1, 0]);
+    let fenced = transactions.verify(&producer, partition(0), true).await;
+    assert_eq!(fenced, Err(ResponseError::ProducerFenced));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_for_one_id_wait_for_each_other() {
+    let broker = Broker::start().await;
+    let producer = broker.init(60_000).await;
+    let transactions = &broker.transactions;
+    transactions
+        .verify(&producer, partition(0), true)
+        .await
+        .unwrap();
+    // Each aborts the transaction of the one before it, and gets an epoch of its own.
+    let request = InitProducer {
+        timeout_ms: 60_000,
+        expected: None,
+    };
+    let inits = (0..20).map(|_| transactions.init_producer(ID, request));
+    let mut epochs: Vec<i16> = futures_util::future::join_all(inits)
+        .await
+        .into_iter()
+        .map(|producer| producer.expect("a producer").epoch)
+        .collect();
+    epochs.sort_unstable();
+    epochs.dedup();
+    assert_eq!(epochs.len(), 20);
+    assert_eq!(broker.ends(), [1, 0]);
+}

@@ -1,0 +1,246 @@
+//! The simulated cluster: the process of each broker, and the state that outlives it.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker, SimulatedDirectory};
+use drave_config::{Config, HostPort, Peers};
+use rand::RngExt;
+use rand::rngs::StdRng;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tracing::info;
+use turmoil::net::{TcpListener, TcpStream};
+
+use super::disk::{Breakage, Disk};
+use super::in_sync::{self, CatchingUp};
+use super::nodes::{Nodes, Shape};
+use super::oracle::Oracle;
+
+const PEER_PORT: u16 = 9093;
+pub(crate) const CLIENT_PORT: u16 = 9092;
+/// More than any request or response of the clients here.
+const FRAME_BYTES: u32 = 16 << 20;
+
+/// How long a member of a share group has a record to itself.
+pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
+
+/// Topic and partition.
+pub(crate) type Place = (&'static str, i32);
+
+/// A topic that keeps everything, and one that is compacted.
+pub(crate) const LEDGER: &str = "ledger";
+pub(crate) const LEDGER_PARTITIONS: u64 = 2;
+pub(crate) const STATE: &str = "state";
+pub(crate) const PLACES: [Place; 3] = [(LEDGER, 0), (LEDGER, 1), (STATE, 0)];
+/// Where the records of the ledger are copied to.
+pub(crate) const COPIES: Place = ("copies", 0);
+/// A topic that loses records to DeleteRecords and compaction, and one that has retention too.
+pub(crate) const TRIMMED: Place = ("trimmed", 0);
+pub(crate) const EXPIRING: Place = ("expiring", 0);
+pub(crate) const AGEING: [Place; 2] = [TRIMMED, EXPIRING];
+
+/// Every partition.
+pub(crate) fn all_places() -> impl Iterator<Item = Place> {
+    PLACES.into_iter().chain([COPIES]).chain(AGEING)
+}
+
+pub(crate) fn choose_shape(rng: &mut StdRng) -> Shape {
+    let mut one_of = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+    Shape {
+        nodes: 3,
+        sync_ms: one_of(&[2, 8, 30]),
+        think_ms: one_of(&[30, 150, 400]),
+        latency_ms: one_of(&[1, 5, 20]),
+        fault_pause_ms: one_of(&[800, 2_500, 5_000]),
+    }
+}
+
+/// State that outlives the processes of the brokers.
+pub(crate) struct Cluster {
+    pub(crate) nodes: Arc<Nodes>,
+    /// Whether all topics are there.
+    pub(crate) is_formed: AtomicBool,
+    /// Whether faults have begun.
+    pub(crate) has_faults: AtomicBool,
+    /// Whether all faults have ended. Clients cause none of their own then.
+    pub(crate) is_mended: AtomicBool,
+    /// Whether clients begin new work.
+    pub(crate) writing: AtomicBool,
+    /// Node that is kept down after most clients have finished.
+    outage: Mutex<Option<usize>>,
+    /// Set at the end of the outage, until that node reports that it is in sync.
+    catching_up: Mutex<Option<CatchingUp>>,
+    /// Clients that have not finished their work.
+    pub(crate) busy: AtomicUsize,
+    /// Whether what is left in the end is to be read.
+    pub(crate) is_settled: AtomicBool,
+    brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
+    cluster_ids: Vec<Arc<OnceLock<u128>>>,
+    oracle: Mutex<Oracle>,
+}
+
+impl Deref for Cluster {
+    type Target = Nodes;
+
+    fn deref(&self) -> &Nodes {
+        &self.nodes
+    }
+}
+
+impl Cluster {
+    pub(crate) fn new(seed: u64, shape: Shape) -> Arc<Cluster> {
+        Arc::new(Cluster {
+            nodes: Arc::new(Nodes::new(seed, shape, Breakage::None)),
+            is_formed: AtomicBool::new(false),
+            has_faults: AtomicBool::new(false),
+            is_mended: AtomicBool::new(false),
+            writing: AtomicBool::new(true),
+            outage: Mutex::default(),
+            catching_up: Mutex::default(),
+            busy: AtomicUsize::new(0),
+            is_settled: AtomicBool::new(false),
+            brokers: Mutex::default(),
+            cluster_ids: (0..shape.nodes).map(|_| Arc::default()).collect(),
+            oracle: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn oracle(&self) -> MutexGuard<'_, Oracle> {
+        self.oracle.lock().unwrap()
+    }
+
+    pub(crate) fn outage(&self) -> MutexGuard<'_, Option<usize>> {
+        self.outage.lock().unwrap()
+    }
+
+    pub(crate) fn catching_up(&self) -> MutexGuard<'_, Option<CatchingUp>> {
+        self.catching_up.lock().unwrap()
+    }
+
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writing.load(Ordering::Relaxed)
+    }
+
+    /// Chooses whether a client causes a fault of its own, as one of so many do.
+    pub(crate) fn fails(&self, one_of: u64) -> bool {
+        !self.is_mended.load(Ordering::Relaxed) && self.random(0..one_of) == 0
+    }
+
+    /// The last process of each broker that has started.
+    pub(crate) fn brokers(&self) -> Vec<Arc<SimulatedBroker>> {
+        self.brokers.lock().unwrap().values().cloned().collect()
+    }
+
+    /// The replicas of a partition. Fails while one is not open or can't be read.
+    pub(crate) fn replicas(&self, (topic, partition): Place) -> Result<Vec<ReplicaState>, String> {
+        let brokers = self.brokers.lock().unwrap();
+        let replicas = (0..self.shape.nodes).map(|node| {
+            let broker = brokers.get(&node).ok_or(format!("node {node} is down"))?;
+            let replica = broker.replica(topic, partition);
+            replica.map_err(|error| format!("{topic}-{partition} on node {node}: {error:#}"))
+        });
+        replicas.collect()
+    }
+
+    fn config(&self, node: usize) -> Config {
+        let addresses = self.addresses.get().expect("all are named");
+        let at = |node: usize, port| HostPort {
+            host: addresses[node].to_string(),
+            port,
+        };
+        let peers = (0..self.shape.nodes).map(|node| (node as u32 + 1, at(node, PEER_PORT)));
+        Config {
+            node_id: node as u32 + 1,
+            advertise: Some(at(node, CLIENT_PORT)),
+            peers: Peers(peers.collect()),
+            coordinator_groups: 2,
+            group_initial_rebalance_delay_ms: 200,
+            group_share_record_lock_duration_ms: SHARE_LOCK_MS as u32,
+            // No record is given up.
+            group_share_delivery_count_limit: u16::MAX,
+            // A run is over soon.
+            log_cleaner_backoff_ms: 250,
+            log_retention_check_interval_ms: 500,
+            ..Config::default()
+        }
+    }
+}
+
+/// Runs one process of a broker, until it crashes.
+pub(crate) async fn run_node(
+    cluster: Arc<Cluster>,
+    node: usize,
+    disk: Arc<Disk>,
+) -> turmoil::Result {
+    let former = cluster.brokers.lock().unwrap().remove(&node);
+    drop(former);
+    let directory = SimulatedDirectory {
+        id: 100 + node as u128,
+        cluster_id: cluster.cluster_ids[node].clone(),
+        store: disk,
+    };
+    let peers = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).await?;
+    let clients = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT)).await?;
+    let broker = SimulatedBroker::start(cluster.config(node), directory, peers).await?;
+    let broker = Arc::new(broker);
+    cluster.brokers.lock().unwrap().insert(node, broker.clone());
+    tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));
+    if cluster.random(0..2) == 0 {
+        tokio::spawn(purge_obsolete(cluster.clone(), broker.clone()));
+    }
+    let serving = broker.clone();
+    tokio::spawn(async move {
+        while let Ok((connection, from)) = clients.accept().await {
+            let broker = serving.clone();
+            tokio::spawn(async move { serve(&broker, connection, from).await });
+        }
+    });
+    cluster.node(node).stop.notified().await;
+    broker.stop().await;
+    info!(target: "simulation", node, "stopped");
+    std::future::pending().await
+}
+
+/// Lets replicas that lag purge ahead of their log start offset.
+async fn purge_obsolete(cluster: Arc<Cluster>, broker: Arc<SimulatedBroker>) {
+    loop {
+        for (topic, partition) in AGEING {
+            broker.purge_obsolete(topic, partition).await;
+        }
+        tokio::time::sleep(cluster.random_ms(20, 200)).await;
+    }
+}
+
+/// Answers the requests of one client, until it has gone or sends something malformed.
+async fn serve(
+    broker: &SimulatedBroker,
+    mut connection: TcpStream,
+    from: std::net::SocketAddr,
+) -> anyhow::Result<()> {
+    loop {
+        let request = read_frame(&mut connection).await?;
+        if let Some(response) = broker.answer(from, &request).await? {
+            write_frame(&mut connection, &response).await?;
+        }
+    }
+}
+
+pub(crate) async fn read_frame(connection: &mut TcpStream) -> anyhow::Result<Bytes> {
+    let length = connection.read_u32().await?;
+    anyhow::ensure!(length <= FRAME_BYTES, "{length} bytes");
+    let mut frame = vec![0; length as usize];
+    connection.read_exact(&mut frame).await?;
+    Ok(frame.into())
+}
+
+pub(crate) async fn write_frame(connection: &mut TcpStream, frame: &[u8]) -> anyhow::Result<()> {
+    let mut bytes = BytesMut::with_capacity(frame.len() + 4);
+    bytes.put_u32(frame.len() as u32);
+    bytes.put_slice(frame);
+    connection.write_all(&bytes).await?;
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! Deterministic simulation of whole brokers: their partitions, coordinators and metadata, with clients that produce,
+//! commit transactions and read, while a seed chooses the faults. Network, disks, faults and the way to run a seed are
+//! those of raft/tests/simulation.
+//!
+//! ```text
+//! SIM_SEEDS=1000 cargo test --release -p drave-broker --features simulation --test simulation seeds
+//! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
+//! ```
+
+#![allow(clippy::unwrap_used, reason = "a test program")]
+
+// What a node spawns belongs to its process.
+extern crate drave_simulation as tokio;
+
+mod ageing;
+mod client;
+mod cluster;
+mod consumer;
+mod copiers;
+#[path = "../../../../raft/tests/simulation/disk.rs"]
+#[allow(dead_code, reason = "no build is broken on purpose here")]
+mod disk;
+#[path = "../../../../raft/tests/simulation/faults.rs"]
+mod faults;
+mod group_history;
+mod history;
+mod in_sync;
+mod members;
+mod mover;
+#[path = "../../../../raft/tests/simulation/nodes.rs"]
+mod nodes;
+mod oracle;
+mod producer;
+mod replicas;
+mod run;
+#[path = "../../../../raft/tests/simulation/seeds.rs"]
+mod seeds;
+mod sharers;
+#[path = "../../../../raft/tests/simulation/trace.rs"]
+mod trace;
+mod transactions;
+mod transactor;
+
+use self::seeds::{assert_all_pass, assert_deterministic, run_here};
+
+/// For the command that replays a seed.
+const PACKAGE: &str = "drave-broker";
+/// Seeds of an ordinary run; `SIM_SEEDS` asks for more, `SIM_FIRST` for others.
+const SEEDS: u64 = 5;
+
+#[test]
+fn seeds_keep_every_promise_to_clients() {
+    assert_all_pass(SEEDS);
+}
+
+#[test]
+fn the_same_seed_twice_gives_the_same_trace() {
+    assert_deterministic(1..=1);
+}
+
+/// How every other test runs its seeds.
+#[test]
+fn one_seed() {
+    run_here(|seed, _| {
+        let outcome = run::run(seed);
+        (outcome.to_string(), outcome.violation)
+    });
+}

@@ -1,0 +1,401 @@
+//! One run: a cluster and its clients, faults, the time to recover from them, and what is left.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_broker::simulated_broker::ReplicaState;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::protocol::StrBytes;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use tracing::info;
+use turmoil::Sim;
+
+use super::client::{Client, To, topic_name};
+use super::cluster::{
+    AGEING, COPIES, Cluster, EXPIRING, LEDGER, LEDGER_PARTITIONS, PLACES, Place, STATE, TRIMMED,
+    all_places, choose_shape, run_node,
+};
+use super::faults::Faults;
+use super::in_sync::CatchingUp;
+use super::nodes::{name, step};
+use super::{
+    ageing, consumer, copiers, history, members, mover, producer, replicas, sharers, trace,
+    transactions,
+};
+
+const FORMED_MS_MAX: u64 = 30_000;
+/// Faults happen for so long.
+const FAULTS_MS: u64 = 12_000;
+/// Every client completes something new this long after the last fault has ended: more than a transaction stays open.
+const PROGRESS_MS_MAX: u64 = 25_000;
+/// Every client has finished this long after it was told to.
+const FINISH_MS_MAX: u64 = 25_000;
+/// After this time, no transaction is open and all replicas are equal. One that could not clean its log waits for ten
+/// seconds.
+const SETTLED_MS_MAX: u64 = 60_000;
+const SETTLED_POLL_MS: u64 = 100;
+const READ_MS_MAX: u64 = 20_000;
+/// A broker that is asked to stop gets so long to do that.
+const STOP_MS: u64 = 200;
+/// Replicas purge deleted records within this time.
+const PURGE_MS: u64 = 600;
+const PRODUCERS: usize = 2;
+/// Each has a client; two share an id.
+const TRANSACTIONAL_IDS: [&str; 3] = ["shared", "shared", "alone"];
+const MEMBERS: usize = 2;
+const SHARERS: usize = 2;
+/// Transactional ids of the members that copy records.
+const COPIERS: [&str; 2] = ["copier one", "copier two"];
+/// Clients that complete one thing after the other.
+const DRIVERS: usize =
+    PRODUCERS + TRANSACTIONAL_IDS.len() + MEMBERS + COPIERS.len() + SHARERS + AGEING.len();
+/// Names and values.
+type Configs = &'static [(&'static str, &'static str)];
+const AGEING_CONFIGS: Configs = &[
+    ("cleanup.policy", "compact,delete"),
+    ("max.compaction.lag.ms", "1"),
+];
+/// Topics with their numbers of partitions.
+const TOPICS: [(&str, i32, Configs); 5] = [
+    (TRIMMED.0, 1, AGEING_CONFIGS),
+    (EXPIRING.0, 1, AGEING_CONFIGS),
+    (LEDGER, LEDGER_PARTITIONS as i32, &[]),
+    (COPIES.0, 1, &[]),
+    (
+        STATE,
+        1,
+        &[
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "1"),
+            ("delete.retention.ms", "1000"),
+        ],
+    ),
+];
+
+/// Outcome of a run.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    seed: u64,
+    pub(crate) violation: Option<String>,
+    trace: u64,
+    faults: usize,
+    acknowledged: usize,
+    committed: usize,
+    copied: usize,
+    shared: usize,
+    rounds: u64,
+    ended_ms: u64,
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "seed {} trace {:016x} faults {} acknowledged {} committed {} copied {} shared {} rounds {} ended_ms {}",
+            self.seed,
+            self.trace,
+            self.faults,
+            self.acknowledged,
+            self.committed,
+            self.copied,
+            self.shared,
+            self.rounds,
+            self.ended_ms
+        )
+    }
+}
+
+/// Runs a seed in this thread, which must be one that has not asked for randomness before.
+pub(crate) fn run(seed: u64) -> Outcome {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let shape = choose_shape(&mut rng);
+    let cluster = Cluster::new(rng.random(), shape);
+    let mut sim = cluster.connect(rng.random());
+    info!(target: "simulation", seed, ?shape, "begin");
+    for node in 0..shape.nodes {
+        let cluster = cluster.clone();
+        sim.host(name(node), move || {
+            let (nodes, cluster) = (cluster.nodes.clone(), cluster.clone());
+            nodes.run(node, move |disk| run_node(cluster, node, disk))
+        });
+    }
+    let clients = cluster.clone();
+    sim.host("clients", move || run_clients(clients.clone()));
+    let mut run = Run {
+        sim,
+        cluster: cluster.clone(),
+        faults: 0,
+        rounds: 0,
+    };
+    let failed = run.drive(rng.random()).err();
+    let oracle = cluster.oracle();
+    Outcome {
+        seed,
+        violation: oracle.violation().map(String::from).or(failed),
+        trace: trace::hash(),
+        faults: run.faults,
+        acknowledged: oracle.acknowledged_count(),
+        committed: oracle.committed_count(),
+        copied: oracle.copied_count(),
+        shared: oracle.shared.accepted_count(),
+        rounds: run.rounds,
+        ended_ms: trace::now_ms(),
+    }
+}
+
+/// Creates the topics, and runs all clients.
+async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
+    create_topics(&cluster).await;
+    sharers::configure(&cluster).await;
+    let spawn = |work: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
+        cluster.busy.fetch_add(1, Ordering::Relaxed);
+        let cluster = cluster.clone();
+        tokio::spawn(async move {
+            work.await;
+            cluster.busy.fetch_sub(1, Ordering::Relaxed);
+        });
+    };
+    for driver in 0..PRODUCERS {
+        spawn(Box::pin(producer::run(cluster.clone(), driver)));
+    }
+    for (at, id) in TRANSACTIONAL_IDS.into_iter().enumerate() {
+        let driver = PRODUCERS + at;
+        spawn(Box::pin(transactions::run(cluster.clone(), driver, id)));
+    }
+    let first_copier = PRODUCERS + TRANSACTIONAL_IDS.len();
+    for (at, id) in COPIERS.into_iter().enumerate() {
+        spawn(Box::pin(copiers::run(
+            cluster.clone(),
+            first_copier + at,
+            id,
+        )));
+    }
+    let first_member = first_copier + COPIERS.len();
+    for driver in first_member..first_member + MEMBERS {
+        spawn(Box::pin(members::run(cluster.clone(), driver)));
+    }
+    let first_ageing = DRIVERS - AGEING.len();
+    for driver in first_member + MEMBERS..first_ageing {
+        spawn(Box::pin(sharers::run(cluster.clone(), driver)));
+    }
+    for (topic, driver) in (first_ageing..DRIVERS).enumerate() {
+        spawn(Box::pin(ageing::run(cluster.clone(), driver, topic)));
+    }
+    for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
+        spawn(Box::pin(consumer::run(cluster.clone(), place)));
+    }
+    // Partitions that stay where they are see more of the other faults.
+    if cluster.random(0..2) == 0 {
+        spawn(Box::pin(mover::run(cluster.clone())));
+    }
+    cluster.is_formed.store(true, Ordering::Relaxed);
+    consumer::read_the_rest(cluster, &TRANSACTIONAL_IDS[1..]).await;
+    std::future::pending().await
+}
+
+async fn create_topics(cluster: &Arc<Cluster>) {
+    let text = StrBytes::from_static_str;
+    let topics = TOPICS.map(|(topic, partitions, configs)| {
+        let configs = configs.iter().map(|(key, value)| {
+            let config = CreatableTopicConfig::default().with_name(text(key));
+            config.with_value(Some(text(value)))
+        });
+        CreatableTopic::default()
+            .with_name(topic_name(topic))
+            .with_num_partitions(partitions)
+            .with_replication_factor(3)
+            .with_configs(configs.collect())
+    });
+    for topic in topics {
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(3_000);
+        let mut client = Client::new(cluster);
+        // A broker that knows too few others refuses it at first.
+        loop {
+            let answer = client.ask(To::Any, 5, &request, |it| it.topics[0].error_code);
+            match answer.await.error {
+                None | Some(ResponseError::TopicAlreadyExists) => break,
+                Some(_) => tokio::time::sleep(Duration::from_millis(50)).await,
+            }
+        }
+    }
+}
+
+struct Run<'a> {
+    sim: Sim<'a>,
+    cluster: Arc<Cluster>,
+    faults: usize,
+    rounds: u64,
+}
+
+impl Run<'_> {
+    fn drive(&mut self, seed: u64) -> Result<(), String> {
+        let cluster = self.cluster.clone();
+        self.until(FORMED_MS_MAX, "the cluster is not formed", || {
+            let is_formed = cluster.is_formed.load(Ordering::Relaxed);
+            is_formed && all_places().all(|place| cluster.replicas(place).is_ok())
+        })?;
+        cluster.has_faults.store(true, Ordering::Relaxed);
+        let faults_until = trace::now_ms() + FAULTS_MS;
+        let mut faults = Faults::new(cluster.nodes.clone(), seed, faults_until);
+        while trace::now_ms() < faults_until {
+            faults.step(&mut self.sim, trace::now_ms());
+            self.step()?;
+        }
+        faults.mend(&mut self.sim, u64::MAX);
+        self.faults = faults.count();
+        cluster.is_mended.store(true, Ordering::Relaxed);
+        info!(target: "simulation", "all faults have ended");
+        let ended = trace::now_ms();
+        self.until(PROGRESS_MS_MAX, "a client completes nothing", || {
+            cluster.oracle().without_progress(DRIVERS, ended).is_empty()
+        })?;
+        cluster.writing.store(false, Ordering::Relaxed);
+        self.until(FINISH_MS_MAX, "a client gets no answer", || {
+            cluster.busy.load(Ordering::Relaxed) == AGEING.len()
+        })?;
+        self.outage(&mut faults)?;
+        let settled = self.settle(&BTreeMap::new())?;
+        cluster.is_settled.store(true, Ordering::Relaxed);
+        self.until(READ_MS_MAX, "what is left can't be read", || {
+            cluster.oracle().is_all_read
+        })?;
+        let mut logs = BTreeMap::new();
+        for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
+            let batches = drave_client::batches(settled[&place].batches.clone());
+            let batches = batches.map_err(|error| format!("{place:?}: {error}"))?;
+            logs.insert(place, history::visible(&batches));
+        }
+        cluster.oracle().final_check(&logs);
+        self.restart_all(&mut faults)?;
+        self.settle(&settled).map(drop)
+    }
+
+    /// Keeps one broker down while the others write, delete and purge. In half of the runs the others
+    /// restart when it returns, so that no broker remembers its lag.
+    fn outage(&mut self, faults: &mut Faults) -> Result<(), String> {
+        let cluster = self.cluster.clone();
+        let node = cluster.random(0..cluster.shape.nodes as u64) as usize;
+        faults.crash(&mut self.sim, node, u64::MAX);
+        *cluster.outage() = Some(node);
+        let ms_max = FINISH_MS_MAX + ageing::RETENTION_CHECK_MS;
+        self.until(ms_max, "two brokers complete nothing", || {
+            cluster.busy.load(Ordering::Relaxed) == 0
+        })?;
+        self.run_for(PURGE_MS)?;
+        *cluster.outage() = None;
+        *cluster.catching_up() = Some(CatchingUp::new(&cluster, node));
+        if cluster.random(0..2) == 0 {
+            (0..cluster.shape.nodes).for_each(|node| faults.crash(&mut self.sim, node, 0));
+        }
+        faults.mend(&mut self.sim, u64::MAX);
+        self.until(SETTLED_MS_MAX, "a broker is not in sync", || {
+            cluster.catching_up().is_none()
+        })
+    }
+
+    /// Restarts all brokers, each gracefully or by a crash, so that they read their logs from disk.
+    fn restart_all(&mut self, faults: &mut Faults) -> Result<(), String> {
+        let cluster = self.cluster.clone();
+        info!(target: "simulation", "all brokers restart");
+        for node in (0..cluster.shape.nodes).filter(|_| cluster.random(0..2) == 0) {
+            cluster.node(node).stop.notify_waiters();
+        }
+        self.run_for(STOP_MS)?;
+        for node in 0..cluster.shape.nodes {
+            faults.crash(&mut self.sim, node, 0);
+        }
+        faults.mend(&mut self.sim, u64::MAX);
+        self.run_for(SETTLED_POLL_MS)
+    }
+
+    /// Runs until the replicas of each group are equal and have recovered the state `before` a
+    /// restart, and checks every offset of every replica. Returns the states of the partitions.
+    fn settle(
+        &mut self,
+        before: &BTreeMap<Place, ReplicaState>,
+    ) -> Result<BTreeMap<Place, ReplicaState>, String> {
+        let cluster = self.cluster.clone();
+        let deadline_ms = trace::now_ms() + SETTLED_MS_MAX;
+        let mut states = BTreeMap::new();
+        for place in all_places() {
+            let state = self.poll(deadline_ms, || {
+                let state = replicas::settled(&cluster, place)?;
+                let progress = |it: &ReplicaState| {
+                    [it.log_start_offset, it.high_watermark, it.compacted_offset]
+                };
+                let (now, then) = (progress(&state), before.get(&place).map(progress));
+                if then.is_some_and(|then| then.iter().zip(now).any(|(then, now)| now < *then)) {
+                    return Err(format!(
+                        "{place:?} is back at {now:?} from {then:?} (start, end, compacted)"
+                    ));
+                }
+                // Equal replicas may all be behind, as after a power cut.
+                if let Some(log) = cluster.oracle().ageing.get(&place) {
+                    log.check(place, &state)?;
+                }
+                Ok(state)
+            })?;
+            replicas::check_every_offset(&cluster, place, &state)?;
+            self.rounds = self.rounds.max(state.cleaned.0);
+            states.insert(place, state);
+        }
+        self.poll(deadline_ms, || replicas::check_internal_groups(&cluster))?;
+        Ok(states)
+    }
+
+    /// Runs until `check` passes. Fails with its last error at the deadline.
+    fn poll<T>(
+        &mut self,
+        deadline_ms: u64,
+        check: impl Fn() -> Result<T, String>,
+    ) -> Result<T, String> {
+        loop {
+            match check() {
+                Err(_) if trace::now_ms() <= deadline_ms => self.run_for(SETTLED_POLL_MS)?,
+                Err(what) => return Err(format!("not settled in {SETTLED_MS_MAX} ms: {what}")),
+                passed => return passed,
+            }
+        }
+    }
+
+    fn run_for(&mut self, ms: u64) -> Result<(), String> {
+        let until_ms = trace::now_ms() + ms;
+        while trace::now_ms() < until_ms {
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Runs until something is so.
+    fn until(&mut self, ms: u64, otherwise: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
+        let from = trace::now_ms();
+        while !is_so() {
+            if trace::now_ms() > from + ms {
+                let cluster = &self.cluster;
+                let late = cluster.oracle().without_progress(DRIVERS, from);
+                return Err(format!(
+                    "{otherwise} for {ms} ms; clients without progress: {late:?}"
+                ));
+            }
+            self.step()?;
+        }
+        Ok(())
+    }
+
+    /// Runs every node for a millisecond. Fails at the first violation.
+    fn step(&mut self) -> Result<(), String> {
+        step(&mut self.sim)?;
+        match self.cluster.oracle().violation() {
+            Some(violation) => Err(violation.into()),
+            None => Ok(()),
+        }
+    }
+}

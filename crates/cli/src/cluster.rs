@@ -1,0 +1,199 @@
+//! `drave cluster`: status and health of the cluster, and its members.
+
+use std::process::ExitCode;
+
+use clap::Subcommand;
+use drave_admin::inspect::health::{Health, health_of};
+use drave_admin::inspect::overview::{BrokerLine, load_free_disk_space, named, overview};
+use drave_client::Cluster;
+
+use super::Connect;
+use super::balance::{self, BalanceArgs};
+use super::configs::{self, ConfigArgs};
+use super::drain::{self, DrainArgs};
+use super::features;
+use super::members::{self, MemberArgs};
+use super::output::{Output, OutputArgs, causes, commas, print_json, print_line, table};
+use super::remove;
+use super::upgrade::{self, UpgradeCommand};
+use super::verify::{self, VerifyArgs};
+
+/// Subcommands of `drave cluster`.
+#[derive(Subcommand)]
+pub enum ClusterCommand {
+    /// Show the brokers, their state, leaders and under-replicated partitions
+    Status {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Check the cluster's health; the exit code is 0 if healthy, 1 if degraded, 2 if not
+    /// available
+    Health {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Compare the committed records of all replicas; the exit code is 0 if they are identical, 3
+    /// if they differ, 4 if a replica could not be compared
+    Verify(VerifyArgs),
+    /// Show the supported and finalized levels of Kafka's feature flags
+    Features {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show and alter dynamic broker configs, including topic defaults
+    Config(ConfigArgs),
+    /// Add a live broker to the voters of the metadata group
+    AddVoter(MemberArgs),
+    /// Remove a broker from the voters of the metadata group; it keeps its partitions
+    RemoveVoter(MemberArgs),
+    /// Reassign all replicas of a broker to other brokers, and cordon it so that it gets no new
+    /// ones
+    Drain(DrainArgs),
+    /// Rebalance replicas and leaders across the brokers
+    Balance(BalanceArgs),
+    /// Decommission a broker: drain it, wait until it is stopped, and unregister it
+    Remove(MemberArgs),
+    /// Unregister a broker that is down and has no replicas
+    ForgetBroker(MemberArgs),
+    /// Show the cluster's feature level, and raise it after an upgrade
+    #[command(subcommand)]
+    Upgrade(UpgradeCommand),
+}
+
+fn gib(bytes: u64) -> String {
+    format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))
+}
+
+pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        ClusterCommand::Status { connect, output } => {
+            let shown = connect.run(async |cluster| status(cluster, output).await);
+            shown.await.map(|()| ExitCode::SUCCESS)
+        }
+        ClusterCommand::Health { connect, output } => health(&connect, output).await,
+        ClusterCommand::Verify(args) => verify::run(args).await,
+        ClusterCommand::Features { connect, output } => {
+            let shown = connect.run(async |cluster| features::run(cluster, output).await);
+            shown.await.map(|()| ExitCode::SUCCESS)
+        }
+        ClusterCommand::Config(args) => {
+            let done = configs::run(args).await;
+            done.map(|()| ExitCode::SUCCESS)
+        }
+        ClusterCommand::AddVoter(args) => members::add_voter(args).await,
+        ClusterCommand::RemoveVoter(args) => members::remove_voter(args).await,
+        ClusterCommand::Drain(args) => drain::drain(args).await,
+        ClusterCommand::Balance(args) => {
+            let done = balance::run(args).await;
+            done.map(|()| ExitCode::SUCCESS)
+        }
+        ClusterCommand::Remove(args) => remove::remove(args).await,
+        ClusterCommand::ForgetBroker(args) => members::forget_broker(args).await,
+        ClusterCommand::Upgrade(command) => {
+            let done = upgrade::run(command).await;
+            done.map(|()| ExitCode::SUCCESS)
+        }
+    }
+}
+
+async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
+    let mut overview = overview(cluster).await?;
+    load_free_disk_space(cluster, &mut overview.brokers).await;
+    if output.output == Output::Json {
+        return print_json(&overview);
+    }
+    let controller = overview
+        .controller_id
+        .map_or("none".to_owned(), |id| id.to_string());
+    let voters = match overview.voters.as_slice() {
+        [] => String::new(),
+        voters => format!(", voters {}", commas(voters)),
+    };
+    print_line(&format!(
+        "cluster {}, controller {controller}{voters}",
+        overview.cluster_id
+    ))?;
+    if let Some(reason) = overview.no_controller() {
+        print_line(&format!(
+            "{reason}.\nThe following information may be stale."
+        ))?;
+    }
+    print_line(&overview.sentence())?;
+    let header = [BrokerLine::HEADER, &["DISK FREE"]].concat();
+    let rows = overview.brokers.iter().map(|broker| {
+        let mut row = broker.row();
+        row.push(broker.disk_free_bytes.map_or("-".to_owned(), gib));
+        row
+    });
+    print_line(&format!("\n{}", table(&header, rows).trim_fmt()))?;
+    let mut unheard = overview.brokers.iter().filter_map(|broker| {
+        let reason = broker.no_answer_because.as_ref()?;
+        Some(format!(
+            "broker {} is unreachable from this host: {reason}",
+            broker.id
+        ))
+    });
+    unheard.try_for_each(|line| print_line(&line))?;
+    overview
+        .refusals()
+        .try_for_each(|reason| print_line(&reason))?;
+    if overview.coordinators_under_replicated > 0 {
+        print_line(&format!(
+            "{} of {} coordinator groups under-replicated",
+            overview.coordinators_under_replicated, overview.coordinator_groups
+        ))?;
+    }
+    (overview.stalled_replicas.iter()).try_for_each(|it| print_line(it))?;
+    let weak_points = overview.weak_points.iter().flatten();
+    weak_points.into_iter().try_for_each(|it| print_line(it))?;
+    let mut shortages = overview.not_enough_capacity.iter();
+    shortages.try_for_each(|it| print_line(it))?;
+    for broker in overview.brokers.iter().filter(|it| it.emptied) {
+        print_line(&format!(
+            "broker {} was emptied by a reassignment and stays empty (see `drave cluster balance`)",
+            broker.id
+        ))?;
+    }
+    for broker in &overview.cordoned {
+        print_line(&format!(
+            "broker {broker} is cordoned and gets no new replicas \
+             (see `drave cluster drain {broker} --cancel`)"
+        ))?;
+    }
+    if let (Some(count), [_, ..]) = (overview.default_replicas, &overview.fewer_replicas[..]) {
+        let named = named(&overview.fewer_replicas, overview.fewer_replicas.len());
+        print_line(&format!(
+            "fewer than {count} replicas: {named} (see `drave topic reassign`)"
+        ))?;
+    }
+    Ok(())
+}
+
+/// `drave cluster health`. An error while asking counts as not available.
+async fn health(connect: &Connect, output: OutputArgs) -> anyhow::Result<ExitCode> {
+    let asked = connect.run(async |cluster| overview(cluster).await).await;
+    let (health, reasons) = match asked {
+        Ok(overview) => health_of(&overview),
+        Err(error) => (Health::NotAvailable, vec![causes(&error)]),
+    };
+    match output.output {
+        Output::Json => print_json(&serde_json::json!({ "health": health, "reasons": reasons }))?,
+        Output::Table => {
+            print_line(match health {
+                Health::Healthy => "healthy",
+                Health::Degraded => "degraded",
+                Health::NotAvailable => "not available",
+            })?;
+            for reason in reasons {
+                print_line(&format!("  {reason}"))?;
+            }
+        }
+    }
+    Ok(ExitCode::from(health as u8))
+}

@@ -1,0 +1,148 @@
+//! Kafka's configuration providers, which keep secrets out of a client's properties file.
+//!
+//! `${NAME:KEY}` and `${NAME:PATH:KEY}` are replaced if `config.providers` lists `NAME`. The three
+//! providers that ship with Kafka are supported. Kafka keeps a placeholder that it cannot resolve;
+//! here that is an error, so that the placeholder is not sent as a password.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use drave_base::java_properties;
+use drave_base::text;
+use regex::Regex;
+
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+
+/// Why a placeholder cannot be resolved. Never contains a resolved value.
+#[derive(Debug, thiserror::Error)]
+#[error("config provider `{provider}`: {reason}")]
+pub(crate) struct Unresolved {
+    provider: String,
+    reason: Reason,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Reason {
+    #[error(
+        "its class must be {PACKAGE}EnvVarConfigProvider, FileConfigProvider or \
+         DirectoryConfigProvider"
+    )]
+    Class,
+    #[error("{0} is not supported: remove it")]
+    Parameter(String),
+    #[error("the environment variable {0} is not set")]
+    Variable(String),
+    #[error("{0}: {1}")]
+    File(String, std::io::Error),
+    #[error("{0} has no key {1}")]
+    Key(String, String),
+}
+
+/// Returns the value of setting `name` with its placeholders replaced. `variable` reads the
+/// environment.
+pub(crate) fn resolve(
+    settings: &BTreeMap<String, String>,
+    name: &str,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> Result<String, Unresolved> {
+    let value = settings.get(name).map_or("", String::as_str);
+    let Some(providers) = settings.get("config.providers") else {
+        return Ok(value.to_owned());
+    };
+    let placeholder = Regex::new(r"\$\{([^}:]*):(?:([^}:]*):)?([^}]*)\}").expect("a valid pattern");
+    let (mut resolved, mut copied) = (String::new(), 0);
+    for found in placeholder.captures_iter(value) {
+        let (provider, key) = (&found[1], &found[3]);
+        if !providers.split(',').any(|listed| listed.trim() == provider) {
+            continue;
+        }
+        let path = found.get(2).map_or("", |path| path.as_str());
+        let secret = look_up(settings, provider, path, key, variable);
+        let whole = found.get_match();
+        resolved += &value[copied..whole.start()];
+        resolved += &secret.map_err(|reason| Unresolved {
+            provider: provider.to_owned(),
+            reason,
+        })?;
+        copied = whole.end();
+    }
+    Ok(resolved + &value[copied..])
+}
+
+fn look_up(
+    settings: &BTreeMap<String, String>,
+    provider: &str,
+    path: &str,
+    key: &str,
+    variable: &impl Fn(&str) -> Option<String>,
+) -> Result<String, Reason> {
+    // The parameters of these providers are allowlists, which must not be ignored.
+    let parameters = format!("config.providers.{provider}.param.");
+    if let Some(parameter) = settings.keys().find(|it| it.starts_with(&parameters)) {
+        return Err(Reason::Parameter(parameter.clone()));
+    }
+    let class = settings.get(&format!("config.providers.{provider}.class"));
+    match class.and_then(|class| class.trim().strip_prefix(PACKAGE)) {
+        Some("EnvVarConfigProvider") => variable(key).ok_or_else(|| Reason::Variable(key.into())),
+        Some("FileConfigProvider") => {
+            let parse = |bytes: Vec<u8>| java_properties::parse(&bytes);
+            let properties =
+                std::fs::read(path).and_then(|bytes| parse(bytes).map_err(std::io::Error::other));
+            let properties = properties.map_err(|error| Reason::File(path.into(), error))?;
+            let found = properties.into_iter().rfind(|it| it.key == key);
+            let value = found.map(|property| property.value);
+            value.ok_or_else(|| Reason::Key(path.into(), key.into()))
+        }
+        Some("DirectoryConfigProvider") => {
+            let file = Path::new(path).join(key);
+            text::read_file(&file).map_err(|error| Reason::File(file.display().to_string(), error))
+        }
+        _ => Err(Reason::Class),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resolved(value: &str, extra: &[(&str, &str)]) -> Result<String, String> {
+        let mut settings = BTreeMap::from([
+            ("config.providers".into(), "env, file,dir,vault".into()),
+            ("x".into(), value.into()),
+        ]);
+        for (name, class) in [("env", "EnvVar"), ("file", "File"), ("dir", "Directory")] {
+            let class = format!("{PACKAGE}{class}ConfigProvider");
+            settings.insert(format!("config.providers.{name}.class"), class);
+        }
+        settings.extend(extra.iter().map(|(k, v)| (k.to_string(), v.to_string())));
+        let variable = |name: &str| (name == "SECRET").then(|| "from env".to_owned());
+        resolve(&settings, "x", &variable).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn placeholders_of_listed_providers_are_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("a"), "k=old\nk: new").unwrap();
+        std::fs::write(directory.path().join("b"), "whole").unwrap();
+        let path = directory.path().display();
+        let value = format!("${{env:SECRET}}, ${{file:{path}/a:k}}, ${{dir:{path}:b}}, ${{y:z}}");
+        assert_eq!(
+            resolved(&value, &[]).unwrap(),
+            "from env, new, whole, ${y:z}"
+        );
+    }
+
+    #[test]
+    fn a_placeholder_that_cannot_be_resolved_is_an_error() {
+        let allowlist = [("config.providers.env.param.allowlist.pattern", "A.*")];
+        for (value, extra, reason) in [
+            ("${env:OTHER}", &[][..], "variable OTHER is not set"),
+            ("${vault:a:b}", &[], "`vault`: its class must be"),
+            ("${file:/no/such/file:k}", &[], "/no/such/file"),
+            ("${env:SECRET}", &allowlist, "allowlist.pattern"),
+        ] {
+            let error = resolved(value, extra).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

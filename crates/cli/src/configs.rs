@@ -1,0 +1,60 @@
+//! `drave cluster config`: shows and alters broker configs, including the defaults for topics.
+
+use clap::Args;
+use drave_admin::inspect::configs::{Owner, changed};
+use drave_admin::operate::configs::alter;
+use drave_client::Cluster;
+use serde_json::json;
+
+use super::Connect;
+use super::output::{OutputArgs, print_done, print_list};
+
+pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE".to_owned()),
+    }
+}
+
+/// Arguments of `drave cluster config`.
+#[derive(Args)]
+pub struct ConfigArgs {
+    /// Show or alter the configs of this broker only [default: the cluster-wide configs]
+    #[arg(long, value_name = "ID")]
+    broker: Option<u32>,
+    /// Set a config; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    /// Reset a config to its default; may be repeated
+    #[arg(long, value_name = "KEY")]
+    delete_config: Vec<String>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Shows the configs of brokers that are not at their defaults, or changes some.
+pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
+    let owner = args.broker.map_or(Owner::Brokers, Owner::Broker);
+    let connect = args.connect.clone();
+    let run = async |cluster: &Cluster| {
+        if args.config.is_empty() && args.delete_config.is_empty() {
+            let changed = changed(cluster, owner).await?;
+            return print_list(
+                args.output,
+                &changed,
+                &["CONFIG", "VALUE", "SOURCE"],
+                |it| vec![it.name.clone(), it.value.clone(), it.source.to_string()],
+            );
+        }
+        alter(cluster, owner, &args.config, &args.delete_config).await?;
+        let done = json!({ "broker": args.broker });
+        print_done(
+            args.output,
+            &format!("changed the configs of {owner}"),
+            done,
+        )
+    };
+    connect.run(run).await
+}

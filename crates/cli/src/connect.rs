@@ -1,0 +1,152 @@
+//! The connection options of the client commands: `--bootstrap`, `--command-config`, `--profile`
+//! and `--timeout`.
+
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
+use drave_client::{Cluster, Security};
+
+use super::profile::{Profile, addresses};
+use super::{command_config, waiting};
+
+/// Options of all client commands.
+#[derive(Args, Clone)]
+struct ConnectArgs {
+    /// Bootstrap brokers, as a comma-separated list of HOST:PORT
+    #[arg(
+        long,
+        env = "DRAVE_BOOTSTRAP",
+        default_value = "127.0.0.1:9092",
+        value_name = "HOST:PORT",
+        value_parser = addresses
+    )]
+    bootstrap: String,
+    /// Client properties file with TLS and SASL settings, in Kafka's or librdkafka's format
+    #[arg(
+        long,
+        env = "DRAVE_COMMAND_CONFIG",
+        value_name = "FILE",
+        hide_env_values = true,
+        value_parser = command_config::read
+    )]
+    command_config: Option<Security>,
+    /// How long to wait for the cluster before giving up
+    #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = seconds)]
+    timeout: Duration,
+}
+
+/// The connection settings that result from the options and the profile.
+#[derive(Clone)]
+pub struct Connect {
+    bootstrap: String,
+    security: Security,
+    pub timeout: Duration,
+}
+
+impl FromArgMatches for Connect {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Connect, clap::Error> {
+        // It can be given before the subcommand, too.
+        let profile: Option<&Profile> = matches.get_one("profile");
+        // An option is stronger than a profile, and a variable is if the profile comes from a variable as well.
+        let profile_source = matches.value_source("profile");
+        let is_stronger = |id| match matches.value_source(id) {
+            None | Some(ValueSource::DefaultValue) => false,
+            source => source >= profile_source,
+        };
+        let bootstrap = profile.and_then(|profile| profile.bootstrap.clone());
+        let bootstrap = bootstrap.filter(|_| !is_stronger("bootstrap"));
+        let security = profile.map(|profile| profile.security.clone());
+        let security = security.filter(|_| !is_stronger("command_config"));
+        let args = ConnectArgs::from_arg_matches(matches)?;
+        Ok(Connect {
+            bootstrap: bootstrap.unwrap_or(args.bootstrap),
+            security: security.or(args.command_config).unwrap_or_default(),
+            timeout: args.timeout,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Connect::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for Connect {
+    fn augment_args(command: Command) -> Command {
+        ConnectArgs::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        ConnectArgs::augment_args_for_update(command)
+    }
+}
+
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
+    let seconds = text
+        .parse()
+        .ok()
+        .filter(|seconds| *seconds > 0.0 && *seconds < 1e9);
+    let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    duration.ok_or_else(|| "expected a positive number of seconds".to_owned())
+}
+
+impl Connect {
+    pub(crate) fn cluster(&self) -> Cluster {
+        // The command must time out before the client does, because its message says what it
+        // was waiting for.
+        let retry_timeout = self.timeout.mul_f64(1.25);
+        let security = self.security.clone();
+        Cluster::secured(&self.bootstrap, "drave-cli", retry_timeout, security)
+    }
+
+    /// Runs a command with the time limit of `--timeout`.
+    pub(crate) async fn run<T>(
+        &self,
+        work: impl AsyncFnOnce(&Cluster) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let cluster = self.cluster();
+        waiting::with_timeout(&cluster, self.timeout, work(&cluster)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Tool {
+        #[arg(long, global = true, value_parser = super::super::profile::read)]
+        profile: Option<Profile>,
+        #[command(subcommand)]
+        command: Sub,
+    }
+
+    #[derive(clap::Subcommand)]
+    enum Sub {
+        List {
+            #[command(flatten)]
+            connect: Connect,
+        },
+    }
+
+    #[test]
+    fn a_profile_counts_wherever_it_is_given_and_options_are_stronger() {
+        let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+        std::fs::write(&file, "bootstrap = \"kafka:1\"\n").unwrap();
+        let file = file.path().to_str().unwrap();
+        let bootstrap = |arguments: &[&str]| {
+            let tool = Tool::try_parse_from([&["tool"], arguments].concat()).unwrap();
+            let Sub::List { connect } = tool.command;
+            assert_eq!(tool.profile.is_some(), arguments.contains(&"--profile"));
+            connect.bootstrap
+        };
+        assert_eq!(bootstrap(&["--profile", file, "list"]), "kafka:1");
+        assert_eq!(bootstrap(&["list", "--profile", file]), "kafka:1");
+        let both = ["--profile", file, "list", "--bootstrap", "kafka:2"];
+        assert_eq!(bootstrap(&both), "kafka:2");
+        assert_eq!(bootstrap(&["list"]), "127.0.0.1:9092");
+    }
+}

@@ -1,0 +1,233 @@
+//! `drave consume`: prints records.
+
+mod format;
+mod print;
+mod topic_reader;
+
+use std::io::{BufWriter, Write};
+use std::time::Duration;
+
+use clap::Args;
+use drave_client::{Fetched, GroupMember, HEARTBEAT_INTERVAL, MemberState, Record, records};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use self::format::Format;
+use self::print::Printer;
+use self::topic_reader::TopicReader;
+use super::Connect;
+use super::output::OutputArgs;
+use super::start_position::StartPosition;
+use super::waiting::{with_messages, with_timeout};
+
+const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Arguments of `drave consume`.
+#[derive(Args)]
+pub struct ConsumeArgs {
+    /// The topics to read
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Start with the first record instead of new ones
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// Where to start: beginning, end, an offset, -N for the last N records of each partition,
+    /// or a time (2026-12-17T18:00:00Z, or 15m for 15 minutes ago)
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    from: Option<StartPosition>,
+    /// Join this consumer group: its members share the partitions, continue at the committed
+    /// offsets, and commit their progress
+    #[arg(long, value_name = "NAME", conflicts_with = "partition")]
+    group: Option<String>,
+    /// Read only this partition
+    #[arg(long, value_name = "N")]
+    partition: Option<i32>,
+    /// Stop after this many records
+    #[arg(long, value_name = "N")]
+    max_messages: Option<u64>,
+    /// Stop when no record has arrived for this time
+    #[arg(long, value_name = "MS")]
+    timeout_ms: Option<u64>,
+    #[arg(short, long, value_name = "FORMAT", help = format::HELP, conflicts_with = "output")]
+    format: Option<Format>,
+    /// Print each record's key before its value, separated by a tab
+    #[arg(long)]
+    print_key: bool,
+    /// Print the partition of each record
+    #[arg(long)]
+    print_partition: bool,
+    /// Print the offset of each record
+    #[arg(long)]
+    print_offset: bool,
+    /// Print the timestamp of each record, in ms since 1970
+    #[arg(long)]
+    print_timestamp: bool,
+    /// Skip records of open and aborted transactions
+    #[arg(long)]
+    committed_only: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// A record with its position.
+struct RecordAt<'a> {
+    topic: &'a str,
+    partition: i32,
+    record: &'a Record,
+}
+
+pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
+    let cluster = args.connect.cluster();
+    let mut signals = Signals {
+        interrupt: signal(SignalKind::interrupt())?,
+        terminate: signal(SignalKind::terminate())?,
+    };
+    let mut reader = TopicReader::new(&args, &cluster);
+    // `--timeout-ms` also limits the time to find the topics.
+    let idle = args.timeout_ms.map(Duration::from_millis);
+    let patience = idle.map_or(args.connect.timeout, |idle| idle.min(args.connect.timeout));
+    let Some(group) = &args.group else {
+        with_timeout(&cluster, patience, reader.read_all(&args)).await?;
+        let printing = print_records(&args, &mut reader, None, &mut signals);
+        return with_messages(&cluster, printing).await;
+    };
+    // Joining may take long, because it depends on the other members. Whether there are topics and
+    // a coordinator is known at once.
+    let findable = async {
+        reader.find_topics(&args.topics).await?;
+        let found = cluster.retry(cluster.retry_timeout(), || cluster.coordinator(group));
+        Ok(found.await.map(drop)?)
+    };
+    with_timeout(&cluster, patience, findable).await?;
+    let mut member = GroupMember::new(&cluster, group, &args.topics).await?;
+    let joined = tokio::select! {
+        joined = with_timeout(&cluster, args.connect.timeout, reader.join_group(&mut member, group)) => joined.map(|()| true),
+        () = signals.any() => Ok(false),
+    };
+    let outcome = match joined {
+        Ok(true) => {
+            let shared = Some((&mut member, group.as_str()));
+            let printing = print_records(&args, &mut reader, shared, &mut signals);
+            let printed = with_messages(&cluster, printing).await;
+            let commit = async { Ok(member.commit_with_retry(&reader.offsets).await?) };
+            printed.and(with_messages(&cluster, commit).await.map(|_| ()))
+        }
+        joined => joined.map(|_| ()),
+    };
+    // Leave even after an error, so that the partitions are reassigned now and not after the
+    // session timeout.
+    let leave = async { Ok(member.leave().await?) };
+    outcome.and(with_messages(&cluster, leave).await)
+}
+
+/// Signals that end the command.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    async fn any(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+/// Prints records until one of the limits is reached. As a group member, also sends heartbeats,
+/// commits offsets and rejoins after a rebalance.
+async fn print_records(
+    args: &ConsumeArgs,
+    reader: &mut TopicReader,
+    mut group: Option<(&mut GroupMember, &str)>,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
+    let mut output = BufWriter::with_capacity(64 << 10, std::io::stdout());
+    let printer = Printer::new(args);
+    let mut printed = 0;
+    let idle = args.timeout_ms.map(Duration::from_millis);
+    let mut idle_since = Instant::now();
+    // Commit immediately, so that a member that takes over knows where this one started.
+    let mut commit_at = Instant::now();
+    let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
+    heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while args.max_messages.is_none_or(|max| printed < max) {
+        let idle_end = async {
+            match idle {
+                Some(idle) => tokio::time::sleep_until(idle_since + idle).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            fetched = reader.next() => {
+                let (topic, fetched) = fetched?;
+                let left = args.max_messages.map(|max| max - printed);
+                printed += print_fetched(&printer, &mut output, (&topic, &fetched), reader, left)?;
+                output.flush()?;
+                idle_since = Instant::now();
+            }
+            _ = heartbeat.tick(), if group.is_some() => {
+                let Some((member, name)) = &mut group else { continue };
+                let mut state = member.heartbeat().await?;
+                if state == MemberState::Rebalancing || Instant::now() >= commit_at {
+                    let committed = member.commit(&reader.offsets).await?;
+                    commit_at = Instant::now() + COMMIT_INTERVAL;
+                    if committed == MemberState::Rebalancing || member.needs_rejoin().await {
+                        state = MemberState::Rebalancing;
+                    }
+                }
+                if state == MemberState::Rebalancing {
+                    tokio::select! {
+                        shared = reader.join_group(member, name) => shared?,
+                        () = signals.any() => break,
+                    }
+                    commit_at = Instant::now();
+                    idle_since = Instant::now();
+                }
+            }
+            () = idle_end => {
+                output.flush()?;
+                reader.check_end(idle.unwrap_or_default())?;
+                break;
+            }
+            () = signals.any() => break,
+        }
+    }
+    Ok(output.flush()?)
+}
+
+/// Prints at most `left` records and advances the offsets.
+fn print_fetched(
+    printer: &Printer<'_>,
+    output: &mut impl Write,
+    (topic, fetched): (&str, &Fetched),
+    reader: &mut TopicReader,
+    left: Option<u64>,
+) -> anyhow::Result<u64> {
+    let partition = fetched.partition;
+    let offsets = reader.offsets.entry(topic.to_owned()).or_default();
+    let mut count = 0;
+    for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
+        for record in records(batch)? {
+            if record.offset < fetched.from_offset {
+                continue;
+            }
+            if left.is_some_and(|left| count >= left) {
+                return Ok(count);
+            }
+            let at = RecordAt {
+                topic,
+                partition,
+                record: &record,
+            };
+            printer.print(output, &at)?;
+            offsets.insert(partition, record.offset + 1);
+            count += 1;
+        }
+    }
+    offsets.insert(partition, fetched.next_offset);
+    Ok(count)
+}

@@ -1,0 +1,155 @@
+//! The consumers of `drave consume`. They read either all partitions of the given topics, or the
+//! partitions assigned to a group member.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use drave_client::{
+    ByTopic, ClientError, Cluster, Consumer, ConsumerConfig, Fetched, GroupMember, stable_offsets,
+};
+
+use super::ConsumeArgs;
+use crate::output::{commas, print_message};
+use crate::start_position::StartPosition;
+
+/// One consumer for each topic, and the next offsets.
+pub(super) struct TopicReader {
+    cluster: Cluster,
+    start: StartPosition,
+    config: ConsumerConfig,
+    consumers: Vec<(String, Consumer)>,
+    /// Index of the consumer that is polled first. Rotates, so that a busy topic does not block
+    /// the others.
+    first: usize,
+    /// Next offset of each partition.
+    pub(super) offsets: ByTopic<BTreeMap<i32, i64>>,
+}
+
+impl TopicReader {
+    pub(super) fn new(args: &ConsumeArgs, cluster: &Cluster) -> TopicReader {
+        let from_beginning = args.from_beginning.then_some(StartPosition::Beginning);
+        TopicReader {
+            cluster: cluster.clone(),
+            start: args.from.or(from_beginning).unwrap_or(StartPosition::End),
+            config: ConsumerConfig {
+                read_committed: args.committed_only,
+                ..ConsumerConfig::default()
+            },
+            consumers: Vec::new(),
+            first: 0,
+            offsets: BTreeMap::new(),
+        }
+    }
+
+    /// Starts to read all partitions of the topics, or only `--partition`.
+    pub(super) async fn read_all(&mut self, args: &ConsumeArgs) -> anyhow::Result<()> {
+        for topic in &args.topics {
+            let mut offsets = self.start.offsets(&self.cluster, topic).await?;
+            if let Some(partition) = args.partition {
+                let last = offsets.len().saturating_sub(1);
+                let only = offsets
+                    .remove(&partition)
+                    .with_context(|| format!("topic {topic} has partitions 0 to {last}"))?;
+                offsets = BTreeMap::from([(partition, only)]);
+            }
+            self.offsets.insert(topic.clone(), offsets);
+        }
+        self.begin().await
+    }
+
+    /// Waits until the topics exist: a group assigns no partitions of a missing topic.
+    pub(super) async fn find_topics(&self, topics: &[String]) -> anyhow::Result<()> {
+        let cluster = &self.cluster;
+        for topic in topics {
+            let found = cluster.retry(cluster.retry_timeout(), || cluster.leaders(topic, false));
+            found.await?;
+        }
+        Ok(())
+    }
+
+    /// Joins or rejoins the group and reads the assigned partitions, from their committed offsets
+    /// or else from the start position.
+    pub(super) async fn join_group(
+        &mut self,
+        member: &mut GroupMember,
+        group: &str,
+    ) -> anyhow::Result<()> {
+        self.consumers.clear();
+        self.offsets.clear();
+        let shares = member.join().await?;
+        for (topic, partitions) in shares.into_iter().filter(|(_, share)| !share.is_empty()) {
+            let mut offsets = stable_offsets(&self.cluster, group, &topic, &partitions).await?;
+            if offsets.len() < partitions.len() {
+                let mut start = self.start.offsets(&self.cluster, &topic).await?;
+                start.retain(|partition, _| partitions.contains(partition));
+                start.extend(offsets);
+                offsets = start;
+            }
+            self.offsets.insert(topic, offsets);
+        }
+        print_message("reading", &self.sentence());
+        self.begin().await
+    }
+
+    async fn begin(&mut self) -> anyhow::Result<()> {
+        for (topic, offsets) in &self.offsets {
+            // Separate connections, because a Fetch that waits for records would delay those of
+            // other topics.
+            let cluster = self.cluster.with_own_connections();
+            let consumer = Consumer::start(cluster, topic, offsets, self.config.clone()).await?;
+            self.consumers.push((topic.clone(), consumer));
+        }
+        Ok(())
+    }
+
+    /// Waits for the next batches of any partition. Never returns if no partition is assigned.
+    pub(super) async fn next(&mut self) -> Result<(String, Fetched), ClientError> {
+        let count = self.consumers.len();
+        let first = self.first;
+        let (at, fetched) = poll_fn(|context| {
+            for at in (first..first + count).map(|at| at % count) {
+                if let Poll::Ready(Some(fetched)) = self.consumers[at].1.poll_next(context) {
+                    return Poll::Ready((at, fetched));
+                }
+            }
+            Poll::Pending
+        })
+        .await;
+        self.first = at + 1;
+        Ok((self.consumers[at].0.clone(), fetched?))
+    }
+
+    /// Fails if a partition is not read to its end after `waited` without a record, so that
+    /// incomplete output is noticed.
+    pub(super) fn check_end(&self, waited: Duration) -> anyhow::Result<()> {
+        let mut consumers = self.consumers.iter();
+        let unfinished =
+            consumers.find_map(|(topic, consumer)| Some((topic, consumer.unfinished()?)));
+        let Some((topic, partition)) = unfinished else {
+            return Ok(());
+        };
+        // Shorter waits are Fetch requests at the end of a partition.
+        let reason = self.cluster.waits().longest(self.config.wait);
+        let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
+        let seconds = waited.as_secs_f64();
+        bail!(
+            "no records received for {seconds} s before reaching the end of \
+             {topic}-{partition}{reason}"
+        )
+    }
+
+    fn sentence(&self) -> String {
+        let topic = |(topic, offsets): (&String, &BTreeMap<i32, i64>)| {
+            let partitions: Vec<i32> = offsets.keys().copied().collect();
+            format!("{topic} {}", commas(&partitions))
+        };
+        if self.offsets.is_empty() {
+            "nothing, all partitions are assigned to other members".to_owned()
+        } else {
+            (self.offsets.iter().map(topic).collect::<Vec<_>>()).join("; ")
+        }
+    }
+}

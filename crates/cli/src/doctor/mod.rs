@@ -1,0 +1,343 @@
+//! `drave doctor`: diagnoses connection and health problems, and recommends a fix.
+//!
+//! The command follows the steps of a client: it connects to the bootstrap addresses,
+//! authenticates, fetches the metadata, and connects to every advertised address. The final advice
+//! addresses the first problem found.
+
+mod advice;
+mod anonymous;
+mod bundle;
+mod machines;
+mod port;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use drave_admin::inspect::controller::ASK_TIMEOUT;
+use drave_admin::inspect::health::health_of;
+use drave_admin::inspect::next_steps;
+use drave_admin::inspect::overview::{Overview, State, load_free_disk_space, visible_overview};
+use drave_auth::login::ANY_MECHANISM;
+use drave_client::{ClientError, Cluster, Connection, metadata_request, str_bytes};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{DescribeConfigsRequest, SaslHandshakeRequest};
+use serde::Serialize;
+use serde_json::json;
+
+use self::advice::Place;
+use self::port::Port;
+use super::Connect;
+use super::output::{
+    Output, OutputArgs, causes, commas, print_json, print_line, print_message, table,
+};
+
+/// Time for a hint to a command that has failed.
+const HINT_TIMEOUT: Duration = Duration::from_secs(8);
+/// Kafka's number of the resource.
+const BROKER: i8 = 4;
+/// Less room on a disk is told.
+const DISK_FREE_BYTES_MIN: u64 = 1 << 30;
+
+/// Arguments of `drave doctor`.
+#[derive(Args)]
+pub struct DoctorArgs {
+    /// Write a diagnostic bundle with the cluster's state and each broker's settings (without
+    /// secrets), metrics and recent log lines
+    #[arg(long, value_name = "FILE.tar.gz")]
+    bundle: Option<PathBuf>,
+    /// Replace the names of topics, groups, users, clients and hosts in the bundle with pseudonyms
+    #[arg(long, requires = "bundle")]
+    anonymize: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct Check {
+    check: String,
+    ok: bool,
+    found: String,
+}
+
+#[derive(Default)]
+struct Examination {
+    checks: Vec<Check>,
+    /// What to change first.
+    advice: Option<String>,
+    /// Whether a broker is there that can't say anything about the others.
+    is_without_cluster: bool,
+}
+
+impl Examination {
+    fn note(&mut self, check: impl Into<String>, found: impl Into<String>, advice: Option<String>) {
+        self.checks.push(Check {
+            check: check.into(),
+            ok: advice.is_none(),
+            found: found.into(),
+        });
+        self.advice = self.advice.take().or(advice);
+    }
+}
+
+/// Prints each check and the advice. The exit code is 1 if there is a problem to fix.
+pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
+    let cluster = args.connect.cluster();
+    let mut found = examine(&cluster).await;
+    if found.advice.is_none() {
+        examine_health(&cluster, &mut found).await;
+    }
+    let code = ExitCode::from(u8::from(found.advice.is_some()));
+    let said = json!({ "checks": found.checks, "advice": found.advice });
+    if let Some(path) = &args.bundle {
+        for missing in bundle::write(&cluster, path, &said, args.anonymize).await? {
+            print_message("not in the bundle", &missing);
+        }
+        print_message("written", &path.display().to_string());
+    }
+    if args.output.output == Output::Json {
+        print_json(&said)?;
+        return Ok(code);
+    }
+    let rows = found.checks.iter().map(|it| {
+        let mark = if it.ok { "ok" } else { "FAILED" };
+        vec![it.check.clone(), mark.to_owned(), it.found.clone()]
+    });
+    print_line(&table(&["CHECK", "", "FOUND"], rows).trim_fmt())?;
+    let advice = found.advice;
+    print_line(&advice.map_or_else(
+        || "\nNo problems found.".to_owned(),
+        |advice| format!("\n{}.", capitalized(&advice)),
+    ))?;
+    Ok(code)
+}
+
+fn capitalized(sentence: &str) -> String {
+    let mut letters = sentence.chars();
+    let first = letters.next().into_iter().flat_map(char::to_uppercase);
+    first.chain(letters).collect()
+}
+
+/// Returns advice for a command that could not connect.
+pub(crate) async fn hint(cluster: &Cluster) -> Option<String> {
+    let cluster = cluster.with_own_connections();
+    let examined = tokio::time::timeout(HINT_TIMEOUT, examine(&cluster)).await;
+    // Otherwise the command has said why.
+    let examined = examined.ok().filter(|it| !it.is_without_cluster)?;
+    examined.advice
+}
+
+/// Connects as clients do.
+async fn examine(cluster: &Cluster) -> Examination {
+    let mut found = Examination::default();
+    let mut is_reached = false;
+    for address in cluster.bootstrap() {
+        let mut tried = Examination::default();
+        examine_address(cluster, Place::Bootstrap(address), &mut tried).await;
+        is_reached |= tried.advice.is_none();
+        found.checks.append(&mut tried.checks);
+        found.advice = found.advice.or(tried.advice);
+    }
+    if !is_reached {
+        return found;
+    }
+    // One address is enough to begin with.
+    found.advice = None;
+    let overview = match visible_overview(cluster).await {
+        Ok(overview) => overview,
+        Err(error) => {
+            let why = causes(&error);
+            let advice = format!(
+                "{why}: retry if the brokers have just started, otherwise check their logs"
+            );
+            found.note("cluster", why, Some(advice));
+            found.is_without_cluster = true;
+            return found;
+        }
+    };
+    examine_advertised(cluster, &overview, &mut found).await;
+    found
+}
+
+/// Returns the connection, if there is one.
+async fn examine_address(
+    cluster: &Cluster,
+    place: Place<'_>,
+    found: &mut Examination,
+) -> Option<Connection> {
+    let (check, address) = match place {
+        Place::Bootstrap(address) => (format!("connect to {address}"), address),
+        Place::Advertised(id, address) => (format!("broker {id} at {address}"), address),
+    };
+    let security = cluster.security();
+    let port = port::ask(address).await;
+    let advice = advice::on_port(place, &port, security.has_tls());
+    if advice.is_some() {
+        found.note(check, words(&port), advice);
+        return None;
+    }
+    let connection = match cluster.connection(address).await {
+        Ok(connection) => connection,
+        Err(error) => {
+            let names = match &port {
+                Port::Tls(names) => &names[..],
+                _ => &[],
+            };
+            let advice = advice::on_error(place, &error, names);
+            found.note(check, error.to_string(), Some(advice));
+            return None;
+        }
+    };
+    if security.user().is_none()
+        && let Some(mechanisms) = asks_for_login(&connection).await
+    {
+        let advice = format!(
+            "the broker at {address} requires authentication: use --profile, or --command-config \
+             with credentials and sasl.mechanism={mechanisms}"
+        );
+        found.note(
+            check,
+            format!("requires authentication with {mechanisms}"),
+            Some(advice),
+        );
+        return None;
+    }
+    let by = security.user().map(|user| format!(", logged in as {user}"));
+    found.note(
+        check,
+        format!("{}{}", words(&port), by.unwrap_or_default()),
+        None,
+    );
+    Some(connection)
+}
+
+fn words(port: &Port) -> String {
+    match port {
+        Port::NoName(why) | Port::Unreachable(why) => why.clone(),
+        Port::Refused => "connection refused".to_owned(),
+        Port::Kafka => "a broker".to_owned(),
+        Port::Tls(names) => format!("a broker behind TLS, for {}", names.join(", ")),
+        Port::Http => "an HTTP server".to_owned(),
+        Port::Other => "not a Kafka listener".to_owned(),
+    }
+}
+
+/// The ways to log in, if there is no other way to go on.
+async fn asks_for_login(connection: &Connection) -> Option<String> {
+    // Where nobody logs in, it is refused for another reason than the name.
+    const UNSUPPORTED_MECHANISM: i16 = 33;
+    let request = SaslHandshakeRequest::default().with_mechanism(str_bytes(ANY_MECHANISM));
+    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    let offered: Vec<String> = answer.mechanisms.iter().map(ToString::to_string).collect();
+    let is_wanted = answer.error_code == UNSUPPORTED_MECHANISM && !offered.is_empty();
+    is_wanted.then(|| offered.join(" or "))
+}
+
+/// Whether each broker is where it says.
+async fn examine_advertised(cluster: &Cluster, overview: &Overview, found: &mut Examination) {
+    let brokers = overview.brokers.iter();
+    let ids: Vec<u32> = brokers
+        .clone()
+        .filter_map(|it| it.id.try_into().ok())
+        .collect();
+    found.note(
+        "cluster",
+        format!("{}, brokers {}", overview.cluster_id, commas(&ids)),
+        None,
+    );
+    // A dead broker is not where it says, and that is not what is wrong. Nobody knows who is dead without a controller.
+    let alive = brokers.filter(|it| it.state != State::Down && overview.controller_id.is_some());
+    for broker in alive.filter(|it| !it.address.is_empty()) {
+        let Ok(id) = u32::try_from(broker.id) else {
+            continue;
+        };
+        let (address, before) = (&*broker.address, found.checks.len());
+        let place = Place::Advertised(id, address);
+        let Some(connection) = examine_address(cluster, place, found).await else {
+            continue;
+        };
+        let other = match cluster_of(&connection).await {
+            Some(cluster) if cluster != overview.cluster_id => {
+                format!("a broker of another cluster, {cluster}")
+            }
+            _ => match who_answers(&connection, &ids).await {
+                Some(other) if other != id => format!("broker {other}"),
+                _ => continue,
+            },
+        };
+        found.checks.truncate(before);
+        let advice = format!(
+            "broker {id} advertises {address}, which from this machine leads to {other}: correct \
+             advertised.listeners (or advertise) of broker {id}"
+        );
+        found.note(format!("broker {id} at {address}"), other, Some(advice));
+    }
+}
+
+/// The cluster that a broker belongs to.
+async fn cluster_of(connection: &Connection) -> Option<String> {
+    let request = metadata_request().with_topics(Some(Vec::new()));
+    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    answer.cluster_id.map(|id| id.to_string())
+}
+
+/// The broker at the other end: only it tells its own configs.
+async fn who_answers(connection: &Connection, ids: &[u32]) -> Option<u32> {
+    for id in ids {
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(BROKER)
+            .with_resource_name(str_bytes(&id.to_string()))
+            .with_configuration_keys(Some(vec![str_bytes("node.id")]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let answer = connection.call(&request, ASK_TIMEOUT).await;
+        let answer: Result<_, ClientError> = answer;
+        if answer.ok()?.results.first()?.error_code == 0 {
+            return Some(*id);
+        }
+    }
+    None
+}
+
+/// What a client that has connected would still miss.
+async fn examine_health(cluster: &Cluster, found: &mut Examination) {
+    let Ok(mut overview) = visible_overview(cluster).await else {
+        return;
+    };
+    load_free_disk_space(cluster, &mut overview.brokers).await;
+    for (check, said, advice) in machines::check(&overview.brokers) {
+        found.note(check, said, advice);
+    }
+    for broker in &overview.brokers {
+        let Some(free) = broker.disk_free_bytes else {
+            continue;
+        };
+        let advice = (free < DISK_FREE_BYTES_MIN).then(|| {
+            format!(
+                "the disk of broker {} is nearly full: reduce topic retention, or expand the disk",
+                broker.id
+            )
+        });
+        let free = format!("{:.1} GiB free", free as f64 / f64::from(1 << 30));
+        found.note(format!("disk of broker {}", broker.id), free, advice);
+    }
+    let (_, reasons) = health_of(&overview);
+    // Other reasons say themselves what mends them.
+    let is_missing = overview.brokers.iter().any(|it| it.state == State::Down);
+    let step = next_steps::of(&overview)
+        .into_iter()
+        .next()
+        .filter(|_| is_missing);
+    let worst = reasons.first().map(|reason| match step {
+        Some(step) => format!("{reason}. {}", step.trim_end_matches('.')),
+        None => reason.clone(),
+    });
+    let said = match (&reasons[..], overview.hidden) {
+        ([], None) => "healthy".to_owned(),
+        ([], Some(hidden)) => format!("unknown: {hidden}"),
+        _ => reasons.join("; "),
+    };
+    found.note("health", said, worst);
+}

@@ -1,0 +1,122 @@
+//! `drave cluster drain`: reassigns all replicas of a broker to other brokers.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use drave_admin::operate::timeout_ms;
+use drave_client::{Cluster, check, str_bytes};
+use drave_protocol::drain;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest,
+};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::members::MemberArgs;
+use super::moving;
+use super::output::{count, print_done};
+use super::{unsafe_change, waiting};
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// Kafka's config that keeps new replicas from a broker.
+const CORDONED: &str = "cordoned.log.dirs";
+const BROKER_RESOURCE: i8 = 4;
+const DELETE: i8 = 1;
+
+/// Arguments of `drave cluster drain`.
+#[derive(Args)]
+pub struct DrainArgs {
+    /// Uncordon the broker so that it can get replicas again; replicas that have moved are not
+    /// moved back
+    #[arg(long)]
+    cancel: bool,
+    #[command(flatten)]
+    member: MemberArgs,
+}
+
+/// Moves the replicas, and waits until the broker has none.
+pub(crate) async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
+    if args.cancel {
+        return cancel(args.member).await;
+    }
+    let args = args.member;
+    let broker = args.broker;
+    let begun = args
+        .connect
+        .run(async |cluster| begin(cluster, broker).await);
+    begun.await?;
+    let cluster = args.connect.cluster();
+    let moved = waiting::with_messages(&cluster, follow(&cluster, broker));
+    let moved = moved.await?;
+    let replicas = count(moved, "replica");
+    let sentence = format!("broker {broker} is drained, {replicas} moved");
+    print_done(
+        args.output,
+        &sentence,
+        json!({ "broker": broker, "moved": moved }),
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn cancel(args: MemberArgs) -> anyhow::Result<ExitCode> {
+    let broker = args.broker.to_string();
+    let config = AlterableConfig::default()
+        .with_name(str_bytes(CORDONED))
+        .with_config_operation(DELETE)
+        .with_value(None);
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER_RESOURCE)
+        .with_resource_name(str_bytes(&broker))
+        .with_configs(vec![config]);
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let altered = args.connect.run(async |cluster| {
+        let answer = cluster.call(&request).await?;
+        for result in &answer.responses {
+            let message = result.error_message.as_ref().map(|text| text.as_str());
+            check(result.error_code, || format!("broker {broker}"), message)?;
+        }
+        Ok(())
+    });
+    altered.await?;
+    print_done(
+        args.output,
+        &format!("broker {broker} is uncordoned and can get replicas again"),
+        json!({ "broker": args.broker }),
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) async fn begin(cluster: &Cluster, broker: i32) -> anyhow::Result<()> {
+    let mut request =
+        AlterPartitionReassignmentsRequest::default().with_timeout_ms(timeout_ms(cluster));
+    let field = drain::encode(u32::try_from(broker)?);
+    request.unknown_tagged_fields.insert(drain::TAG, field);
+    let answer = cluster.call(&request).await?;
+    let message = answer.error_message.as_ref().map(|text| text.as_str());
+    check(answer.error_code, || format!("broker {broker}"), message)
+        .map_err(unsafe_change::or_other)
+}
+
+/// Waits until the broker has no replicas. Returns how many have left it.
+pub(crate) async fn follow(cluster: &Cluster, broker: i32) -> anyhow::Result<usize> {
+    let (mut moved, mut most) = (0, 0);
+    loop {
+        let mut leaving = moving::leaving(cluster, broker).await?;
+        if leaving == 0 {
+            moved += std::mem::take(&mut most);
+            // Meanwhile somebody may have cancelled a move, or begun one to this broker.
+            begin(cluster, broker).await?;
+            leaving = moving::leaving(cluster, broker).await?;
+        }
+        if leaving == 0 {
+            return Ok(moved);
+        }
+        most = most.max(leaving);
+        sleep(POLL).await;
+    }
+}

@@ -1,0 +1,116 @@
+//! `drave group describe`: shows a group's lag, in records and in time, and whether its members are
+//! fetching.
+
+use std::time::Duration;
+
+use drave_admin::inspect::groups::reading::{self, Line};
+use drave_client::Cluster;
+
+use crate::output::{Output, OutputArgs, count, print_json, print_line, table};
+
+/// A consumer that reads asks several times a second.
+const SILENCE: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
+    let reading = reading::of_group(cluster, name).await?;
+    if output.output == Output::Json {
+        return print_json(&reading);
+    }
+    let members = count(reading.members, "member");
+    print_line(&format!("group {name}: {}, {members}", reading.state))?;
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "COMMITTED",
+        "END",
+        "LAG",
+        "LAG S",
+        "OWNER",
+        "FETCHED",
+    ];
+    print_line(&table(&header, reading.offsets.iter().map(row)).trim_fmt())?;
+    let mut silent = reading.offsets.iter().filter_map(silence_of);
+    silent.try_for_each(|sentence| print_line(&sentence))
+}
+
+fn row(line: &Line) -> Vec<String> {
+    let number = |number: Option<i64>| number.map_or("-".to_owned(), |it| it.to_string());
+    let seconds = |seconds: Option<f64>| seconds.map_or("-".to_owned(), |it| format!("{it:.1}"));
+    let owner = line.owner.as_ref().map_or("-".to_owned(), |owner| {
+        format!("{} {}", owner.client_id, owner.host)
+    });
+    let fetched = match line.fetched_seconds_ago {
+        Some(ago) => format!("{ago:.1} s ago"),
+        None if line.owner.is_some() && line.is_watched => "not yet".to_owned(),
+        None => "-".to_owned(),
+    };
+    vec![
+        line.topic.clone(),
+        line.partition.to_string(),
+        number(line.committed),
+        number(line.end),
+        number(line.lag),
+        seconds(line.lag_seconds),
+        owner,
+        fetched,
+    ]
+}
+
+/// Says that the owner of a partition does not fetch, if that is known.
+fn silence_of(line: &Line) -> Option<String> {
+    let owner = line.owner.as_ref().filter(|_| line.is_watched)?;
+    let (topic, partition) = (&line.topic, line.partition);
+    let since = match line.fetched_seconds_ago {
+        Some(ago) if ago < SILENCE.as_secs_f64() => return None,
+        Some(ago) => format!("for {ago:.0} s"),
+        None => "since the last leader election".to_owned(),
+    };
+    let (client, host) = (&owner.client_id, &owner.host);
+    Some(format!(
+        "{client} at {host} owns {topic}-{partition} and has not fetched from it {since}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_admin::inspect::groups::Member;
+
+    use super::*;
+
+    #[test]
+    fn an_owner_that_does_not_fetch_is_named() {
+        let owner = Member {
+            id: "c-1".into(),
+            instance_id: None,
+            client_id: "c".into(),
+            host: "10.0.0.1".into(),
+            partitions: Vec::new(),
+        };
+        let silence = |owner: Option<&Member>, fetched_seconds_ago, is_watched| {
+            let line = Line {
+                topic: "orders".into(),
+                partition: 3,
+                committed: None,
+                end: Some(5),
+                lag: None,
+                leader: None,
+                lag_seconds: None,
+                owner: owner.cloned(),
+                fetched_seconds_ago,
+                is_watched,
+            };
+            silence_of(&line)
+        };
+        let owns = "c at 10.0.0.1 owns orders-3 and has not fetched from it";
+        let late = silence(Some(&owner), Some(45.2), true);
+        assert_eq!(late, Some(format!("{owns} for 45 s")));
+        let never = silence(Some(&owner), None, true);
+        assert_eq!(
+            never,
+            Some(format!("{owns} since the last leader election"))
+        );
+        assert_eq!(silence(Some(&owner), Some(0.4), true), None);
+        assert_eq!(silence(Some(&owner), None, false), None, "not at drave");
+        assert_eq!(silence(None, None, true), None);
+    }
+}

@@ -1,0 +1,140 @@
+//! `drave group`: lists, describes, resets and deletes consumer groups, share groups and streams
+//! groups.
+
+mod delete_offsets;
+mod describe;
+mod reset;
+
+use clap::Subcommand;
+use drave_admin::inspect::groups::{self, GROUP_ID_NOT_FOUND, NO_SUCH_GROUP, ask, streams};
+use drave_client::{Cluster, check, str_bytes};
+use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
+use serde_json::json;
+
+use self::delete_offsets::DeleteOffsetsArgs;
+use self::reset::ResetArgs;
+use super::Connect;
+use super::output::{OutputArgs, print_done, print_list};
+
+const NON_EMPTY_GROUP: i16 = 68;
+const NOT_EMPTY: &str = "the group has members, offsets in an open transaction, or records \
+                         pending for its dead-letter queue";
+
+/// Subcommands of `drave group`.
+#[derive(Subcommand)]
+pub enum GroupCommand {
+    /// List consumer groups, share groups and streams groups
+    List {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show a group's state, members and consumer lag
+    Describe {
+        /// The group
+        name: String,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Change a group's committed offsets
+    ResetOffsets(ResetArgs),
+    /// Delete a group's committed offsets of a topic
+    DeleteOffsets(DeleteOffsetsArgs),
+    /// Delete groups and their offsets
+    Delete {
+        /// The groups, which must not have members
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
+    match command {
+        GroupCommand::List { connect, output } => {
+            connect
+                .run(async |cluster| list(cluster, output).await)
+                .await
+        }
+        GroupCommand::Describe {
+            name,
+            connect,
+            output,
+        } => {
+            connect
+                .run(async |cluster| describe::run(cluster, &name, output).await)
+                .await
+        }
+        GroupCommand::ResetOffsets(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| reset::run(cluster, args).await)
+                .await
+        }
+        GroupCommand::DeleteOffsets(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| delete_offsets::run(cluster, args).await)
+                .await
+        }
+        GroupCommand::Delete {
+            names,
+            connect,
+            output,
+        } => {
+            let delete_all = async |cluster: &Cluster| {
+                for name in &names {
+                    delete(cluster, name, output).await?;
+                }
+                anyhow::Ok(())
+            };
+            connect.run(delete_all).await
+        }
+    }
+}
+
+async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
+    // Only the group knows which topics are its own.
+    let internal = streams::internal_topics(cluster, name).await?;
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(str_bytes(name))]);
+    let check = |answer: &DeleteGroupsResponse| {
+        let mut results = answer.results.iter();
+        results.try_for_each(|result| {
+            let reason = match result.error_code {
+                NON_EMPTY_GROUP => Some(NOT_EMPTY),
+                GROUP_ID_NOT_FOUND => Some(NO_SUCH_GROUP),
+                _ => None,
+            };
+            check(result.error_code, || format!("group {name}"), reason)
+        })
+    };
+    ask(cluster, name, &request, check).await?;
+    let mut sentence = format!("deleted group {name}");
+    if !internal.is_empty() {
+        sentence += "; its internal topics were not deleted: ";
+        sentence += &internal.join(", ");
+    }
+    let result = json!({ "group": name, "internal_topics": internal });
+    print_done(output, &sentence, result)
+}
+
+/// Fails after printing the list if a broker does not respond.
+async fn list(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
+    let listed = groups::list(cluster).await?;
+    let header = ["GROUP", "STATE", "PROTOCOL", "COORDINATOR"];
+    print_list(output, &listed.lines, &header, |line| {
+        vec![
+            line.group.clone(),
+            line.state.clone(),
+            line.protocol.clone(),
+            line.coordinator.to_string(),
+        ]
+    })?;
+    listed.check_complete()
+}

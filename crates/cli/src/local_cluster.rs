@@ -1,0 +1,440 @@
+//! Starts and stops the broker processes of a local cluster, and keeps their process ids in a file.
+//!
+//! `DATA/node-N/data` is a broker's data directory, and `DATA/node-N/log` is its log file.
+//! `DATA/cluster.json` lists the running processes with their start times, so that a reused process
+//! id is detected.
+
+use std::fs::{File, OpenOptions};
+use std::net::TcpListener;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use drave_client::Cluster;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+use super::secrets::Secrets;
+
+/// Says in the directory of a cluster that brokers are to be started.
+const START_FILE: &str = "start";
+/// Distance between the ports of two brokers.
+const PORTS_PER_NODE: u16 = 10;
+
+/// Of this program's own requests.
+const CLIENT_RETRY: Duration = Duration::from_secs(30);
+
+/// A process that was killed holds its ports for a moment.
+const PORTS_FREED_AFTER: Duration = Duration::from_secs(5);
+
+/// A local cluster in which only some brokers are running.
+pub(crate) struct Partial {
+    pub(crate) running: Running,
+    /// Ids of the brokers that have exited.
+    pub(crate) missing: Vec<u32>,
+}
+
+/// Contents of `cluster.json`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Running {
+    /// Port of the first broker.
+    pub(crate) base_port: u16,
+    /// Process of `drave up`; `None` if the brokers are detached.
+    pub(crate) supervisor: Option<Process>,
+    pub(crate) processes: Vec<Process>,
+}
+
+impl Running {
+    /// Whether a `drave up` process supervises the brokers.
+    pub(crate) fn is_supervised(&self) -> bool {
+        self.supervisor.as_ref().is_some_and(Process::is_alive)
+    }
+}
+
+/// A process, identified by its id and start time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Process {
+    /// Broker id; 0 for the supervisor.
+    pub(crate) node: u32,
+    pub(crate) pid: u32,
+    /// Start time in clock ticks since boot.
+    started: u64,
+}
+
+impl Process {
+    fn new(node: u32, pid: u32) -> anyhow::Result<Process> {
+        let started = start_time(pid).with_context(|| format!("node {node} exited immediately"))?;
+        Ok(Process { node, pid, started })
+    }
+
+    pub(crate) fn this() -> anyhow::Result<Process> {
+        Process::new(0, std::process::id())
+    }
+
+    /// Whether this process still runs.
+    pub(crate) fn is_alive(&self) -> bool {
+        start_time(self.pid) == Some(self.started)
+    }
+
+    /// Sends a signal, unless the process has ended.
+    pub(crate) fn signal(&self, signal: Signal) {
+        if self.is_alive()
+            && let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw)
+        {
+            // Fails if the process has ended meanwhile.
+            kill_process(pid, signal).ok();
+        }
+    }
+}
+
+/// Start time from field 22 of `/proc/PID/stat`. `None` if the process is gone or a zombie.
+fn start_time(pid: u32) -> Option<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let mut fields = stat[stat.rfind(')')? + 1..].split_whitespace();
+    if fields.next()? == "Z" {
+        return None;
+    }
+    fields.nth(18)?.parse().ok()
+}
+
+/// Directory of a local cluster, `--data`.
+pub(crate) struct Directory(pub(crate) PathBuf);
+
+impl Directory {
+    fn file(&self) -> PathBuf {
+        self.0.join("cluster.json")
+    }
+
+    /// Requests that the supervisor restart the brokers that have exited.
+    /// [`Directory::is_asked_to_start`] consumes the request.
+    pub(crate) fn ask_to_start(&self) -> anyhow::Result<()> {
+        let file = self.0.join(START_FILE);
+        std::fs::write(&file, "").with_context(|| format!("{}", file.display()))
+    }
+
+    /// Consumes a pending restart request, and returns whether there was one.
+    pub(crate) fn is_asked_to_start(&self) -> bool {
+        std::fs::remove_file(self.0.join(START_FILE)).is_ok()
+    }
+
+    /// A broker's log file.
+    pub(crate) fn log(&self, node: u32) -> PathBuf {
+        self.0.join(format!("node-{node}")).join("log")
+    }
+
+    /// Number of brokers that have data in the directory.
+    pub(crate) fn nodes(&self) -> u32 {
+        let has_data = |node: &u32| self.0.join(format!("node-{node}")).join("data").exists();
+        (1..).take_while(has_data).count() as u32
+    }
+
+    /// Reads `cluster.json`. The processes may have ended.
+    pub(crate) fn running(&self) -> anyhow::Result<Option<Running>> {
+        match std::fs::read(self.file()) {
+            Ok(bytes) => {
+                let running = serde_json::from_slice(&bytes);
+                running
+                    .map(Some)
+                    .with_context(|| format!("{}", self.file().display()))
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("{}", self.file().display())),
+        }
+    }
+
+    /// Replaces `cluster.json` atomically.
+    pub(crate) fn save(&self, running: &Running) -> anyhow::Result<()> {
+        let new = self.0.join("cluster.json.new");
+        std::fs::write(&new, serde_json::to_vec_pretty(running)?)
+            .and_then(|()| std::fs::rename(&new, self.file()))
+            .with_context(|| format!("{}", self.file().display()))
+    }
+
+    /// Deletes `cluster.json`.
+    pub(crate) fn forget(&self) {
+        drop(std::fs::remove_file(self.file()));
+    }
+}
+
+/// Settings of a local cluster.
+pub(crate) struct Plan {
+    pub(crate) directory: Directory,
+    /// Number of brokers.
+    pub(crate) nodes: u32,
+    pub(crate) base_port: u16,
+    /// Keys and passwords, if the cluster requires authentication.
+    pub(crate) secrets: Option<Secrets>,
+    /// Whether the brokers continue to run after this process has ended.
+    pub(crate) detach: bool,
+}
+
+impl Plan {
+    /// Client address of a broker.
+    pub(crate) fn address(&self, node: u32) -> String {
+        format!("127.0.0.1:{}", self.port(node, 0))
+    }
+
+    /// URL of the web console.
+    pub(crate) fn console(&self) -> String {
+        let scheme = if self.secrets.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        format!("{scheme}://localhost:{}", self.port(1, 2))
+    }
+
+    /// Creates a client with the given bootstrap brokers.
+    pub(crate) fn client(&self, bootstrap: &str) -> anyhow::Result<Cluster> {
+        let security = self.secrets.as_ref().map(Secrets::security).transpose()?;
+        let security = security.unwrap_or_default();
+        Ok(Cluster::secured(
+            bootstrap,
+            "drave-up",
+            CLIENT_RETRY,
+            security,
+        ))
+    }
+
+    /// Client addresses of all brokers.
+    pub(crate) fn bootstrap(&self) -> String {
+        (1..=self.nodes)
+            .map(|node| self.address(node))
+            .collect::<Vec<_>>()
+            .join(",")
+    }
+
+    /// Port of a broker; `which` is 0 for clients, 1 for peers, 2 for HTTP.
+    fn port(&self, node: u32, which: u16) -> u16 {
+        self.base_port + (node as u16 - 1) * PORTS_PER_NODE + which
+    }
+
+    /// Validates the settings, the directory and the ports of the brokers to start, before anything
+    /// is changed. If some brokers are already running, returns which ones are missing.
+    pub(crate) fn check(&mut self) -> anyhow::Result<Option<Partial>> {
+        if !(1..=64).contains(&self.nodes) {
+            bail!("--nodes must be from 1 to 64");
+        }
+        let last = u32::from(self.base_port) + (self.nodes - 1) * u32::from(PORTS_PER_NODE) + 2;
+        if self.base_port < 1 || last > u32::from(u16::MAX) {
+            bail!(
+                "--base-port {}: the ports of {} nodes must be in the range 1 to 65535",
+                self.base_port,
+                self.nodes
+            );
+        }
+        let data = self.directory.0.display();
+        match self.directory.nodes() {
+            0 => {}
+            nodes if nodes == self.nodes => {}
+            nodes => bail!(
+                "{data} holds a cluster of {nodes} nodes, but --nodes is {}",
+                self.nodes
+            ),
+        }
+        let partial = self.partial()?;
+        if let Some(partial) = &partial {
+            self.base_port = partial.running.base_port;
+        }
+        let (missing, patience) = match &partial {
+            None => ((1..=self.nodes).collect(), Duration::ZERO),
+            // Who looks after them starts them.
+            Some(partial) if partial.running.is_supervised() => (Vec::new(), Duration::ZERO),
+            Some(partial) => (partial.missing.clone(), PORTS_FREED_AFTER),
+        };
+        for node in missing {
+            for which in 0..3 {
+                let port = self.port(node, which);
+                wait_for_port(port, patience).with_context(|| {
+                    format!("port {port} is not available (choose other ports with --base-port)")
+                })?;
+            }
+        }
+        Ok(partial)
+    }
+
+    /// The cluster if a part of it runs. Fails if all of it does.
+    fn partial(&self) -> anyhow::Result<Option<Partial>> {
+        let Some(mut running) = self.directory.running()? else {
+            return Ok(None);
+        };
+        running.processes.retain(Process::is_alive);
+        let Some(first) = running.processes.first() else {
+            return Ok(None);
+        };
+        let runs = |node: &u32| {
+            running
+                .processes
+                .iter()
+                .any(|process| process.node == *node)
+        };
+        let missing: Vec<u32> = (1..=self.nodes).filter(|node| !runs(node)).collect();
+        let data = self.directory.0.display();
+        if missing.is_empty() {
+            bail!(
+                "{data} is in use: node {} runs as process {}; \
+                   stop it with `drave down --data {data}`",
+                first.node,
+                first.pid
+            );
+        }
+        Ok(Some(Partial { running, missing }))
+    }
+
+    /// Starts a broker process on new or existing data.
+    pub(crate) fn start(&self, node: u32) -> anyhow::Result<(Process, Child)> {
+        let home = self.directory.0.join(format!("node-{node}"));
+        let data = home.join("data");
+        std::fs::create_dir_all(&data).with_context(|| format!("{}", data.display()))?;
+        let log = open_log(&self.directory.log(node))?;
+        let peers = (1..=self.nodes).map(|node| format!("{node}@127.0.0.1:{}", self.port(node, 1)));
+        let executable = std::env::current_exe().context("cannot locate the drave binary")?;
+        let mut command = Command::new(executable);
+        command
+            .arg("server")
+            .args(["--node-id", &node.to_string()])
+            .args(["--listen", &self.address(node)])
+            .args([
+                "--peer-listen",
+                &format!("127.0.0.1:{}", self.port(node, 1)),
+            ])
+            .args([
+                "--http-listen",
+                &format!("127.0.0.1:{}", self.port(node, 2)),
+            ])
+            .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
+            .args(["--group-initial-rebalance-delay-ms", "0"])
+            .args(self.secrets.iter().flat_map(|secrets| secrets.flags(node)))
+            .arg("--data")
+            .arg(&data)
+            .stdout(Stdio::null())
+            .stderr(log);
+        if self.detach {
+            command.arg("--new-session").stdin(Stdio::null());
+        } else {
+            // A Ctrl-C in the terminal must only reach the supervisor.
+            command
+                .arg("--stop-on-stdin-end")
+                .stdin(Stdio::piped())
+                .process_group(0);
+        }
+        let child = command
+            .spawn()
+            .with_context(|| format!("failed to start node {node}"))?;
+        Ok((Process::new(node, child.id())?, child))
+    }
+}
+
+/// Waits until a port is free.
+fn wait_for_port(port: u16, patience: Duration) -> std::io::Result<()> {
+    let deadline = Instant::now() + patience;
+    loop {
+        match TcpListener::bind(("127.0.0.1", port)) {
+            Ok(_) => return Ok(()),
+            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(_) => std::thread::sleep(Duration::from_millis(50)),
+        }
+    }
+}
+
+fn open_log(path: &Path) -> anyhow::Result<File> {
+    let file = OpenOptions::new().create(true).append(true).open(path);
+    file.with_context(|| format!("{}", path.display()))
+}
+
+/// Last line of a broker's log, which usually explains why the broker exited.
+pub(crate) fn last_line(log: &Path) -> String {
+    let text = std::fs::read(log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    let last = text
+        .unwrap_or_default()
+        .lines()
+        .last()
+        .unwrap_or("its log is empty")
+        .to_owned();
+    last.strip_prefix("error: ")
+        .map(str::to_owned)
+        .unwrap_or(last)
+}
+
+/// Sends SIGTERM to all processes, and SIGKILL to those that still run after the timeout.
+/// Returns the ids of killed brokers.
+pub(crate) async fn stop(processes: &[Process], timeout: Duration) -> Vec<u32> {
+    for process in processes {
+        process.signal(Signal::TERM);
+    }
+    let deadline = Instant::now() + timeout;
+    while processes.iter().any(Process::is_alive) && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let mut killed = Vec::new();
+    for process in processes.iter().filter(|process| process.is_alive()) {
+        process.signal(Signal::KILL);
+        killed.push(process.node);
+    }
+    killed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pid_that_is_used_again_is_not_taken_for_ours() {
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        let process = Process::new(1, child.id()).unwrap();
+        assert!(process.is_alive());
+        let other = Process {
+            started: process.started + 1,
+            ..process.clone()
+        };
+        assert!(!other.is_alive());
+        other.signal(Signal::KILL);
+        assert!(process.is_alive(), "a process that is not ours was killed");
+        process.signal(Signal::KILL);
+        child.wait().unwrap();
+        assert!(!process.is_alive());
+    }
+
+    #[test]
+    fn a_directory_of_another_size_is_refused() {
+        let data = tempfile::tempdir().unwrap();
+        for node in 1..=3 {
+            std::fs::create_dir_all(data.path().join(format!("node-{node}/data"))).unwrap();
+        }
+        let directory = Directory(data.path().to_owned());
+        let mut plan = Plan {
+            directory,
+            nodes: 1,
+            base_port: 39_092,
+            detach: false,
+            secrets: None,
+        };
+        let refused = plan.check().err().unwrap().to_string();
+        assert!(
+            refused.contains("a cluster of 3 nodes, but --nodes is 1"),
+            "{refused}"
+        );
+    }
+
+    #[test]
+    fn a_port_in_use_is_refused_by_number() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = taken.local_addr().unwrap().port();
+        let data = tempfile::tempdir().unwrap();
+        let directory = Directory(data.path().to_owned());
+        let mut plan = Plan {
+            directory,
+            nodes: 1,
+            base_port: port.min(65_000),
+            detach: false,
+            secrets: None,
+        };
+        let refused = plan.check().err().unwrap().to_string();
+        assert!(
+            port > 65_000 || refused.contains(&format!("port {port} ")),
+            "{refused}"
+        );
+    }
+}

@@ -1,0 +1,168 @@
+//! `--profile`: a TOML file with the bootstrap brokers and security settings of a cluster.
+//!
+//! `drave up --secure` writes such a file. The keys are those of Kafka's clients, and paths are
+//! relative to the file's directory. A name without a slash is also looked up as
+//! `~/.config/drave/NAME.toml`.
+
+use std::collections::BTreeMap;
+use std::env;
+use std::path::{Path, PathBuf};
+
+use drave_base::text;
+use drave_client::Security;
+use drave_config::HostPort;
+
+use super::command_config;
+
+/// Where the brokers are, by our name and by Kafka's.
+const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
+/// What else a profile can have. Another word may be a slip that has passwords sent in the clear.
+const KEYS: [&str; 19] = [
+    "security.protocol",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.truststore.type",
+    "ssl.truststore.location",
+    "ssl.truststore.password",
+    "ssl.ca.location",
+    "ssl.crl.location",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
+    "ssl.keystore.type",
+    "ssl.keystore.location",
+    "ssl.keystore.password",
+    "ssl.key.password",
+    "ssl.certificate.location",
+    "ssl.key.location",
+    "sasl.mechanism",
+    "sasl.username",
+    "sasl.password",
+    "sasl.jaas.config",
+];
+
+/// The connection settings of a profile.
+#[derive(Clone, Debug)]
+pub struct Profile {
+    pub bootstrap: Option<String>,
+    pub security: Security,
+}
+
+/// Reads the profile with this path or name.
+pub fn read(profile: &str) -> Result<Profile, String> {
+    let file = find(profile)?;
+    let shown = file.display();
+    let text = text::read_file(&file).map_err(|error| format!("{shown}: {error}"))?;
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let line = error
+            .span()
+            .map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+        format!("{shown}: line {line}: {}", error.message())
+    })?;
+    let mut settings = BTreeMap::new();
+    flatten("", &table, &mut settings);
+    let mut bootstrap = None;
+    for name in BOOTSTRAP {
+        bootstrap = bootstrap.or(settings.remove(name));
+    }
+    if let Some(unknown) = settings.keys().find(|key| !KEYS.contains(&key.as_str())) {
+        return Err(format!("{shown}: unknown key `{unknown}`"));
+    }
+    let folder = file.parent().unwrap_or(Path::new(""));
+    for (_, path) in (settings.iter_mut()).filter(|(key, _)| key.ends_with(".location")) {
+        *path = folder.join(&*path).display().to_string();
+    }
+    let checked = bootstrap.map(|it| addresses(&it)).transpose();
+    let security = command_config::security(&settings);
+    Ok(Profile {
+        bootstrap: checked.map_err(|why| format!("{shown}: {why}"))?,
+        security: security.map_err(|why| format!("{shown}: {why}"))?,
+    })
+}
+
+/// Validates a comma-separated list of broker addresses.
+pub(crate) fn addresses(text: &str) -> Result<String, String> {
+    let addresses = text.split(',').map(str::trim);
+    let mut addresses = addresses.filter(|address| !address.is_empty()).peekable();
+    if addresses.peek().is_none() {
+        return Err("HOST:PORT is expected".to_owned());
+    }
+    addresses.try_for_each(|address| {
+        let parsed = address.parse::<HostPort>();
+        parsed.map(drop).map_err(|why| format!("{address}: {why}"))
+    })?;
+    Ok(text.to_owned())
+}
+
+fn find(profile: &str) -> Result<PathBuf, String> {
+    let given = PathBuf::from(profile);
+    if given.is_file() || profile.contains('/') {
+        return Ok(given);
+    }
+    let variable = |name| {
+        env::var_os(name)
+            .filter(|it| !it.is_empty())
+            .map(PathBuf::from)
+    };
+    let own = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+    let named = own.map(|own| own.join("drave").join(format!("{profile}.toml")));
+    match named {
+        Some(named) if named.is_file() => Ok(named),
+        Some(named) => Err(format!(
+            "profile not found: neither {profile} nor {} exists",
+            named.display()
+        )),
+        None => Err(format!("profile not found: {profile} does not exist")),
+    }
+}
+
+/// TOML takes `sasl.mechanism` for a key of a nested table: joins such keys again.
+fn flatten(prefix: &str, table: &toml::Table, settings: &mut BTreeMap<String, String>) {
+    for (key, value) in table {
+        let key = format!("{prefix}{key}");
+        match value {
+            toml::Value::Table(inner) => flatten(&format!("{key}."), inner, settings),
+            toml::Value::String(text) => drop(settings.insert(key, text.clone())),
+            other => drop(settings.insert(key, other.to_string())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn profile(text: &str) -> Result<Profile, String> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        read(file.path().to_str().unwrap())
+    }
+
+    #[test]
+    fn brokers_are_given_with_their_ports() {
+        for good in ["kafka:9092", "[::1]:9092, 10.0.0.2:9092,"] {
+            assert_eq!(addresses(good).as_deref(), Ok(good));
+        }
+        let refused = addresses("10.0.0.1:9092,10.0.0.2").unwrap_err();
+        assert_eq!(refused, "10.0.0.2: HOST:PORT is expected");
+        assert!(addresses(" ,").is_err());
+    }
+
+    #[test]
+    fn a_profile_has_the_brokers_and_the_login() {
+        let text = "bootstrap = \"kafka:9092\"\nsecurity.protocol = \"SASL_PLAINTEXT\"\n\
+                    sasl.mechanism = \"PLAIN\"\nsasl.username = \"alice\"\nsasl.password = \"a=b # c\"\n";
+        let read = profile(text).unwrap();
+        assert_eq!(read.bootstrap.as_deref(), Some("kafka:9092"));
+        let shown = format!("{:?}", read.security);
+        assert_eq!(shown, r#"Security(TLS: false, user: Some("alice"))"#);
+    }
+
+    #[test]
+    fn a_slip_is_named_and_nothing_is_sent_in_the_clear() {
+        let refused = |text: &str| profile(text).unwrap_err();
+        assert!(refused("securty.protocol = \"SASL_SSL\"").contains("`securty.protocol`"));
+        assert!(refused("a = 1\nb = = 2").contains("line 2"));
+        assert!(refused("bootstrap = \"kafka\"").contains("HOST:PORT"));
+        let missing = read("no-such-profile").unwrap_err();
+        assert!(missing.contains("no-such-profile"), "{missing}");
+    }
+}

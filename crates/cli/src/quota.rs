@@ -1,0 +1,253 @@
+//! `drave quota`: manages client quotas, like `kafka-configs.sh`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use drave_client::{Cluster, check, str_bytes};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
+use serde::Serialize;
+use serde_json::json;
+
+use super::Connect;
+use super::output::{OutputArgs, print_done, print_list};
+
+/// Subcommands of `drave quota`.
+#[derive(Subcommand)]
+pub enum QuotaCommand {
+    /// Set quotas for a user, role, client ID or IP address; each broker enforces them separately
+    Set {
+        /// user:NAME, role:NAME, client:ID, user:NAME/client:ID or ip:ADDRESS; the name * sets the
+        /// default quota
+        who: Who,
+        /// producer_byte_rate, consumer_byte_rate, request_percentage or controller_mutation_rate;
+        /// for an IP address, connection_creation_rate
+        #[arg(required = true, value_name = "QUOTA=NUMBER", value_parser = quota)]
+        quotas: Vec<(String, f64)>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// List all quotas
+    List {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Delete all quotas of a user, role, client ID or IP address
+    Delete {
+        /// The entity, as shown by `drave quota list`
+        who: Who,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+/// Words for Kafka's entity types.
+const TYPES: [(&str, &str); 4] = [
+    ("user", "user"),
+    ("role", "role"),
+    ("client", "client-id"),
+    ("ip", "ip"),
+];
+
+/// A quota entity: a name for each of Kafka's entity types, or `None` for the default.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Who(Vec<(String, Option<String>)>);
+
+impl Who {
+    /// The members of a role.
+    pub(crate) fn role(name: &str) -> Who {
+        Who(vec![("role".to_owned(), Some(name.to_owned()))])
+    }
+}
+
+impl FromStr for Who {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Who, String> {
+        // A name can have a slash.
+        let (first, second) = match text.split_once("/client:") {
+            Some((user, client)) if user.starts_with("user:") => (user, Some(client)),
+            _ => (text, None),
+        };
+        let expected = || "expected user:NAME, role:NAME, client:ID or ip:ADDRESS".to_owned();
+        let (word, name) = first.split_once(':').ok_or_else(expected)?;
+        let (_, kind) = (TYPES.iter().find(|(it, _)| *it == word)).ok_or_else(expected)?;
+        let parts = [(*kind, Some(name)), ("client-id", second)].into_iter();
+        let parts = parts.filter_map(|(kind, name)| Some((kind.to_owned(), name?)));
+        let parts = parts.map(|(kind, name)| (kind, (name != "*").then(|| name.to_owned())));
+        Ok(Who(parts.collect()))
+    }
+}
+
+impl fmt::Display for Who {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (position, (kind, name)) in self.0.iter().enumerate() {
+            let word = TYPES.iter().find(|(_, it)| it == kind);
+            let word = word.map_or(&**kind, |(word, _)| word);
+            let slash = if position > 0 { "/" } else { "" };
+            write!(f, "{slash}{word}:{}", name.as_deref().unwrap_or("*"))?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn quota(text: &str) -> Result<(String, f64), String> {
+    let (name, value) = super::configs::key_value(text)?;
+    let value = value
+        .parse()
+        .map_err(|_| format!("{value} is not a number"))?;
+    Ok((name, value))
+}
+
+#[derive(Serialize)]
+pub(crate) struct QuotaLine {
+    pub(crate) who: String,
+    pub(crate) quota: String,
+    pub(crate) value: f64,
+}
+
+pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
+    match command {
+        QuotaCommand::Set {
+            who,
+            quotas,
+            connect,
+            output,
+        } => {
+            let set = async |cluster: &Cluster| set(cluster, &who, &quotas).await;
+            connect.run(set).await?;
+            let done = json!({ "who": who.to_string() });
+            print_done(output, &format!("set the quotas of {who}"), done)
+        }
+        QuotaCommand::List { connect, output } => {
+            let quotas = connect.run(list).await?;
+            print_list(output, &quotas, &["ENTITY", "QUOTA", "VALUE"], |line| {
+                vec![line.who.clone(), line.quota.clone(), line.value.to_string()]
+            })
+        }
+        QuotaCommand::Delete {
+            who,
+            connect,
+            output,
+        } => {
+            let delete = async |cluster: &Cluster| delete(cluster, &who).await;
+            connect.run(delete).await?;
+            let done = json!({ "who": who.to_string() });
+            print_done(output, &format!("deleted the quotas of {who}"), done)
+        }
+    }
+}
+
+pub(crate) async fn set(
+    cluster: &Cluster,
+    who: &Who,
+    quotas: &[(String, f64)],
+) -> anyhow::Result<()> {
+    let ops = quotas.iter().map(|(name, value)| {
+        let op = OpData::default().with_key(str_bytes(name));
+        op.with_value(*value).with_remove(false)
+    });
+    alter(cluster, who, ops.collect()).await
+}
+
+async fn alter(cluster: &Cluster, who: &Who, ops: Vec<OpData>) -> anyhow::Result<()> {
+    let entity = who.0.iter().map(|(kind, name)| {
+        let part = EntityData::default().with_entity_type(str_bytes(kind));
+        part.with_entity_name(name.as_deref().map(str_bytes))
+    });
+    let entry = EntryData::default()
+        .with_entity(entity.collect())
+        .with_ops(ops);
+    let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+    let answer = cluster.call(&request).await?;
+    let entry = answer
+        .entries
+        .first()
+        .context("the AlterClientQuotas response is empty")?;
+    let message = entry.error_message.as_ref().map(|it| it.as_str());
+    check(entry.error_code, || who.to_string(), message)?;
+    Ok(())
+}
+
+async fn delete(cluster: &Cluster, who: &Who) -> anyhow::Result<()> {
+    let removed = clear(cluster, who).await?;
+    ensure!(removed > 0, "{who} has no quota");
+    Ok(())
+}
+
+/// Removes all quotas of an entity, and returns how many there were.
+pub(crate) async fn clear(cluster: &Cluster, who: &Who) -> anyhow::Result<usize> {
+    let (quotas, name) = (list(cluster).await?, who.to_string());
+    let own = quotas.iter().filter(|line| line.who == name);
+    let ops = own.map(|line| {
+        let op = OpData::default().with_key(str_bytes(&line.quota));
+        op.with_remove(true)
+    });
+    let ops: Vec<OpData> = ops.collect();
+    let removed = ops.len();
+    if removed > 0 {
+        alter(cluster, who, ops).await?;
+    }
+    Ok(removed)
+}
+
+pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<QuotaLine>> {
+    let request = DescribeClientQuotasRequest::default();
+    let answer = cluster.call(&request).await?;
+    let message = answer.error_message.as_ref().map(|it| it.as_str());
+    check(answer.error_code, || "quotas".to_owned(), message)?;
+    let mut quotas = Vec::new();
+    for entry in answer.entries.into_iter().flatten() {
+        let parts = entry.entity.iter().map(|part| {
+            let name = part.entity_name.as_ref().map(|name| name.to_string());
+            (part.entity_type.to_string(), name)
+        });
+        let mut who = Who(parts.collect());
+        // The user first.
+        who.0.sort_by(|(one, _), (other, _)| other.cmp(one));
+        quotas.extend(entry.values.iter().map(|value| QuotaLine {
+            who: who.to_string(),
+            quota: value.key.to_string(),
+            value: value.value,
+        }));
+    }
+    Ok(quotas)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_read_as_they_are_shown() {
+        for text in [
+            "user:alice",
+            "user:*",
+            "client:a/b",
+            "role:acme",
+            "user:CN=a/b:c/client:*",
+            "ip:::1",
+        ] {
+            assert_eq!(text.parse::<Who>().unwrap().to_string(), text);
+        }
+        let both: Who = "user:alice/client:*".parse().unwrap();
+        let named = |kind: &str, name: Option<&str>| (kind.to_owned(), name.map(str::to_owned));
+        assert_eq!(
+            both.0,
+            [named("user", Some("alice")), named("client-id", None)]
+        );
+        for bad in ["alice", "group:a"] {
+            assert!(bad.parse::<Who>().is_err());
+        }
+        assert_eq!(quota("a=1.5").unwrap(), ("a".to_owned(), 1.5));
+        assert!(quota("a=b").is_err());
+    }
+}

@@ -1,0 +1,326 @@
+//! `drave topic reassign` and `drave topic elect`: partition reassignment and preferred leader
+//! election.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Args;
+use drave_admin::operate::reassignments::{self, elect_preferred, replicas};
+use drave_client::Cluster;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::Connect;
+use super::moving::{self, Moving};
+use super::output::{OutputArgs, commas, count, print_done, print_line, print_list};
+use super::spread::spread;
+use super::waiting;
+
+/// Time between two looks at a move.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Arguments of `drave topic reassign`.
+#[derive(Args)]
+pub struct ReassignArgs {
+    /// The topic
+    topic: String,
+    /// Only these partitions, such as 0-3,7 [default: all]
+    #[arg(long, value_name = "LIST", value_parser = partitions)]
+    partitions: Option<PartitionList>,
+    /// Brokers for each partition, the preferred leader first
+    #[arg(
+        long,
+        value_name = "ID,…",
+        value_delimiter = ',',
+        required_unless_present_any = ["brokers", "cancel", "status"],
+        conflicts_with_all = ["brokers", "cancel", "status"]
+    )]
+    replicas: Vec<i32>,
+    /// Spread the partitions evenly over these brokers
+    #[arg(
+        long,
+        value_name = "ID,…",
+        value_delimiter = ',',
+        conflicts_with_all = ["cancel", "status"]
+    )]
+    brokers: Vec<i32>,
+    /// New replication factor [default: unchanged]
+    #[arg(
+        long,
+        value_name = "COUNT",
+        requires = "brokers",
+        value_parser = clap::value_parser!(u16).range(1..)
+    )]
+    replication_factor: Option<u16>,
+    /// Cancel the reassignments in progress and restore the original replicas
+    #[arg(long, conflicts_with = "status")]
+    cancel: bool,
+    /// Show the progress of the reassignments
+    #[arg(long)]
+    status: bool,
+    /// Start the reassignments without waiting for them to complete
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `drave topic elect`.
+#[derive(Args)]
+pub struct ElectArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Ranges of partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct PartitionList(Vec<(i32, i32)>);
+
+impl PartitionList {
+    fn contains(&self, partition: i32) -> bool {
+        let mut ranges = self.0.iter();
+        ranges.any(|(from, to)| (*from..=*to).contains(&partition))
+    }
+}
+
+fn partitions(text: &str) -> Result<PartitionList, String> {
+    let range = |part: &str| {
+        let (from, to) = part.split_once('-').unwrap_or((part, part));
+        let (from, to) = (from.trim().parse().ok()?, to.trim().parse().ok()?);
+        (0 <= from && from <= to).then_some((from, to))
+    };
+    let ranges = text.split(',').map(range).collect::<Option<Vec<_>>>();
+    let ranges = ranges.ok_or_else(|| "expected a list of partitions such as 0-3,7".to_owned());
+    ranges.map(PartitionList)
+}
+
+pub(crate) async fn reassign(args: ReassignArgs) -> anyhow::Result<()> {
+    let connect = args.connect.clone();
+    if args.status {
+        return connect
+            .run(async |cluster| status(cluster, &args).await)
+            .await;
+    }
+    let begun = connect.run(async |cluster| begin(cluster, &args).await);
+    let begun = begun.await?;
+    if !args.no_wait && !args.cancel {
+        let cluster = connect.cluster();
+        let done = follow(&cluster, &args.topic, &begun);
+        waiting::with_messages(&cluster, done).await?;
+    }
+    let counted = count(begun.len(), "partition");
+    let (stay, are_moved) = match begun.len() {
+        1 => ("keeps its original replicas", "is being reassigned"),
+        _ => ("keep their original replicas", "are being reassigned"),
+    };
+    let done = match (args.cancel, args.no_wait) {
+        (true, _) => format!("{counted} of {} {stay}", args.topic),
+        (_, true) => format!("{counted} of {} {are_moved}", args.topic),
+        _ => format!("reassigned {counted} of {}", args.topic),
+    };
+    let replicas: BTreeMap<String, &Vec<i32>> = begun
+        .iter()
+        .map(|(partition, replicas)| (partition.to_string(), replicas))
+        .collect();
+    let value = json!({ "topic": args.topic, "cancelled": args.cancel, "partitions": replicas });
+    print_done(args.output, &done, value)
+}
+
+/// Begins the moves. Returns the new replicas of each partition, none if the moves are cancelled.
+async fn begin(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
+    let wanted = if args.cancel {
+        let moving = moving::of_topic(cluster, &args.topic).await?;
+        let partitions = moving.into_iter().map(|it| (it.partition, Vec::new()));
+        partitions.collect()
+    } else {
+        placement(cluster, args).await?
+    };
+    let is_chosen = |partition: &i32| {
+        let chosen = args.partitions.as_ref();
+        chosen.is_none_or(|list| list.contains(*partition))
+    };
+    let wanted: BTreeMap<i32, Vec<i32>> = (wanted.into_iter())
+        .filter(|(partition, _)| is_chosen(partition))
+        .collect();
+    ensure!(
+        !wanted.is_empty(),
+        if args.cancel {
+            format!(
+                "no matching partition of {} is being reassigned",
+                args.topic
+            )
+        } else {
+            format!("topic {} has no such partitions", args.topic)
+        }
+    );
+    let placements = wanted.iter().map(|(partition, replicas)| {
+        let replicas = (!args.cancel).then(|| replicas.clone());
+        (*partition, replicas)
+    });
+    let topics = BTreeMap::from([(&*args.topic, placements.collect())]);
+    reassignments::begin(cluster, &topics).await?;
+    Ok(wanted)
+}
+
+/// The brokers that the arguments ask for, for each partition of the topic.
+async fn placement(
+    cluster: &Cluster,
+    args: &ReassignArgs,
+) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
+    let metadata = cluster.metadata_with_retry(Some(&[&args.topic])).await?;
+    let present = replicas(&metadata, &args.topic)?;
+    if args.brokers.is_empty() {
+        let all = present
+            .keys()
+            .map(|partition| (*partition, args.replicas.clone()));
+        return Ok(all.collect());
+    }
+    let racks = metadata.brokers.iter().filter_map(|broker| {
+        let rack = broker.rack.as_ref()?;
+        Some((*broker.node_id, rack.to_string()))
+    });
+    let before: Vec<Vec<i32>> = present.values().cloned().collect();
+    let factor = args.replication_factor.map(usize::from);
+    ensure!(
+        factor.is_none_or(|factor| factor <= args.brokers.len()),
+        "--replication-factor exceeds the number of brokers in --brokers"
+    );
+    let spread = spread(&before, factor, &args.brokers, &racks.collect());
+    Ok(present.into_keys().zip(spread).collect())
+}
+
+/// Waits until the moves have ended, and shows how far they are.
+async fn follow(
+    cluster: &Cluster,
+    topic: &str,
+    begun: &BTreeMap<i32, Vec<i32>>,
+) -> anyhow::Result<()> {
+    let bar = progress_bar();
+    loop {
+        let mut moving = moving::of_topic(cluster, topic).await?;
+        moving.retain(|it| begun.contains_key(&it.partition));
+        if moving.is_empty() {
+            bar.finish_and_clear();
+            return check_not_cancelled(cluster, topic, begun).await;
+        }
+        moving::add_progress(cluster, topic, &mut moving).await?;
+        let total: u64 = moving.iter().map(|it| it.total_bytes).sum();
+        let copied: u64 = moving.iter().map(|it| it.copied_bytes).sum();
+        bar.set_length(total);
+        bar.set_position(copied);
+        let done = begun.len() - moving.len();
+        let mut message = format!("{done} of {} reassigned", count(begun.len(), "partition"));
+        let reasons = moving.iter().flat_map(|it| &it.waits_for);
+        if let Some(reason) = reasons.min() {
+            message += &format!(", waiting: {reason}");
+        }
+        bar.set_message(message);
+        sleep(POLL).await;
+    }
+}
+
+/// A reassignment also ends when an operator or the balancer cancels it.
+async fn check_not_cancelled(
+    cluster: &Cluster,
+    topic: &str,
+    begun: &BTreeMap<i32, Vec<i32>>,
+) -> anyhow::Result<()> {
+    let metadata = cluster.metadata_with_retry(Some(&[topic])).await?;
+    let assigned = replicas(&metadata, topic)?;
+    for (partition, target) in begun {
+        ensure!(
+            reassignments::has(&assigned, *partition, target),
+            "the reassignment of {topic}-{partition} was cancelled, by an operator or because a \
+             target broker is down or lacks disk space: see `drave cluster status`"
+        );
+    }
+    Ok(())
+}
+
+fn progress_bar() -> ProgressBar {
+    if !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let style = ProgressStyle::with_template("{bar:30} {bytes} of {total_bytes}, {msg}, {elapsed}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
+    ProgressBar::new(0).with_style(style)
+}
+
+async fn status(cluster: &Cluster, args: &ReassignArgs) -> anyhow::Result<()> {
+    let metadata = cluster.metadata_with_retry(Some(&[&args.topic])).await?;
+    replicas(&metadata, &args.topic)?;
+    let mut moving = moving::of_topic(cluster, &args.topic).await?;
+    let chosen = args.partitions.as_ref();
+    moving.retain(|it| chosen.is_none_or(|list| list.contains(it.partition)));
+    moving::add_progress(cluster, &args.topic, &mut moving).await?;
+    if moving.is_empty() && args.output.output == super::output::Output::Table {
+        return print_line(&format!(
+            "no partition of {} is being reassigned",
+            args.topic
+        ));
+    }
+    let header = [
+        "PARTITION",
+        "TARGET",
+        "ADDING",
+        "REMOVING",
+        "COPIED",
+        "WAITING FOR",
+    ];
+    print_list(args.output, &moving, &header, |it: &Moving| {
+        let waits_for = it.waits_for.join("; ");
+        vec![
+            it.partition.to_string(),
+            commas(&it.replicas),
+            commas(&it.adding),
+            commas(&it.removing),
+            format!("{:.0}%", it.share() * 100.0),
+            if waits_for.is_empty() {
+                "-".to_owned()
+            } else {
+                waits_for
+            },
+        ]
+    })
+}
+
+/// Waits until each partition is led by its preferred leader.
+pub(crate) async fn elect(args: ElectArgs) -> anyhow::Result<()> {
+    let connect = args.connect.clone();
+    let elected = connect.run(async |cluster| elect_preferred(cluster, &args.topic).await);
+    let counted = elected.await?;
+    let partitions = count(counted, "partition");
+    let done = format!(
+        "{partitions} of {}: each is led by its preferred leader",
+        args.topic
+    );
+    print_done(
+        args.output,
+        &done,
+        json!({ "topic": args.topic, "partitions": counted }),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_given_as_ranges() {
+        let list = partitions("0-2, 7").expect("valid");
+        let found: Vec<i32> = (0..10).filter(|it| list.contains(*it)).collect();
+        assert_eq!(found, [0, 1, 2, 7]);
+        for wrong in ["", "3-1", "a", "1,,2", "-1"] {
+            assert!(partitions(wrong).is_err(), "{wrong}");
+        }
+    }
+}

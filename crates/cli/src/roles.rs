@@ -1,0 +1,65 @@
+//! Reads roles from the cluster, with their members and tenant settings.
+
+use std::collections::BTreeMap;
+
+use drave_client::{Cluster, check, str_bytes};
+use drave_protocol::extensions::ROLE;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{DescribeConfigsRequest, ListConfigResourcesRequest};
+
+/// Configs of each role by its name.
+pub(crate) type Roles = BTreeMap<String, BTreeMap<String, String>>;
+
+/// All roles of the cluster.
+pub(crate) async fn all(cluster: &Cluster) -> anyhow::Result<Roles> {
+    let request = ListConfigResourcesRequest::default().with_resource_types(vec![ROLE]);
+    let known = cluster.call(&request).await?;
+    // Brokers of an earlier version have none.
+    if known.error_code == ResponseError::UnsupportedVersion.code() {
+        return Ok(Roles::new());
+    }
+    check(known.error_code, || "roles".to_owned(), None)?;
+    let resources = known.config_resources.into_iter().map(|role| {
+        DescribeConfigsResource::default()
+            .with_resource_type(ROLE)
+            .with_resource_name(role.resource_name)
+            .with_configuration_keys(None)
+    });
+    describe(cluster, resources.collect()).await
+}
+
+/// The configs of one role; none if it does not exist.
+pub(crate) async fn one(
+    cluster: &Cluster,
+    name: &str,
+) -> anyhow::Result<Option<BTreeMap<String, String>>> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(ROLE)
+        .with_resource_name(str_bytes(name))
+        .with_configuration_keys(None);
+    let configs = describe(cluster, vec![resource]).await?.remove(name);
+    Ok(configs.filter(|configs| !configs.is_empty()))
+}
+
+async fn describe(
+    cluster: &Cluster,
+    resources: Vec<DescribeConfigsResource>,
+) -> anyhow::Result<Roles> {
+    if resources.is_empty() {
+        return Ok(Roles::new());
+    }
+    let request = DescribeConfigsRequest::default().with_resources(resources);
+    let mut roles = Roles::new();
+    for role in cluster.call(&request).await?.results {
+        let message = role.error_message.as_ref().map(|it| it.as_str());
+        let name = role.resource_name.to_string();
+        check(role.error_code, || format!("role {name}"), message)?;
+        let configs = role.configs.into_iter().map(|config| {
+            let value = config.value.map_or_else(String::new, |it| it.to_string());
+            (config.name.to_string(), value)
+        });
+        roles.insert(name, configs.collect());
+    }
+    Ok(roles)
+}

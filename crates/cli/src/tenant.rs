@@ -1,0 +1,268 @@
+//! `drave tenant`: manages tenants, which are teams that share a cluster.
+//!
+//! A tenant is granted all operations on the topics, groups and transactional ids with its name
+//! prefix, and none on those of other tenants.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use drave_admin::inspect::configs::Owner;
+use drave_admin::operate;
+use drave_client::{Cluster, str_bytes};
+use drave_metadata::state::acls::{ANY, Operation, PatternType, Permission, ResourceType};
+use drave_metadata::state::roles::{MEMBER, PARTITIONS_MAX, PREFIX, members, principal};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use serde::Serialize;
+use serde_json::json;
+
+use super::output::{OutputArgs, print_done, print_list};
+use super::{Connect, acl, quota, roles};
+
+/// What a tenant has all rights to.
+const OWN: [ResourceType; 3] = [
+    ResourceType::Topic,
+    ResourceType::Group,
+    ResourceType::TransactionalId,
+];
+
+/// Subcommands of `drave tenant`.
+#[derive(Subcommand)]
+pub enum TenantCommand {
+    /// Create a tenant or change its limits; a tenant has full access to the topics, groups and
+    /// transactional IDs with the prefix `NAME.`
+    Add {
+        /// Name of the tenant: letters, digits and hyphens
+        #[arg(value_parser = tenant)]
+        name: String,
+        /// Add this user as a member; may be repeated
+        #[arg(long, value_name = "USER", value_parser = acl::user)]
+        member: Vec<String>,
+        /// Maximum total number of partitions in the tenant's topics
+        #[arg(long, value_name = "NUMBER")]
+        partitions_max: Option<u32>,
+        /// Per-broker quota shared by all members, as for `drave quota set`; may be repeated
+        #[arg(long, value_name = "QUOTA=NUMBER", value_parser = quota::quota)]
+        quota: Vec<(String, f64)>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// List the tenants with their members and limits
+    List {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Add users to a tenant
+    AddMember(Members),
+    /// Remove users from a tenant
+    RemoveMember(Members),
+    /// Remove a tenant with its ACLs and limits; its topics are kept
+    Remove {
+        /// The tenant
+        name: String,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+/// Arguments of `drave tenant add-member` and `remove-member`.
+#[derive(clap::Args)]
+pub struct Members {
+    /// The tenant
+    name: String,
+    /// The users
+    #[arg(required = true, value_name = "USER", value_parser = acl::user)]
+    users: Vec<String>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// With a dot the names of one tenant could begin with those of another, and `_` is the same as a dot to Kafka.
+fn tenant(text: &str) -> Result<String, String> {
+    let is_valid = |it: char| it.is_ascii_alphanumeric() || it == '-';
+    if text.is_empty() || !text.chars().all(is_valid) {
+        return Err("a tenant name must consist of letters, digits and hyphens".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+#[derive(Serialize)]
+struct TenantLine {
+    name: String,
+    members: Vec<String>,
+    partitions: usize,
+    partitions_max: Option<u32>,
+    quotas: BTreeMap<String, f64>,
+}
+
+impl TenantLine {
+    fn cells(&self) -> Vec<String> {
+        let partitions = match self.partitions_max {
+            Some(most) => format!("{} of {most}", self.partitions),
+            None => self.partitions.to_string(),
+        };
+        let quotas = self.quotas.iter();
+        let quotas: Vec<String> = quotas
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        vec![
+            self.name.clone(),
+            self.members.join(","),
+            partitions,
+            quotas.join(" "),
+        ]
+    }
+}
+
+pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
+    match command {
+        TenantCommand::Add {
+            name,
+            member,
+            partitions_max,
+            quota,
+            connect,
+            output,
+        } => {
+            let most = partitions_max.map(|most| (PARTITIONS_MAX.to_owned(), most.to_string()));
+            let configs = [(PREFIX.to_owned(), format!("{name}."))].into_iter();
+            let configs = configs
+                .chain(most)
+                .chain(member.iter().map(|it| (key(it), String::new())));
+            let configs: Vec<_> = configs.collect();
+            let add = async |cluster: &Cluster| -> anyhow::Result<()> {
+                // The rights come last, so that nobody has them without the limits.
+                operate::configs::alter(cluster, Owner::Role(&name), &configs, &[]).await?;
+                if !quota.is_empty() {
+                    quota::set(cluster, &quota::Who::role(&name), &quota).await?;
+                }
+                acl::create(cluster, OWN.map(|of| rights(&name, of)).into(), &name).await
+            };
+            connect.run(add).await?;
+            let done = json!({ "tenant": name });
+            let text =
+                format!("tenant {name} has full access to resources with the prefix `{name}.`");
+            print_done(output, &text, done)
+        }
+        TenantCommand::List { connect, output } => {
+            let tenants = connect.run(list).await?;
+            let heads = ["TENANT", "MEMBERS", "PARTITIONS", "QUOTAS"];
+            print_list(output, &tenants, &heads, TenantLine::cells)
+        }
+        TenantCommand::AddMember(members) => change(members, true).await,
+        TenantCommand::RemoveMember(members) => change(members, false).await,
+        TenantCommand::Remove {
+            name,
+            connect,
+            output,
+        } => {
+            connect
+                .run(async |cluster| remove(cluster, &name).await)
+                .await?;
+            let done = json!({ "tenant": name });
+            print_done(output, &format!("removed tenant {name}"), done)
+        }
+    }
+}
+
+/// The config that makes a user a member.
+fn key(user: &str) -> String {
+    format!("{MEMBER}{user}")
+}
+
+/// All rights to what begins with a tenant's name.
+fn rights(tenant: &str, of: ResourceType) -> AclCreation {
+    AclCreation::default()
+        .with_resource_type(of.number())
+        .with_resource_pattern_type(PatternType::Prefixed.number())
+        .with_resource_name(str_bytes(&format!("{tenant}.")))
+        .with_principal(str_bytes(&principal(tenant)))
+        .with_host(str_bytes(ANY))
+        .with_operation(Operation::All.number())
+        .with_permission_type(Permission::Allow.number())
+}
+
+async fn known(cluster: &Cluster, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
+    let known = roles::one(cluster, name).await?;
+    known.with_context(|| format!("tenant {name} does not exist"))
+}
+
+async fn change(args: Members, are_in: bool) -> anyhow::Result<()> {
+    let (name, users) = (&args.name, &args.users);
+    let change = async |cluster: &Cluster| -> anyhow::Result<()> {
+        let known = known(cluster, name).await?;
+        let keys: Vec<String> = users.iter().map(|user| key(user)).collect();
+        if are_in {
+            let set: Vec<_> = keys.into_iter().map(|key| (key, String::new())).collect();
+            return operate::configs::alter(cluster, Owner::Role(name), &set, &[]).await;
+        }
+        for (user, key) in users.iter().zip(&keys) {
+            ensure!(known.contains_key(key), "{user} is not a member of {name}");
+        }
+        operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
+    };
+    args.connect.run(change).await?;
+    let done = json!({ "tenant": name, "users": users });
+    let verb = if are_in { "added to" } else { "removed from" };
+    print_done(
+        args.output,
+        &format!("{} {verb} tenant {name}", users.join(", ")),
+        done,
+    )
+}
+
+async fn remove(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    let keys: Vec<String> = known(cluster, name).await?.into_keys().collect();
+    acl::delete_all_of(cluster, &principal(name)).await?;
+    quota::clear(cluster, &quota::Who::role(name)).await?;
+    operate::configs::alter(cluster, Owner::Role(name), &[], &keys).await
+}
+
+async fn list(cluster: &Cluster) -> anyhow::Result<Vec<TenantLine>> {
+    let roles = roles::all(cluster).await?;
+    let quotas = quota::list(cluster).await?;
+    let metadata = cluster.metadata_with_retry(None).await?;
+    let tenants = roles.into_iter().filter_map(|(name, configs)| {
+        let prefix = configs.get(PREFIX)?;
+        let topics = metadata.topics.iter();
+        let own = topics.filter(|it| it.name.as_ref().is_some_and(|it| it.starts_with(&**prefix)));
+        let partitions = own.map(|topic| topic.partitions.len()).sum();
+        let who = quota::Who::role(&name).to_string();
+        let quotas = quotas.iter().filter(|line| line.who == who);
+        let quotas = quotas
+            .map(|line| (line.quota.clone(), line.value))
+            .collect();
+        let members = members(&configs).map(acl::short);
+        Some(TenantLine {
+            members: members.collect(),
+            partitions,
+            partitions_max: configs.get(PARTITIONS_MAX).and_then(|it| it.parse().ok()),
+            quotas,
+            name,
+        })
+    });
+    Ok(tenants.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_tenants_names_begin_with_those_of_another() {
+        for good in ["acme", "team-7", "A"] {
+            assert_eq!(tenant(good).as_deref(), Ok(good));
+        }
+        for bad in ["", "acme.eu", "a_b", "a b", "ä", "*"] {
+            assert!(tenant(bad).is_err(), "{bad}");
+        }
+    }
+}

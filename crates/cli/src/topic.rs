@@ -1,0 +1,362 @@
+//! `drave topic`: creates, lists, describes, changes and deletes topics.
+
+use anyhow::{Context, bail};
+use clap::{Args, Subcommand};
+use drave_admin::inspect::configs::{self, InForce};
+use drave_admin::inspect::topics::{self, PartitionLine};
+use drave_admin::operate;
+use drave_admin::operate::topics::Wanted;
+use drave_client::Cluster;
+use drave_metadata::audit_topic::AUDIT_TOPIC;
+use serde_json::json;
+
+use super::Connect;
+use super::configs::key_value;
+use super::output::{
+    Output, OutputArgs, commas, count, print_done, print_json, print_line, print_list, table,
+};
+use super::reassign;
+use super::waiting::warn_if_outdated;
+
+const TOPIC_ALREADY_EXISTS: i16 = 36;
+
+/// Subcommands of `drave topic`.
+#[derive(Subcommand)]
+pub enum TopicCommand {
+    /// Create a topic
+    Create(CreateArgs),
+    /// List topics
+    List {
+        /// Only these topics; * matches any characters, ? matches one
+        #[arg(value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show topics' partitions, leaders, replicas, offsets and configs
+    Describe {
+        /// The topics; * matches any characters, ? matches one
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Change topics' configs or add partitions
+    Alter(AlterArgs),
+    /// Reassign partitions to other brokers, or show or cancel reassignments
+    Reassign(reassign::ReassignArgs),
+    /// Wait until each partition is led by its preferred leader
+    Elect(reassign::ElectArgs),
+    /// Delete topics and their records
+    Delete {
+        /// The topics; * matches any characters, ? matches one
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+/// Arguments of `drave topic create`.
+#[derive(Args)]
+pub struct CreateArgs {
+    /// The topics
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Succeed without changes if a topic already exists
+    #[arg(long)]
+    if_not_exists: bool,
+    /// Partitions [default: the brokers' num.partitions]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Replicas of each partition [default: the brokers' default.replication.factor]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// A config of the topic; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `drave topic alter`.
+#[derive(Args)]
+pub struct AlterArgs {
+    /// The topics; * matches any characters, ? matches one
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Set a config; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    config: Vec<(String, String)>,
+    /// Reset a config to its default; may be repeated
+    #[arg(long, value_name = "KEY")]
+    delete_config: Vec<String>,
+    /// New number of partitions, which must be larger than the current one
+    #[arg(long, value_name = "N")]
+    partitions: Option<i32>,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
+    match command {
+        TopicCommand::Create(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| create(cluster, args).await)
+                .await
+        }
+        TopicCommand::List {
+            names,
+            connect,
+            output,
+        } => {
+            connect
+                .run(async |cluster| list(cluster, &names, output).await)
+                .await
+        }
+        TopicCommand::Describe {
+            names,
+            connect,
+            output,
+        } => {
+            let describe_all = async |cluster: &Cluster| {
+                for name in matching(cluster, &names).await? {
+                    describe(cluster, &name, output).await?;
+                }
+                anyhow::Ok(())
+            };
+            connect.run(describe_all).await
+        }
+        TopicCommand::Alter(args) => {
+            let connect = args.connect.clone();
+            connect
+                .run(async |cluster| alter(cluster, args).await)
+                .await
+        }
+        TopicCommand::Reassign(args) => reassign::reassign(args).await,
+        TopicCommand::Elect(args) => reassign::elect(args).await,
+        TopicCommand::Delete {
+            names,
+            connect,
+            output,
+        } => {
+            let delete_all = async |cluster: &Cluster| {
+                for name in matching(cluster, &names).await? {
+                    delete(cluster, &name, output).await?;
+                }
+                anyhow::Ok(())
+            };
+            connect.run(delete_all).await
+        }
+    }
+}
+
+/// Expands patterns to the names of existing topics.
+async fn matching(cluster: &Cluster, names: &[String]) -> anyhow::Result<Vec<String>> {
+    let is_pattern = |name: &&String| name.contains(['*', '?']);
+    let mut found: Vec<String> = Vec::new();
+    let mut add = |name: &str| {
+        if !found.iter().any(|known| known == name) {
+            found.push(name.to_owned());
+        }
+    };
+    if !names.iter().any(|name| is_pattern(&name)) {
+        names.iter().for_each(|name| add(name));
+        return Ok(found);
+    }
+    let metadata = cluster.metadata_with_retry(None).await?;
+    let topics = metadata.topics.iter().filter(|topic| !topic.is_internal);
+    let mut topics: Vec<&str> = topics
+        .filter_map(|topic| topic.name.as_ref().map(|name| name.as_str()))
+        .collect();
+    topics.sort_unstable();
+    for name in names {
+        if !is_pattern(&name) {
+            add(name);
+            continue;
+        }
+        let pattern = glob::Pattern::new(name).with_context(|| format!("pattern {name}"))?;
+        let mut matches = topics
+            .iter()
+            .filter(|topic| pattern.matches(topic))
+            .peekable();
+        if matches.peek().is_none() {
+            bail!("no topic matches {name}");
+        }
+        matches.for_each(|topic| add(topic));
+    }
+    Ok(found)
+}
+
+async fn create(cluster: &Cluster, args: CreateArgs) -> anyhow::Result<()> {
+    for name in &args.names {
+        create_one(cluster, name, &args).await?;
+    }
+    Ok(())
+}
+
+async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow::Result<()> {
+    let wanted = Wanted {
+        partitions: args.partitions,
+        replication_factor: args.replication_factor,
+        configs: args.config.iter().cloned().collect(),
+    };
+    let exists = match operate::topics::create(cluster, name, &wanted).await {
+        Err(error) if args.if_not_exists && error.code() == Some(TOPIC_ALREADY_EXISTS) => true,
+        made => made.map(|()| false)?,
+    };
+    let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
+    let counted = count(partitions, "partition");
+    let sentence = if exists {
+        format!("topic {name} already exists with {counted}")
+    } else {
+        format!("created topic {name} with {counted}")
+    };
+    let done = json!({ "topic": name, "partitions": partitions, "created": !exists });
+    print_done(args.output, &sentence, done)
+}
+
+async fn list(cluster: &Cluster, names: &[String], output: OutputArgs) -> anyhow::Result<()> {
+    let wanted = if names.is_empty() {
+        None
+    } else {
+        Some(matching(cluster, names).await?)
+    };
+    let metadata = cluster.metadata_with_retry(None).await?;
+    warn_if_outdated(cluster, *metadata.controller_id).await;
+    let mut lines = topics::list(&metadata);
+    // An internal topic shows when it is named, as patterns don't match it.
+    lines.retain(|line| match &wanted {
+        Some(wanted) => wanted.contains(&line.name),
+        None => !line.internal,
+    });
+    let header = [
+        "TOPIC",
+        "PARTITIONS",
+        "REPLICAS",
+        "WITHOUT LEADER",
+        "UNDER-REPLICATED",
+    ];
+    print_list(output, &lines, &header, |line| {
+        vec![
+            line.name.clone(),
+            line.partitions.to_string(),
+            line.replication_factor.to_string(),
+            line.without_leader.to_string(),
+            line.under_replicated.to_string(),
+        ]
+    })
+}
+
+async fn describe(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
+    let topic = topics::describe(cluster, name).await?;
+    warn_if_outdated(cluster, topic.controller_id).await;
+    if output.output == Output::Json {
+        return print_json(&topic);
+    }
+    let internal = if !topic.internal {
+        ""
+    } else if name == AUDIT_TOPIC {
+        ", internal: only brokers can write to it"
+    } else {
+        ", internal: its partitions represent the group coordinators"
+    };
+    print_line(&format!("topic {name}, id {}{internal}", topic.id))?;
+    for InForce { name, value, .. } in &topic.configs {
+        print_line(&format!("  {name}={value}"))?;
+    }
+    for InForce {
+        name,
+        value,
+        source,
+    } in &topic.defaults
+    {
+        print_line(&format!("  {name}={value} ({source})"))?;
+    }
+    print_partitions(&topic.partitions)
+}
+
+fn print_partitions(lines: &[PartitionLine]) -> anyhow::Result<()> {
+    let is_compacted = lines.iter().any(|line| line.cleaning.is_some());
+    let mut header = vec![
+        "PARTITION",
+        "LEADER",
+        "EPOCH",
+        "REPLICAS",
+        "IN SYNC",
+        "FIRST",
+        "NEXT",
+    ];
+    if is_compacted {
+        header.extend(["COMPACTED TO", "DIRTY", "LAST CLEANED"]);
+    }
+    let number = |number: Option<i64>| number.map_or("-".to_owned(), |number| number.to_string());
+    let rows = lines.iter().map(|line| {
+        let mut cells = vec![
+            line.partition.to_string(),
+            number(line.leader.map(i64::from)),
+            line.leader_epoch.to_string(),
+            commas(&line.replicas),
+            commas(&line.in_sync),
+            number(line.first_offset),
+            number(line.next_offset),
+        ];
+        if is_compacted {
+            let ago = line.cleaning.and_then(|state| state.cleaned_seconds_ago);
+            cells.extend([
+                number(line.cleaning.map(|state| state.compacted_offset)),
+                (line.cleaning).map_or("-".to_owned(), |state| {
+                    format!("{:.0}%", state.dirty_ratio * 100.0)
+                }),
+                ago.map_or("-".to_owned(), |seconds| format!("{seconds:.0} s ago")),
+            ]);
+        }
+        cells
+    });
+    print_line(&table(&header, rows).trim_fmt())
+}
+
+async fn alter(cluster: &Cluster, args: AlterArgs) -> anyhow::Result<()> {
+    if args.config.is_empty() && args.delete_config.is_empty() && args.partitions.is_none() {
+        bail!("nothing to change: specify --config, --delete-config or --partitions");
+    }
+    for name in matching(cluster, &args.names).await? {
+        alter_one(cluster, &name, &args).await?;
+    }
+    Ok(())
+}
+
+async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::Result<()> {
+    if !args.config.is_empty() || !args.delete_config.is_empty() {
+        let of = configs::Owner::Topic(name);
+        operate::configs::alter(cluster, of, &args.config, &args.delete_config).await?;
+    }
+    if let Some(partitions) = args.partitions {
+        operate::topics::enlarge(cluster, name, partitions).await?;
+    }
+    print_done(
+        args.output,
+        &format!("changed topic {name}"),
+        json!({ "topic": name }),
+    )
+}
+
+async fn delete(cluster: &Cluster, name: &str, output: OutputArgs) -> anyhow::Result<()> {
+    operate::topics::delete(cluster, name).await?;
+    print_done(
+        output,
+        &format!("deleted topic {name}"),
+        json!({ "topic": name }),
+    )
+}

@@ -1,0 +1,224 @@
+//! `drave txn`: lists, describes and aborts transactions.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::Subcommand;
+use drave_admin::inspect::all_brokers;
+use drave_admin::inspect::times;
+use drave_client::{Cluster, TransactionManager, check, str_bytes};
+use kafka_protocol::messages::describe_transactions_response::TransactionState;
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, ListTransactionsRequest, ListTransactionsResponse, TransactionalId,
+};
+use serde::Serialize;
+use serde_json::json;
+
+use super::Connect;
+use super::connect::seconds;
+use super::output::{
+    Output, OutputArgs, print_done, print_json, print_line, print_list, printable, table,
+};
+
+/// State of a transactional id with an open transaction.
+const ONGOING: &str = "Ongoing";
+const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
+
+/// Subcommands of `drave txn`.
+#[derive(Subcommand)]
+pub enum TxnCommand {
+    /// List transactional ids and the states of their transactions
+    List {
+        /// Only transactions that have been open for longer than this
+        #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+        open_for: Option<Duration>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Show the state, producer and partitions of transactions
+    Describe {
+        /// The transactional ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Abort open transactions; their producers are fenced and must be restarted
+    Abort {
+        /// The transactional ids
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+#[derive(Serialize)]
+struct TransactionLine {
+    transactional_id: String,
+    state: String,
+    producer_id: i64,
+    coordinator: i32,
+}
+
+#[derive(Serialize)]
+struct PartitionLine {
+    topic: String,
+    partition: i32,
+}
+
+pub async fn run(command: TxnCommand) -> anyhow::Result<()> {
+    match command {
+        TxnCommand::List {
+            open_for,
+            connect,
+            output,
+        } => {
+            connect
+                .run(async |cluster| list(cluster, open_for, output).await)
+                .await
+        }
+        TxnCommand::Describe {
+            ids,
+            connect,
+            output,
+        } => {
+            let describe_all = async |cluster: &Cluster| {
+                for id in &ids {
+                    describe(cluster, id, output).await?;
+                }
+                anyhow::Ok(())
+            };
+            connect.run(describe_all).await
+        }
+        TxnCommand::Abort {
+            ids,
+            connect,
+            output,
+        } => {
+            let abort_all = async |cluster: &Cluster| {
+                for id in &ids {
+                    abort(cluster, id, output).await?;
+                }
+                anyhow::Ok(())
+            };
+            connect.run(abort_all).await
+        }
+    }
+}
+
+async fn list(
+    cluster: &Cluster,
+    open_for: Option<Duration>,
+    output: OutputArgs,
+) -> anyhow::Result<()> {
+    let mut request = ListTransactionsRequest::default();
+    if let Some(open_for) = open_for {
+        request.duration_filter = i64::try_from(open_for.as_millis()).unwrap_or(i64::MAX);
+        request.state_filters = vec![str_bytes(ONGOING)];
+    }
+    let read = |id: i32, answer: ListTransactionsResponse| {
+        let about = || format!("transactions of broker {id}");
+        check(answer.error_code, about, None)?;
+        let lines = answer.transaction_states.iter().map(|it| TransactionLine {
+            transactional_id: it.transactional_id.to_string(),
+            state: it.transaction_state.to_string(),
+            producer_id: *it.producer_id,
+            coordinator: id,
+        });
+        Ok(lines.collect())
+    };
+    let mut listed = all_brokers::list(cluster, "transactions", &request, read).await?;
+    (listed.lines).sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    let header = ["TRANSACTIONAL ID", "STATE", "PRODUCER", "COORDINATOR"];
+    print_list(output, &listed.lines, &header, |line| {
+        vec![
+            line.transactional_id.clone(),
+            line.state.clone(),
+            line.producer_id.to_string(),
+            line.coordinator.to_string(),
+        ]
+    })?;
+    listed.check_complete()
+}
+
+/// Asks the transaction's coordinator, and again if it changes.
+async fn ask_state(cluster: &Cluster, id: &str) -> anyhow::Result<TransactionState> {
+    let request = DescribeTransactionsRequest::default()
+        .with_transactional_ids(vec![TransactionalId(str_bytes(id))]);
+    let retry_timeout = cluster.retry_timeout();
+    let attempt = || async {
+        let coordinator = cluster.transaction_coordinator(id).await?;
+        let answer = coordinator.call(&request, retry_timeout).await?;
+        let state = answer.transaction_states.into_iter().next();
+        let code = state.as_ref().map_or(0, |state| state.error_code);
+        check(code, || format!("transactional id {id}"), None).map(|()| state)
+    };
+    let state = cluster.retry(retry_timeout, attempt).await?;
+    state.context("the response contains no transactional id")
+}
+
+async fn describe(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Result<()> {
+    let state = ask_state(cluster, id).await?;
+    let partitions = state.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|partition| PartitionLine {
+            topic: topic.topic.to_string(),
+            partition: *partition,
+        })
+    });
+    let mut lines: Vec<_> = partitions.collect();
+    lines.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    let started = Some(state.transaction_start_time_ms).filter(|ms| *ms > 0);
+    if output.output == Output::Json {
+        return print_json(&json!({
+            "transactional_id": id,
+            "state": state.transaction_state.to_string(),
+            "producer_id": *state.producer_id,
+            "producer_epoch": state.producer_epoch,
+            "timeout_ms": state.transaction_timeout_ms,
+            "started_ms": started,
+            "partitions": lines,
+        }));
+    }
+    let since = started.map_or_else(String::new, |ms| format!(" since {}", times::utc(ms)));
+    print_line(&format!(
+        "transactional id {}: {}{since}, producer {} with epoch {}, timeout {} s",
+        printable(id),
+        state.transaction_state.as_str(),
+        *state.producer_id,
+        state.producer_epoch,
+        f64::from(state.transaction_timeout_ms) / 1_000.0,
+    ))?;
+    let rows = lines.iter();
+    let rows = rows.map(|line| vec![line.topic.clone(), line.partition.to_string()]);
+    print_line(&table(&["TOPIC", "PARTITION"], rows).trim_fmt())
+}
+
+/// Takes the place of the producer, as another one with its transactional id would.
+async fn abort(cluster: &Cluster, id: &str, output: OutputArgs) -> anyhow::Result<()> {
+    let state = ask_state(cluster, id).await?;
+    if state.transaction_state.as_str() != ONGOING {
+        let state = state.transaction_state.as_str();
+        bail!("transactional id {id} has no open transaction: its state is {state}");
+    }
+    let init = |timeout_ms: u64| {
+        let timeout = Duration::from_millis(timeout_ms);
+        TransactionManager::init(cluster.clone(), id, timeout, cluster.retry_timeout())
+    };
+    // It stays the timeout of the id until its producer starts again.
+    let timeout_ms = u64::try_from(state.transaction_timeout_ms).unwrap_or(0);
+    match init(timeout_ms.max(1)).await {
+        // The brokers' maximum is lower now than when the producer started.
+        Err(error) if error.code() == Some(INVALID_TRANSACTION_TIMEOUT) => init(1).await?,
+        outcome => outcome?,
+    };
+    let sentence = format!("aborted the transaction of {id}");
+    print_done(output, &sentence, json!({ "transactional_id": id }))
+}

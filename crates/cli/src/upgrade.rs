@@ -1,0 +1,214 @@
+//! `drave cluster upgrade status|finalize`: shows the cluster's feature level, and raises it when
+//! all brokers run a new version.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context;
+use clap::Subcommand;
+use drave_admin::inspect::controller::ASK_TIMEOUT;
+use drave_admin::inspect::overview::visible_overview;
+use drave_client::{Cluster, check};
+use drave_metadata::state::feature_level::FEATURE;
+use futures_util::future::join_all;
+use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
+use kafka_protocol::protocol::StrBytes;
+use serde::Serialize;
+use serde_json::json;
+
+use super::Connect;
+use super::output::{Output, OutputArgs, print_done, print_json, print_line, table};
+
+const TIMEOUT_MS: i32 = 10_000;
+
+/// Subcommands of `drave cluster upgrade`.
+#[derive(Subcommand)]
+pub enum UpgradeCommand {
+    /// Show the cluster's feature level, and the levels that each broker supports
+    Status {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Raise the feature level to the highest that every broker supports; this can't be undone
+    Finalize {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+pub(crate) async fn run(command: UpgradeCommand) -> anyhow::Result<()> {
+    match command {
+        UpgradeCommand::Status { connect, output } => {
+            let status = connect.run(async |cluster| Status::of(cluster).await);
+            status.await?.print(output)
+        }
+        UpgradeCommand::Finalize { connect, output } => {
+            let finalized = connect.run(async |cluster| finalize(cluster).await);
+            let (before, level) = finalized.await?;
+            let sentence = if level > before {
+                format!("raised the cluster's feature level from {before} to {level}")
+            } else {
+                format!("the cluster is already on feature level {level}")
+            };
+            print_done(
+                output,
+                &sentence,
+                json!({ "before": before, "level": level }),
+            )
+        }
+    }
+}
+
+/// Raises the feature level to the highest that all brokers support. Returns the levels before
+/// and after.
+async fn finalize(cluster: &Cluster) -> anyhow::Result<(i16, i16)> {
+    let status = Status::of(cluster).await?;
+    let highest = status.highest.with_context(|| status.sentence())?;
+    let level = status.level.with_context(|| status.sentence())?;
+    if highest > level {
+        let update = FeatureUpdateKey::default()
+            .with_feature(StrBytes::from_static_str(FEATURE))
+            .with_max_version_level(highest)
+            .with_upgrade_type(1);
+        let request = UpdateFeaturesRequest::default()
+            .with_timeout_ms(TIMEOUT_MS)
+            .with_feature_updates(vec![update]);
+        let answer = cluster.call(&request).await?;
+        let message = answer
+            .error_message
+            .as_ref()
+            .map(|message| message.as_str());
+        check(answer.error_code, || FEATURE.to_owned(), message)?;
+    }
+    Ok((level, level.max(highest)))
+}
+
+/// Range of feature levels that a broker supports, inclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+struct Supported {
+    min: i16,
+    max: i16,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+struct Status {
+    /// Feature level of the cluster; `None` if no broker responds.
+    level: Option<i16>,
+    /// Highest level that all brokers support; `None` while one does not respond.
+    highest: Option<i16>,
+    /// By broker id; `None` for a broker that does not respond.
+    brokers: BTreeMap<i32, Option<Supported>>,
+}
+
+impl Status {
+    async fn of(cluster: &Cluster) -> anyhow::Result<Status> {
+        let brokers = visible_overview(cluster).await?.brokers;
+        let answers = join_all(brokers.iter().map(|broker| async move {
+            let answer = ask(cluster, &broker.address).await;
+            (broker.id, answer)
+        }));
+        Ok(Status::new(answers.await.into_iter().collect()))
+    }
+
+    /// `answers` has for each broker the levels that it supports, and the cluster's level as it
+    /// knows it.
+    fn new(answers: BTreeMap<i32, Option<(Supported, i16)>>) -> Status {
+        let supported = |answer: &Option<(Supported, i16)>| answer.map(|(levels, _)| levels);
+        let highest = answers.values().map(|answer| Some(supported(answer)?.max));
+        Status {
+            level: answers.values().flatten().map(|(_, level)| *level).max(),
+            highest: highest.min().flatten(),
+            brokers: (answers.iter())
+                .map(|(id, answer)| (*id, supported(answer)))
+                .collect(),
+        }
+    }
+
+    fn sentence(&self) -> String {
+        let level = match self.level {
+            Some(level) => format!("the cluster is on feature level {level}"),
+            None => "the cluster's feature level is unknown".to_owned(),
+        };
+        let silent = self.brokers.iter().filter(|(_, levels)| levels.is_none());
+        let silent: Vec<String> = silent.map(|(id, _)| id.to_string()).collect();
+        match self.highest {
+            None => format!("{level}; no response from broker {}", silent.join(", ")),
+            Some(highest) if Some(highest) > self.level => format!(
+                "{level}; every broker supports {highest}: run `drave cluster upgrade finalize` to \
+                 raise the level (this cannot be undone)"
+            ),
+            Some(_) => format!("{level}, the highest that every broker supports"),
+        }
+    }
+
+    fn print(&self, output: OutputArgs) -> anyhow::Result<()> {
+        if output.output == Output::Json {
+            return print_json(self);
+        }
+        print_line(&self.sentence())?;
+        let rows = self.brokers.iter().map(|(id, levels)| {
+            let levels = levels.map(|Supported { min, max }| format!("{min} to {max}"));
+            vec![
+                id.to_string(),
+                levels.unwrap_or_else(|| "no response".to_owned()),
+            ]
+        });
+        print_line(&format!(
+            "\n{}",
+            table(&["BROKER", "SUPPORTS"], rows).trim_fmt()
+        ))
+    }
+}
+
+async fn ask(cluster: &Cluster, address: &str) -> Option<(Supported, i16)> {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("drave"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+    let connection = cluster.connection(address).await.ok()?;
+    let answer = connection.call(&request, ASK_TIMEOUT).await.ok()?;
+    Some(levels(&answer))
+}
+
+/// Reads the supported levels and the cluster's level. Versions that return none support level 1.
+fn levels(answer: &ApiVersionsResponse) -> (Supported, i16) {
+    let mut supported = answer.supported_features.iter();
+    let supported = supported.find(|feature| feature.name.as_str() == FEATURE);
+    let mut finalized = answer.finalized_features.iter();
+    let finalized = finalized.find(|feature| feature.name.as_str() == FEATURE);
+    let supported = supported.map_or(Supported { min: 1, max: 1 }, |feature| Supported {
+        min: feature.min_version,
+        max: feature.max_version,
+    });
+    (
+        supported,
+        finalized.map_or(1, |feature| feature.max_version_level),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_goes_where_its_oldest_broker_can_follow() {
+        let knows = |max, level| Some((Supported { min: 1, max }, level));
+        let status = |answers: [_; 2]| Status::new([1, 2].into_iter().zip(answers).collect());
+        let mixed = status([knows(2, 1), knows(1, 1)]);
+        assert_eq!((mixed.level, mixed.highest), (Some(1), Some(1)));
+        let ready = status([knows(2, 1), knows(3, 1)]);
+        assert_eq!((ready.level, ready.highest), (Some(1), Some(2)));
+        assert!(
+            ready
+                .sentence()
+                .contains("`drave cluster upgrade finalize`")
+        );
+        let silent = status([knows(2, 1), None]);
+        assert_eq!((silent.level, silent.highest), (Some(1), None));
+        let said = "the cluster is on feature level 1; no response from broker 2";
+        assert_eq!(silent.sentence(), said);
+    }
+}

@@ -1,0 +1,204 @@
+//! `drave user`: manages users and their SCRAM credentials.
+
+use std::io::{IsTerminal, Read};
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use clap::Subcommand;
+use drave_base::text;
+use drave_client::{Cluster, SaslMechanism, ScramHash, check, random_text, str_bytes};
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use serde::Serialize;
+use serde_json::json;
+
+use super::Connect;
+use super::output::{OutputArgs, print_done, print_list};
+
+/// Kafka's numbers of the mechanisms.
+const HASHES: [(i8, ScramHash); 2] = [(1, ScramHash::Sha256), (2, ScramHash::Sha512)];
+const ITERATIONS: u32 = 4_096;
+
+/// Subcommands of `drave user`.
+#[derive(Subcommand)]
+pub enum UserCommand {
+    /// Create a user, or change a user's password
+    Add {
+        /// The user
+        name: String,
+        /// File with the password [default: read it from standard input, without echo]
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// List the users with SCRAM credentials, except the built-in admin
+    List {
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+    /// Delete a user's SCRAM credentials
+    Delete {
+        /// The user
+        name: String,
+        #[command(flatten)]
+        connect: Connect,
+        #[command(flatten)]
+        output: OutputArgs,
+    },
+}
+
+#[derive(Serialize)]
+struct UserLine {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+pub async fn run(command: UserCommand) -> anyhow::Result<()> {
+    match command {
+        UserCommand::Add {
+            name,
+            password_file,
+            connect,
+            output,
+        } => {
+            let password = password(password_file)?;
+            let add = async |cluster: &Cluster| add(cluster, &name, &password).await;
+            connect.run(add).await?;
+            let done = json!({ "user": name });
+            print_done(output, &format!("set the password of user {name}"), done)
+        }
+        UserCommand::List { connect, output } => {
+            let users = connect.run(list).await?;
+            print_list(output, &users, &["USER", "MECHANISMS"], |user| {
+                vec![user.name.clone(), user.mechanisms.join(",")]
+            })
+        }
+        UserCommand::Delete {
+            name,
+            connect,
+            output,
+        } => {
+            connect
+                .run(async |cluster| delete(cluster, &name).await)
+                .await?;
+            let done = json!({ "user": name });
+            print_done(output, &format!("deleted user {name}"), done)
+        }
+    }
+}
+
+fn password(file: Option<PathBuf>) -> anyhow::Result<String> {
+    let text = match file {
+        Some(file) => text::read_file(&file).with_context(|| file.display().to_string())?,
+        None => {
+            if std::io::stdin().is_terminal() {
+                typed()?
+            } else {
+                let mut text = String::new();
+                std::io::stdin().read_to_string(&mut text)?;
+                text
+            }
+        }
+    };
+    let password = text.trim_end_matches(['\r', '\n']);
+    ensure!(!password.is_empty(), "the password is empty");
+    ensure!(
+        !password.contains(['\r', '\n']),
+        "the password must be a single line"
+    );
+    Ok(password.to_owned())
+}
+
+/// Asks for a line that the terminal does not show.
+fn typed() -> anyhow::Result<String> {
+    let terminal = std::io::stdin();
+    let shown = tcgetattr(&terminal)?;
+    let mut hidden = shown.clone();
+    hidden.local_modes.remove(LocalModes::ECHO);
+    eprint!("password: ");
+    tcsetattr(&terminal, OptionalActions::Now, &hidden)?;
+    let mut line = String::new();
+    let read = terminal.read_line(&mut line);
+    tcsetattr(&terminal, OptionalActions::Now, &shown)?;
+    eprintln!();
+    read.map(|_| line).map_err(Into::into)
+}
+
+async fn add(cluster: &Cluster, name: &str, password: &str) -> anyhow::Result<()> {
+    // A user can be changed once in a request.
+    for (mechanism, hash) in HASHES {
+        let salt = random_text().into_bytes();
+        let salted = hash.salted(password, &salt, ITERATIONS);
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(str_bytes(name))
+            .with_mechanism(mechanism)
+            .with_iterations(ITERATIONS as i32)
+            .with_salt(salt.into())
+            .with_salted_password(salted.into());
+        let request = AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]);
+        alter(cluster, name, &request).await?;
+    }
+    Ok(())
+}
+
+async fn delete(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    let users = list(cluster).await?;
+    let known = users.into_iter().find(|user| user.name == name);
+    let known = known.with_context(|| format!("user {name} does not exist"))?;
+    for (mechanism, hash) in HASHES {
+        if !known
+            .mechanisms
+            .contains(&SaslMechanism::Scram(hash).name())
+        {
+            continue;
+        }
+        let deletion = ScramCredentialDeletion::default()
+            .with_name(str_bytes(name))
+            .with_mechanism(mechanism);
+        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+        alter(cluster, name, &request).await?;
+    }
+    Ok(())
+}
+
+async fn alter(
+    cluster: &Cluster,
+    name: &str,
+    request: &AlterUserScramCredentialsRequest,
+) -> anyhow::Result<()> {
+    for result in cluster.call(request).await?.results {
+        let message = result.error_message.as_ref().map(|it| it.as_str());
+        check(result.error_code, || format!("user {name}"), message)?;
+    }
+    Ok(())
+}
+
+async fn list(cluster: &Cluster) -> anyhow::Result<Vec<UserLine>> {
+    let request = DescribeUserScramCredentialsRequest::default().with_users(None);
+    let answer = cluster.call(&request).await?;
+    let message = answer.error_message.as_ref().map(|it| it.as_str());
+    check(answer.error_code, || "users".to_owned(), message)?;
+    let users = answer.results.into_iter().map(|user| {
+        let mechanisms = user.credential_infos.iter().filter_map(|info| {
+            let (_, hash) = HASHES
+                .iter()
+                .find(|(number, _)| *number == info.mechanism)?;
+            Some(SaslMechanism::Scram(*hash).name())
+        });
+        UserLine {
+            name: user.user.to_string(),
+            mechanisms: mechanisms.collect(),
+        }
+    });
+    Ok(users.collect())
+}

@@ -1,0 +1,152 @@
+//! Runs the work of a command and reports delays.
+//!
+//! After 2 seconds without progress, the command prints what it is waiting for. After `--timeout`,
+//! the command fails.
+
+use std::pin::{Pin, pin};
+use std::time::Duration;
+
+use anyhow::bail;
+use drave_admin::inspect::controller::{ASK_TIMEOUT, outage};
+use drave_client::{ClientError, Cluster};
+use futures_util::future::join;
+use tokio::time::{Instant, sleep};
+
+use super::hints;
+use super::output::{causes, print_message};
+
+/// Time without progress before a message.
+const MESSAGE_AFTER: Duration = Duration::from_secs(2);
+/// Time limit for finding out why, within that time.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Minimum time between two messages.
+const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A message that was printed.
+struct Message {
+    reason: String,
+    explained: String,
+    at: Instant,
+}
+
+/// Runs work without a time limit, and prints what it is waiting for.
+pub(crate) async fn with_messages<T>(
+    cluster: &Cluster,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    with_hint(cluster, run(cluster, None, pin!(work)).await).await
+}
+
+/// Like [`with_messages`], but gives up after `timeout`.
+pub(crate) async fn with_timeout<T>(
+    cluster: &Cluster,
+    timeout: Duration,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    with_hint(cluster, run(cluster, Some(timeout), pin!(work)).await).await
+}
+
+async fn with_hint<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+    if let Err(error) = &outcome {
+        hints::print(cluster, error).await;
+    }
+    outcome
+}
+
+async fn run<T>(
+    cluster: &Cluster,
+    timeout: Option<Duration>,
+    mut work: Pin<&mut dyn Future<Output = anyhow::Result<T>>>,
+) -> anyhow::Result<T> {
+    let started = Instant::now();
+    let mut last: Option<Message> = None;
+    loop {
+        let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
+        tokio::select! {
+            biased;
+            outcome = &mut work => return explain_error(cluster, outcome).await,
+            () = sleep(left.unwrap_or(CHECK_INTERVAL).min(CHECK_INTERVAL)) => {}
+        }
+        if let Some(timeout) = timeout.filter(|timeout| started.elapsed() >= *timeout) {
+            let gave_up = format!("gave up after {} s", timeout.as_secs_f64());
+            match (cluster.waits().longest(Duration::ZERO), last) {
+                (Some(reason), Some(last)) if last.reason == reason => {
+                    bail!("{gave_up}: {}", last.explained)
+                }
+                (Some(reason), _) => bail!("{gave_up}: {}", explain(cluster, reason).await),
+                (None, _) => bail!(gave_up),
+            }
+        }
+        // Print each reason once, not at every check.
+        match cluster.waits().longest(MESSAGE_AFTER - EXPLAIN_TIMEOUT) {
+            Some(reason) => {
+                let is_news = last.as_ref().is_none_or(|last| {
+                    last.reason != reason && last.at.elapsed() >= MESSAGE_INTERVAL
+                });
+                if is_news {
+                    let explaining = join(explain(cluster, reason.clone()), sleep(EXPLAIN_TIMEOUT));
+                    let (explained, ()) = tokio::select! {
+                        biased;
+                        explained = explaining => explained,
+                        outcome = &mut work => return explain_error(cluster, outcome).await,
+                    };
+                    // The wait may have ended, and another one may have begun.
+                    if cluster
+                        .waits()
+                        .longest(MESSAGE_AFTER - CHECK_INTERVAL)
+                        .is_some()
+                    {
+                        print_message("waiting", &explained);
+                        let at = Instant::now();
+                        last = Some(Message {
+                            reason,
+                            explained,
+                            at,
+                        });
+                    }
+                }
+            }
+            None if cluster.waits().longest(Duration::ZERO).is_none() => last = None,
+            None => {}
+        }
+    }
+}
+
+/// Adds an explanation to retriable errors.
+async fn explain_error<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
+    match outcome {
+        Err(error) if is_retriable(&error) => bail!(explain(cluster, causes(&error)).await),
+        outcome => outcome,
+    }
+}
+
+/// Whether the command may succeed if it is repeated later.
+fn is_retriable(error: &anyhow::Error) -> bool {
+    let mut causes = error.chain();
+    causes.any(|cause| {
+        let known = cause.downcast_ref::<ClientError>();
+        known.is_some_and(ClientError::is_retriable)
+    })
+}
+
+/// Adds to a reason why there is no controller, if that is the case.
+async fn explain(cluster: &Cluster, reason: String) -> String {
+    // The reason already names the missing brokers.
+    if reason.ends_with(" down") {
+        return reason;
+    }
+    match outage(cluster, EXPLAIN_TIMEOUT).await {
+        Some(outage) => format!("{reason}; {outage}"),
+        None => reason,
+    }
+}
+
+/// Prints a note that the result may be outdated if there is no controller.
+pub(crate) async fn warn_if_outdated(cluster: &Cluster, controller_id: i32) {
+    if controller_id < 0
+        && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
+    {
+        print_message("note", &format!("this information may be stale: {reason}"));
+    }
+}

@@ -1,0 +1,185 @@
+//! Decides what one entry means, without looking at the other entries.
+
+use drave_base::spelling;
+
+use super::kafka_settings::{self, Class, Match, USERS_REMEDY};
+use super::sources::{Entry, Source};
+use super::{OfListeners, SETTINGS, Setting, TopicDefaults, canonical, find};
+use crate::dynamic::{Support, TOPIC_CONFIGS};
+
+/// What to do with an entry.
+pub(crate) enum Meaning {
+    Setting(&'static Setting),
+    TopicDefault,
+    /// `listener.name.NAME.KEY`
+    OfListener,
+    /// A setting of Kafka that is interpreted together with others, by its name.
+    Checked(&'static str),
+    Irrelevant,
+    /// An empty value, which Kafka treats as the default.
+    Unset,
+    Warning(String),
+    Error(String),
+}
+
+pub(crate) fn classify(entry: &Entry) -> Meaning {
+    let (key, source) = (entry.key.as_str(), entry.source);
+    // An empty `log.cleanup.policy` is not its default: it disables retention.
+    if source.is_kafkas() && entry.value.is_empty() && key != "log.cleanup.policy" {
+        if is_known(key) {
+            return Meaning::Unset;
+        }
+        return unknown(entry);
+    }
+    if source.is_kafkas()
+        && let Some(reason) = kafka_settings::ignored_value(key, &entry.value)
+    {
+        return Meaning::Warning(entry.message(&format!("is ignored: {reason}")));
+    }
+    if let Some(setting) = find(key).filter(|it| !source.is_kafka_variable() || is_for_kafka(it)) {
+        return Meaning::Setting(setting);
+    }
+    if TopicDefaults::has(key) {
+        return Meaning::TopicDefault;
+    }
+    if OfListeners::has(key) {
+        return Meaning::OfListener;
+    }
+    if let Some(rest) = canonical(key).strip_prefix("listener_name_") {
+        return of_listener(entry, rest);
+    }
+    let of_image = || kafka_settings::find_image_variable(key);
+    let found = kafka_settings::find(key);
+    match found.or_else(|| of_image().filter(|_| source.is_kafka_variable())) {
+        Some(found) => by_class(entry, found),
+        None => unknown(entry),
+    }
+}
+
+fn is_known(key: &str) -> bool {
+    find(key).is_some() || TopicDefaults::has(key) || kafka_settings::find(key).is_some()
+}
+
+/// Whether a topic default is only stored and shown, such as `log.flush.interval.ms`.
+pub(crate) fn has_no_effect(key: &str) -> bool {
+    let key = canonical(key).replace("_hours", "_ms");
+    let mut rows = TOPIC_CONFIGS.iter();
+    rows.any(|row| {
+        canonical(row.broker_name) == key && matches!(row.support, Support::NoMeaning(_))
+    })
+}
+
+/// Variables such as `KAFKA_DATA` and `KAFKA_LOG` belong to other programs.
+fn is_for_kafka(setting: &Setting) -> bool {
+    setting.key.contains('.') || ["node_id", "listeners", "authorizer"].contains(&setting.key)
+}
+
+fn by_class(entry: &Entry, found: Match) -> Meaning {
+    let refused = |remedy| Meaning::Error(entry.message(&format!("is not supported: {remedy}")));
+    let ignored = |reason| Meaning::Warning(entry.message(&format!("is ignored: {reason}")));
+    if !entry.source.is_kafkas()
+        && let Some(own) = own_name(found)
+    {
+        return unknown_key(entry, &format!(" (use `{}`)", spelled(entry, own)));
+    }
+    match found.class {
+        _ if found.is_harmless(&entry.value) => Meaning::Irrelevant,
+        Class::Renamed(key) => Meaning::Setting(find(key).expect("the key is in SETTINGS")),
+        Class::Checked(_) => Meaning::Checked(found.name),
+        Class::Irrelevant(_) => Meaning::Irrelevant,
+        Class::Ignored(reason) => ignored(reason),
+        Class::Refused(remedy) => refused(remedy),
+        Class::Users if entry.source.is_kafka_variable() => ignored(USERS_REMEDY),
+        Class::Users => refused(USERS_REMEDY),
+    }
+}
+
+/// The name that TOML files and `DRAVE_*` variables have to use for a setting of Kafka.
+fn own_name(found: Match) -> Option<&'static str> {
+    match (found.class, found.name) {
+        (Class::Renamed(key), _) => Some(key),
+        (_, "authorizer.class.name") => Some("authorizer"),
+        (_, "host.name" | "port") => Some("listen"),
+        (_, "advertised.host.name" | "advertised.port") => Some("advertise"),
+        _ => None,
+    }
+}
+
+/// Classifies `listener.name.NAME[.MECHANISM].KEY` for a key that a single listener cannot have.
+/// A listener's name can contain separators, so the longest known ending is the key.
+fn of_listener(entry: &Entry, rest: &str) -> Meaning {
+    for key in rest.match_indices('_').map(|(at, _)| &rest[at + 1..]) {
+        if let Some(setting) = find(key).filter(|setting| setting.key.contains('.')) {
+            let name = setting.key;
+            let remedy = format!("it cannot be set for one listener. Set {name} for the broker");
+            return if name == "max.connections" {
+                Meaning::Warning(entry.message(&format!("is ignored: {remedy}")))
+            } else {
+                Meaning::Error(entry.message(&format!("is not supported: {remedy}")))
+            };
+        }
+        let is_general = |class| !matches!(class, Class::Renamed(_) | Class::Checked(_));
+        if let Some(found) = kafka_settings::find(key).filter(|it| is_general(it.class)) {
+            return by_class(entry, found);
+        }
+    }
+    match unknown(entry) {
+        // A misspelled key of a listener is most likely about its security.
+        Meaning::Warning(message) if entry.source == Source::Variable => Meaning::Error(message),
+        meaning => meaning,
+    }
+}
+
+fn unknown(entry: &Entry) -> Meaning {
+    let is_name = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
+    let looks_like_key = entry.key.contains('.') && entry.key.chars().all(is_name);
+    let near = nearest(&entry.key);
+    if entry.source == Source::Properties && !looks_like_key && near.is_none() {
+        // The line can be the rest of a password or of a private key.
+        return Meaning::Warning(format!(
+            "{} is ignored: it is not a setting. Check that the line before it ends with a \
+             backslash if it continues here",
+            entry.origin
+        ));
+    }
+    let hint = near.map(|near| format!(" (did you mean `{}`?)", spelled(entry, near)));
+    unknown_key(entry, &hint.unwrap_or_default())
+}
+
+/// Kafka ignores unknown keys, and other programs may share the environment. Only TOML is strict.
+fn unknown_key(entry: &Entry, hint: &str) -> Meaning {
+    let Entry { key, origin, .. } = entry;
+    if entry.source == Source::Toml {
+        Meaning::Error(format!("{origin}: unknown key `{key}`{hint}"))
+    } else {
+        Meaning::Warning(entry.message(&format!("is not a known setting{hint}")))
+    }
+}
+
+/// Writes a key in the form of the entry's source.
+fn spelled(entry: &Entry, key: &str) -> String {
+    let prefix = match entry.source {
+        Source::Variable => "DRAVE_",
+        Source::KafkaVariable => "KAFKA_",
+        Source::BitnamiVariable => "KAFKA_CFG_",
+        _ => return key.to_owned(),
+    };
+    format!("{prefix}{}", canonical(key).to_uppercase())
+}
+
+/// The broker's name for a topic config, or the key that differs by a few typing errors.
+fn nearest(key: &str) -> Option<&'static str> {
+    let key = canonical(key);
+    let mut topic_configs = TOPIC_CONFIGS.iter();
+    if let Some(row) = topic_configs.find(|row| canonical(row.name) == key) {
+        return Some(row.broker_name);
+    }
+    let keys = SETTINGS.iter().map(|setting| setting.key);
+    let keys = keys.chain(TopicDefaults::keys());
+    let keys: Vec<_> = (keys.chain(kafka_settings::names()))
+        .map(|key| (canonical(key), key))
+        .collect();
+    let near = spelling::nearest(&key, keys.iter().map(|(name, _)| name.as_str()))?;
+    let found = keys.iter().find(|(name, _)| name == near);
+    found.map(|(_, key)| *key)
+}

@@ -1,0 +1,168 @@
+//! A configuration while it is assembled: the values so far, where each came from, and the findings.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use super::classify::{Meaning, classify, has_no_effect};
+use super::report::Report;
+use super::sources::{Entry, Source};
+use super::{Config, TopicDefaults, canonical, find};
+
+/// See the module's description.
+pub(crate) struct Draft {
+    pub config: Config,
+    pub report: Report,
+    /// The entries in effect, by drave's name of the setting.
+    pub applied: BTreeMap<String, Entry>,
+    /// The settings whose value was refused. Checks that depend on them are skipped.
+    pub invalid: BTreeSet<&'static str>,
+    /// The settings of Kafka that are interpreted together with others, by name.
+    checked: BTreeMap<&'static str, Entry>,
+    /// The root of the file system, which tests replace.
+    root: PathBuf,
+}
+
+impl Draft {
+    /// Applies the entries to the default configuration.
+    pub(crate) fn new(mut entries: Vec<Entry>, root: PathBuf) -> Draft {
+        let mut draft = Draft {
+            config: Config::default(),
+            report: Report::default(),
+            applied: BTreeMap::new(),
+            invalid: BTreeSet::new(),
+            checked: BTreeMap::new(),
+            root,
+        };
+        // As in Kafka, `log.dirs` overrides `log.dir`.
+        entries.sort_by_key(|it| {
+            if is_log_dir(it) {
+                (Source::Properties, false, it.source)
+            } else {
+                (it.source, true, it.source)
+            }
+        });
+        let mut settings = BTreeMap::new();
+        let mut topic_defaults = Vec::new();
+        for entry in entries {
+            match classify(&entry) {
+                Meaning::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
+                Meaning::TopicDefault => topic_defaults.push(entry),
+                Meaning::OfListener => draft.apply_to_listener(entry),
+                Meaning::Checked(name) => drop(draft.checked.insert(name, entry)),
+                Meaning::Irrelevant => draft.report.irrelevant.push(entry.name().to_owned()),
+                Meaning::Unset => {}
+                Meaning::Warning(message) => draft.report.warnings.push(message),
+                Meaning::Error(message) => draft.report.errors.push(message),
+            }
+        }
+        for (key, entry) in settings {
+            draft.apply(key, entry);
+        }
+        draft.apply_topic_defaults(&topic_defaults);
+        draft
+    }
+
+    /// Keeps the entry with the highest precedence. Entries arrive in ascending order.
+    fn choose(
+        &mut self,
+        chosen: &mut BTreeMap<&'static str, Entry>,
+        key: &'static str,
+        entry: Entry,
+    ) {
+        if let Some(earlier) = chosen.get(key)
+            && earlier.source == entry.source
+            && earlier.value != entry.value
+            // Earlier versions preferred `log.dir`, so it may have the data.
+            && (!is_log_dir(earlier) || self.has_data(Path::new(&earlier.value)))
+        {
+            let text = format!("contradicts {}: remove one of them", earlier.name());
+            self.report.errors.push(entry.message(&text));
+        }
+        chosen.insert(key, entry);
+    }
+
+    /// Sets a setting of the table.
+    pub(crate) fn apply(&mut self, key: &'static str, entry: Entry) {
+        let setting = find(key).expect("the key is in SETTINGS");
+        if let Err(reason) = setting.set(&mut self.config, &entry.value) {
+            self.report.errors.push(entry.invalid(key, &reason));
+            self.invalid.insert(key);
+        }
+        self.applied.insert(key.to_owned(), entry);
+    }
+
+    /// Sets a setting to a value that follows from the others.
+    pub(crate) fn derive(&mut self, key: &'static str, value: impl ToString) {
+        let entry = Entry {
+            key: key.to_owned(),
+            value: value.to_string(),
+            source: Source::Derived,
+            origin: "configuration".to_owned(),
+        };
+        self.apply(key, entry);
+    }
+
+    fn apply_to_listener(&mut self, entry: Entry) {
+        if let Some(Err(reason)) = self.config.of_listeners.set(&entry.key, &entry.value) {
+            self.report.errors.push(entry.invalid(&entry.key, &reason));
+        }
+        self.applied.insert(entry.key.clone(), entry);
+    }
+
+    /// Within one layer the finest unit wins, as in Kafka. Kafka's images append the variables to
+    /// the file, so both are one layer.
+    fn apply_topic_defaults(&mut self, entries: &[Entry]) {
+        let layer = |entry: &Entry| (entry.source.is_kafkas(), entry.source == Source::Toml);
+        for entries in entries.chunk_by(|a, b| layer(a) == layer(b)) {
+            let mut defaults = TopicDefaults::default();
+            for entry in entries {
+                if let Some(Err(reason)) = defaults.set(&entry.key, &entry.value) {
+                    let key = entry.key.replace('_', ".");
+                    self.report.errors.push(entry.invalid(&key, &reason));
+                } else if has_no_effect(&entry.key) {
+                    self.report.irrelevant.push(entry.name().to_owned());
+                }
+                self.applied.insert(entry.key.clone(), entry.clone());
+            }
+            self.config.topic_defaults.override_by(defaults);
+        }
+    }
+
+    /// Whether a setting was given or derived.
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.applied.contains_key(key)
+    }
+
+    /// The entry of a setting of the class `Checked`.
+    pub(crate) fn checked(&self, name: &str) -> Option<Entry> {
+        self.checked.get(name).cloned()
+    }
+
+    pub(crate) fn refuse(&mut self, entry: &Entry, text: &str) {
+        self.report.errors.push(entry.message(text));
+    }
+
+    pub(crate) fn warn(&mut self, entry: &Entry, text: &str) {
+        self.report.warnings.push(entry.message(text));
+    }
+
+    /// Where a configured path is in the file system.
+    pub(crate) fn resolve(&self, path: &Path) -> PathBuf {
+        (path.strip_prefix("/")).map_or_else(|_| path.to_owned(), |rest| self.root.join(rest))
+    }
+
+    /// Whether a directory has more than the files that a new volume comes with.
+    pub(crate) fn has_data(&self, directory: &Path) -> bool {
+        let files = std::fs::read_dir(self.resolve(directory));
+        let mut names = files
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.file_name());
+        names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b"."))
+    }
+}
+
+fn is_log_dir(entry: &Entry) -> bool {
+    canonical(&entry.key) == "log_dir"
+}

@@ -1,0 +1,332 @@
+//! The table of topic configs.
+
+use std::sync::LazyLock;
+
+use drave_base::limits::FETCH_BYTES_MAX;
+
+use crate::{Config, SETTINGS, Setting, ValueType};
+
+/// The words of a list.
+pub fn split(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim)
+}
+
+/// Type and range of a config's values.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Kind {
+    /// `true` or `false`.
+    Boolean,
+    /// A 32-bit integer in a range.
+    Int(i64, i64),
+    /// A 32-bit integer in a range, or the first one outside of it.
+    IntOr(i64, i64, i64),
+    /// A 64-bit integer in a range.
+    Long(i64, i64),
+    /// A number in a range.
+    Double(f64, f64),
+    /// One of these values.
+    Word(&'static [&'static str]),
+    /// Words separated by commas.
+    List,
+    /// Some of these words, separated by commas.
+    Words(&'static [&'static str]),
+    /// Replicas as `PARTITION:BROKER`, separated by commas, or `*`.
+    Replicas,
+}
+
+impl Kind {
+    /// Kafka's number of the type in DescribeConfigs.
+    pub fn number(self) -> i8 {
+        match self {
+            Kind::Boolean => 1,
+            Kind::Word(_) => 2,
+            Kind::Int(..) | Kind::IntOr(..) => 3,
+            Kind::Long(..) => 5,
+            Kind::Double(..) => 6,
+            Kind::List | Kind::Words(_) | Kind::Replicas => 7,
+        }
+    }
+
+    /// Explains why a value is invalid; `None` if it is valid.
+    pub fn fault(self, value: &str) -> Option<String> {
+        let within = |min: i64, max: i64, bound_max: i64| match value.parse::<i64>() {
+            Err(_) => Some("not an integer".to_owned()),
+            Ok(number) if number < min => Some(format!("must be at least {min}")),
+            Ok(number) if number > max.min(bound_max) => {
+                Some(format!("must be at most {}", max.min(bound_max)))
+            }
+            Ok(_) => None,
+        };
+        match self {
+            Kind::Boolean => {
+                let known =
+                    value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
+                (!known).then(|| "must be true or false".to_owned())
+            }
+            Kind::Int(min, max) => within(min, max, i64::from(i32::MAX)),
+            Kind::IntOr(other, ..) if value.parse() == Ok(other) => None,
+            Kind::IntOr(_, min, max) => within(min, max, i64::from(i32::MAX)),
+            Kind::Long(min, max) => within(min, max, i64::MAX),
+            Kind::Double(min, max) => match value.parse::<f64>() {
+                Ok(number) if (min..=max).contains(&number) => None,
+                _ => Some(format!("must be a number from {min} to {max}")),
+            },
+            Kind::Word(words) => {
+                (!words.contains(&value)).then(|| format!("must be one of {}", words.join(", ")))
+            }
+            Kind::List => None,
+            Kind::Replicas => {
+                let is_replica = |word: &str| {
+                    let pair = word.split_once(':');
+                    pair.is_some_and(|(partition, broker)| {
+                        partition.parse::<u32>().is_ok() && broker.parse::<u32>().is_ok()
+                    })
+                };
+                let known = value.is_empty() || value == "*" || split(value).all(is_replica);
+                (!known).then(|| "must be PARTITION:BROKER,… or *".to_owned())
+            }
+            Kind::Words(words) => {
+                let known = split(value).all(|word| words.contains(&word));
+                (!known).then(|| format!("must be one or more of {}", words.join(", ")))
+            }
+        }
+    }
+}
+
+/// How drave supports a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Support {
+    /// Acts as in Kafka.
+    Acts,
+    /// Stored and shown, without effect, for this reason.
+    NoMeaning(&'static str),
+    /// Any value but the default is refused, for this reason.
+    OnlyDefault(&'static str),
+}
+
+/// A row of [`TOPIC_CONFIGS`].
+#[derive(Clone, Copy, Debug)]
+pub struct TopicConfig {
+    /// Name of the topic config.
+    pub name: &'static str,
+    /// Broker config that is the default for topics.
+    pub broker_name: &'static str,
+    /// Type and range of its values.
+    pub kind: Kind,
+    /// Default value.
+    pub default: &'static str,
+    /// How drave supports it.
+    pub support: Support,
+    /// Description for DescribeConfigs.
+    pub doc: &'static str,
+}
+
+const NO_FILES: &str = "partition logs are kept in one store per broker, not in segment files";
+const ALWAYS_SYNCED: &str = "every acknowledged record is synced to disk on a majority";
+const NO_TIERS: &str = "tiered storage is not supported";
+
+const fn row(
+    name: &'static str,
+    broker_name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    support: Support,
+    doc: &'static str,
+) -> TopicConfig {
+    TopicConfig {
+        name,
+        broker_name,
+        kind,
+        default,
+        support,
+        doc,
+    }
+}
+
+/// Whether the controller chooses the voters of the metadata.
+pub const VOTERS_FOLLOW: &str = "controller.quorum.auto.join.enable";
+/// Whether a broker gets no new replicas.
+pub const CORDONED: &str = "cordoned.log.dirs";
+/// Whether the balancer fills a broker or leaves it empty.
+pub const FILL: &str = "balancer.fill";
+/// Lets a topic be the dead-letter queue of share groups.
+pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const LONG_MAX: &str = "9223372036854775807";
+
+/// All topic configs of Kafka, ordered by name.
+#[rustfmt::skip]
+pub const TOPIC_CONFIGS: &[TopicConfig] = {
+    use Kind::*;
+    use Support::*;
+    &[
+        row("cleanup.policy", "log.cleanup.policy", Words(&["compact", "delete"]), "delete", Acts,
+            "Cleanup policy for old records. delete removes them according to retention.ms and \
+             retention.bytes; compact keeps the latest record for each key."),
+        row("compression.gzip.level", "compression.gzip.level", IntOr(-1, 1, 9), "-1",
+            Acts,
+            "Compression level for compression.type=gzip, from 1 to 9. -1 selects gzip's default, \
+             6."),
+        row("compression.lz4.level", "compression.lz4.level", Int(1, 17), "9",
+            Acts, "Compression level for compression.type=lz4. As in Kafka, 9 is the fastest."),
+        row("compression.type", "compression.type",
+            Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]), "producer",
+            Acts,
+            "Compression codec of stored batches. The broker recompresses batches that use \
+             another codec; producer keeps the producer's codec."),
+        row("compression.zstd.level", "compression.zstd.level", Int(-131_072, 22), "3",
+            Acts, "Compression level for compression.type=zstd."),
+        row("delete.retention.ms", "log.cleaner.delete.retention.ms", Long(0, i64::MAX),
+            "86400000", Acts,
+            "How long a compacted log retains tombstones (records with a null value)."),
+        row(DEAD_LETTERS_ENABLE, DEAD_LETTERS_ENABLE, Boolean, "false", Acts,
+            "Whether share groups may use this topic as their dead-letter queue \
+             (errors.deadletterqueue.topic.name)."),
+        row("file.delete.delay.ms", "log.segment.delete.delay.ms", Long(0, i64::MAX), "60000",
+            NoMeaning(NO_FILES), "Delay before a deleted segment file is removed."),
+        row("flush.messages", "log.flush.interval.messages", Long(1, i64::MAX), LONG_MAX,
+            NoMeaning(ALWAYS_SYNCED), "Number of records after which the log is synced to disk."),
+        row("flush.ms", "log.flush.interval.ms", Long(0, i64::MAX), LONG_MAX,
+            NoMeaning(ALWAYS_SYNCED), "Time after which the log is synced to disk."),
+        row("follower.replication.throttled.replicas", "follower.replication.throttled.replicas",
+            Replicas, "", Acts,
+            "New replicas that are throttled to follower.replication.throttled.rate until they \
+             have caught up. A list of PARTITION:BROKER, or * for all."),
+        row("index.interval.bytes", "log.index.interval.bytes", Int(0, i64::MAX), "4096",
+            NoMeaning(NO_FILES), "Bytes between entries of the offset index."),
+        row("leader.replication.throttled.replicas", "leader.replication.throttled.replicas",
+            Replicas, "", Acts,
+            "Leaders that throttle replication to new replicas to \
+             leader.replication.throttled.rate. A list of PARTITION:BROKER, or * for all."),
+        row("local.retention.bytes", "log.local.retention.bytes", Long(-2, i64::MAX), "-2",
+            NoMeaning(NO_TIERS),
+            "Bytes retained locally after they are copied to remote storage."),
+        row("local.retention.ms", "log.local.retention.ms", Long(-2, i64::MAX), "-2",
+            NoMeaning(NO_TIERS),
+            "How long records are retained locally after they are copied to remote storage."),
+        row("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, i64::MAX),
+            LONG_MAX, Acts,
+            "Maximum time that a record remains uncompacted, regardless of the dirty ratio."),
+        row("max.decompressed.message.bytes", "max.decompressed.message.bytes", Int(1, 2_147_483_639),
+            "2147483639", Acts, "Maximum decompressed size of a record in a compressed batch."),
+        row("max.message.bytes", "message.max.bytes", Int(0, FETCH_BYTES_MAX as i64), "1048588",
+            Acts,
+            "Maximum size of a record batch after compression, both as sent and as stored with \
+             compression.type."),
+        row("message.timestamp.after.max.ms", "log.message.timestamp.after.max.ms",
+            Long(0, i64::MAX), "3600000", Acts,
+            "How far a record's timestamp may be ahead of the broker's clock. Ignored with \
+             LogAppendTime."),
+        row("message.timestamp.before.max.ms", "log.message.timestamp.before.max.ms",
+            Long(0, i64::MAX), LONG_MAX, Acts,
+            "How far a record's timestamp may be behind the broker's clock. Ignored with \
+             LogAppendTime."),
+        row("message.timestamp.type", "log.message.timestamp.type",
+            Word(&["CreateTime", "LogAppendTime"]), "CreateTime", Acts,
+            "Whether records keep the producer's timestamp (CreateTime) or get the broker's \
+             (LogAppendTime)."),
+        row("min.cleanable.dirty.ratio", "log.cleaner.min.cleanable.ratio", Double(0.0, 1.0),
+            "0.5", Acts,
+            "Minimum uncompacted fraction of a log (the dirty ratio) that triggers compaction."),
+        row("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", Long(0, i64::MAX), "0",
+            Acts, "Minimum time that a record remains uncompacted."),
+        row("min.insync.replicas", "min.insync.replicas", Int(1, i64::MAX), "1", Acts,
+            "Minimum number of replicas that must have a record on disk before an acks=all write \
+             is acknowledged and consumers can read it. A majority is always required."),
+        row("preallocate", "log.preallocate", Boolean, "false", NoMeaning(NO_FILES),
+            "Whether segment files are preallocated."),
+        row("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, i64::MAX), "-1",
+            NoMeaning(NO_TIERS),
+            "Bytes of newer data after which records are copied to remote storage."),
+        row("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, i64::MAX), "0",
+            NoMeaning(NO_TIERS), "Age at which records are copied to remote storage."),
+        row("remote.log.copy.disable", "remote.log.copy.disable", Boolean, "false",
+            OnlyDefault(NO_TIERS), "Whether copying to remote storage is disabled."),
+        row("remote.log.delete.on.disable", "remote.log.delete.on.disable", Boolean, "false",
+            OnlyDefault(NO_TIERS),
+            "Whether remote data is deleted when remote storage is disabled."),
+        row("remote.storage.enable", "remote.storage.enable", Boolean, "false",
+            OnlyDefault(NO_TIERS), "Whether old records are moved to remote storage."),
+        row("retention.bytes", "log.retention.bytes", Long(-1, i64::MAX), "-1", Acts,
+            "Maximum size of a partition before old records are deleted. -1 means no limit."),
+        row("retention.ms", "log.retention.ms", Long(-1, i64::MAX), "604800000", Acts,
+            "How long records are retained. -1 means no limit."),
+        row("segment.bytes", "log.segment.bytes", Int(14, i64::MAX), "1073741824", Acts,
+            "Amount of new data that makes a compacted log eligible for compaction, regardless of \
+             its age. Values above 16 MiB act as 16 MiB."),
+        row("segment.index.bytes", "log.index.size.max.bytes", Int(4, i64::MAX), "10485760",
+            NoMeaning(NO_FILES), "Size of an index file."),
+        row("segment.jitter.ms", "log.roll.jitter.ms", Long(0, i64::MAX), "0",
+            NoMeaning(NO_FILES),
+            "Maximum random jitter of the time at which a new segment is rolled."),
+        row("segment.ms", "log.roll.ms", Long(1, i64::MAX), "604800000", Acts,
+            "Age of the oldest new record that makes a compacted log eligible for compaction, \
+             regardless of the amount of new data. Values above 10 minutes act as 10 minutes."),
+        row("unclean.leader.election.enable", "unclean.leader.election.enable", Boolean, "false",
+            OnlyDefault("a replica that lacks acknowledged records is never elected leader"),
+            "Whether a replica that lacks acknowledged records may be elected leader."),
+    ]
+};
+
+/// Dynamic configs of brokers that are no topic's default, ordered by name: these, and the settings that can be altered.
+pub static BROKER_CONFIGS: LazyLock<Vec<TopicConfig>> = LazyLock::new(|| {
+    let defaults = Config::default();
+    let settings = SETTINGS.iter().filter(|setting| setting.is_alterable);
+    let settings = settings.map(|setting| {
+        let default = setting.value(&defaults).leak();
+        row(
+            "",
+            setting.key,
+            kind(setting),
+            default,
+            Support::Acts,
+            setting.help,
+        )
+    });
+    let mut all: Vec<_> = ONLY_ALTERED.iter().copied().chain(settings).collect();
+    all.sort_by_key(|row| row.broker_name);
+    all
+});
+
+fn kind(setting: &Setting) -> Kind {
+    let min = setting.min.unwrap_or_default();
+    match setting.value_type {
+        ValueType::Int => Kind::Int(min as i64, i64::MAX),
+        ValueType::Long => Kind::Long(min as i64, i64::MAX),
+        ValueType::Double => {
+            Kind::Double(min as f64, setting.max.map_or(f64::MAX, |max| max as f64))
+        }
+        ValueType::Boolean => Kind::Boolean,
+        ValueType::String | ValueType::List | ValueType::Password => Kind::List,
+    }
+}
+
+#[rustfmt::skip]
+const ONLY_ALTERED: &[TopicConfig] = {
+    use Kind::{Boolean, Long, Words};
+    use Support::{Acts, NoMeaning};
+    &[
+        row("", VOTERS_FOLLOW, Boolean, "true", Acts,
+            "Whether the controller selects the metadata voters automatically: 3 voters for 3 or \
+             4 brokers, and 5 voters for 5 or more."),
+        row("", CORDONED, Words(&["", "*"]), "", Acts,
+            "Set to * to cordon the broker: it keeps its replicas but gets no new ones. A broker \
+             has one data directory, so it can't be cordoned in part."),
+        row("", FILL, Boolean, "false", Acts,
+            "If true, the broker is new or has lost its replicas, and the balancer moves replicas \
+             to it. If explicitly false, an operator has emptied the broker, and the balancer \
+             leaves it empty."),
+        row("", "follower.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
+            "Maximum bytes per second that this broker receives for throttled replicas that are \
+             catching up."),
+        row("", "leader.replication.throttled.rate", Long(0, i64::MAX), LONG_MAX, Acts,
+            "Maximum bytes per second that this broker sends to throttled replicas that are \
+             catching up."),
+        row("", "replica.alter.log.dirs.io.max.bytes.per.second", Long(0, i64::MAX), LONG_MAX,
+            NoMeaning("a broker has one data directory"), "Bytes per second that are moved between data directories."),
+    ]
+};
+
+/// Finds the dynamic config of brokers with this name, which may be the default of a topic config.
+pub fn by_broker_name(name: &str) -> Option<&'static TopicConfig> {
+    (TOPIC_CONFIGS.iter().chain(&*BROKER_CONFIGS)).find(|config| config.broker_name == name)
+}

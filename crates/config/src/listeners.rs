@@ -1,0 +1,637 @@
+//! Client listeners: either Kafka's `listeners`, or the single listener of `listen`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use drave_tls::Secret;
+
+use super::tls::{self, CLIENT_AUTH, KEYSTORE, ListenerSettings};
+use super::value::Value;
+use super::{ClientAuth, Config, HostPort, canonical};
+use crate::protocol::SecurityProtocol;
+use crate::sasl::Mechanism;
+use crate::tls_settings::TlsSettings;
+
+const PASSWORD: &str = "sasl.admin.password.file";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+
+/// A listener for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listener {
+    /// In capitals, as Kafka compares names.
+    pub name: String,
+    pub protocol: SecurityProtocol,
+    /// Without a host on all addresses of the machine.
+    pub address: HostPort,
+    advertised: Option<HostPort>,
+    pub tls: Option<TlsSettings>,
+    /// `sasl.enabled.mechanisms`; empty for the default.
+    pub mechanisms: Vec<Mechanism>,
+}
+
+impl Listener {
+    /// Whether all clients have to prove who they are.
+    pub fn knows_clients(&self) -> bool {
+        let certificates = self.tls.as_ref().and_then(|it| it.clients.as_ref());
+        self.protocol.has_login() || certificates.is_some_and(|it| it.are_required)
+    }
+
+    /// What clients are told to connect to. `bound` has the port if the listener's is 0.
+    pub fn advertised(&self, bound: SocketAddr) -> HostPort {
+        let listens = || HostPort {
+            host: self.address.host.clone(),
+            port: bound.port(),
+        };
+        let mut advertised = self.advertised.clone().unwrap_or_else(listens);
+        if advertised.host.is_empty() {
+            let machine = rustix::system::uname();
+            advertised.host = machine.nodename().to_string_lossy().into_owned();
+        }
+        advertised
+    }
+}
+
+/// The listeners for clients. Brokers that know only one of each other know the first.
+pub fn of(config: &Config) -> Result<Vec<Listener>, String> {
+    let mut problems = Vec::new();
+    let listeners = collect(config, &mut problems);
+    problems.into_iter().next().map_or(Ok(listeners), Err)
+}
+
+/// As [`of`], but reports all problems. If there are any, the listeners are incomplete.
+pub(crate) fn collect(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
+    let mut listeners = if config.listeners.0.is_empty() {
+        vec![Listener {
+            name: config.listener_security_protocol.name().to_owned(),
+            protocol: config.listener_security_protocol,
+            address: config.listen.clone(),
+            advertised: config.advertise.clone(),
+            tls: None,
+            mechanisms: Vec::new(),
+        }]
+    } else {
+        named(config, problems)
+    };
+    if listeners.is_empty() {
+        return listeners;
+    }
+    let mut check = |outcome: Result<(), String>| problems.extend(outcome.err());
+    for listener in &mut listeners {
+        let settings = ListenerSettings {
+            config,
+            name: &listener.name,
+            protocol: listener.protocol,
+        };
+        check(settings.tls().map(|it| listener.tls = it));
+        check(mechanisms(config, listener).map(|it| listener.mechanisms = it));
+    }
+    if config.ssl_client_auth != ClientAuth::None {
+        let is_ssl = |protocol| protocol == SecurityProtocol::Ssl;
+        check(check_use(&listeners, is_ssl, CLIENT_AUTH, true));
+    }
+    if config.ssl_keystore_location.is_some() || config.ssl_keystore_key.is_some() {
+        check(check_use(
+            &listeners,
+            SecurityProtocol::has_tls,
+            KEYSTORE,
+            true,
+        ));
+    }
+    let has_password = config.sasl_admin_password_file.is_some();
+    check(check_use(
+        &listeners,
+        SecurityProtocol::has_login,
+        PASSWORD,
+        has_password,
+    ));
+    let names: BTreeSet<_> = config.of_listeners.names().collect();
+    for name in names.into_iter().filter(|name| !has(&listeners, name)) {
+        problems.push(format!(
+            "listener.name.{name}: listeners has no client listener named {name}. Remove its \
+             settings; peer.ssl.* secures the connections between brokers"
+        ));
+    }
+    listeners
+}
+
+/// The SASL mechanisms that are configured for a listener.
+fn mechanisms(config: &Config, listener: &Listener) -> Result<Vec<Mechanism>, String> {
+    if !listener.protocol.has_login() {
+        return Ok(Vec::new());
+    }
+    let fault = |why: String| format!("listener {}: {MECHANISMS}: {why}", listener.name);
+    let own = config.of_listeners.get(&listener.name, MECHANISMS);
+    let own = own.map(Names::parse).transpose().map_err(fault)?;
+    let names = own.as_ref().unwrap_or(&config.sasl_enabled_mechanisms);
+    let has_keys = config.sasl_oauthbearer_jwks_endpoint_url.is_some();
+    let mechanisms = names.0.iter().map(|name| match Mechanism::by_name(name) {
+        Some(Mechanism::OAuthBearer) if !has_keys => {
+            Err(format!("{name} needs sasl.oauthbearer.jwks.endpoint.url"))
+        }
+        Some(mechanism) => Ok(mechanism),
+        None => Err(format!(
+            "{name} is not supported: use SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER"
+        )),
+    });
+    mechanisms.collect::<Result<_, _>>().map_err(fault)
+}
+
+/// The protocols of the listeners for clients, as far as they are known.
+pub(crate) fn protocols(config: &Config) -> impl Iterator<Item = SecurityProtocol> {
+    let listeners = collect(config, &mut Vec::new());
+    listeners.into_iter().map(|listener| listener.protocol)
+}
+
+/// All addresses that are listened on or advertised, including those of Kafka's controller.
+pub(crate) fn addresses(config: &Config) -> impl Iterator<Item = &HostPort> {
+    let named = config
+        .listeners
+        .0
+        .iter()
+        .chain(&config.advertised_listeners.0);
+    named.map(|(_, address)| address).chain([&config.listen])
+}
+
+/// The address of Kafka's controller listener.
+pub(crate) fn of_controller(config: &Config) -> Option<&HostPort> {
+    let name = config.controller_listener_names.0.first()?;
+    let found = config.listeners.0.iter().find(|(it, _)| it == name);
+    found.map(|(_, address)| address)
+}
+
+/// A controller listener whose protocol is not PLAINTEXT.
+pub(crate) fn secured_controller(config: &Config) -> Option<(&str, SecurityProtocol)> {
+    config.controller_listener_names.0.iter().find_map(|name| {
+        let protocol = config.listener_security_protocol_map.of(name).ok()?;
+        (protocol != SecurityProtocol::Plaintext).then_some((name.as_str(), protocol))
+    })
+}
+
+/// Those of `listeners`, without those of Kafka's controllers. None if any of them has a problem.
+fn named(config: &Config, problems: &mut Vec<String>) -> Vec<Listener> {
+    let is_controller = |name: &String| config.controller_listener_names.0.contains(name);
+    let own = |addresses: &Addresses| -> Vec<(String, HostPort)> {
+        let all = addresses.0.iter();
+        all.filter(|(name, _)| !is_controller(name))
+            .cloned()
+            .collect()
+    };
+    let mut advertised: BTreeMap<_, _> = own(&config.advertised_listeners).into_iter().collect();
+    let listener = |(name, address): (String, HostPort)| {
+        let advertised = advertised.remove(&name);
+        let protocol = config.listener_security_protocol_map.of(&name)?;
+        if advertised.is_none() && address.is_unspecified() {
+            return Err(format!(
+                "advertised.listeners must have {name}, because clients cannot connect to its \
+                 bind address {address}"
+            ));
+        }
+        if let Some((address, fault)) = advertised.as_ref().and_then(|it| Some((it, it.fault()?))) {
+            return Err(format!(
+                "advertised.listeners has the invalid address {name}://{address}: {fault}"
+            ));
+        }
+        Ok(Listener {
+            name,
+            protocol,
+            address,
+            advertised,
+            tls: None,
+            mechanisms: Vec::new(),
+        })
+    };
+    let outcomes: Vec<_> = own(&config.listeners).into_iter().map(listener).collect();
+    if outcomes.is_empty() {
+        problems.push(
+            "listeners has no client listener: add one that is not in controller.listener.names"
+                .to_owned(),
+        );
+    }
+    problems.extend(outcomes.iter().filter_map(|it| it.clone().err()));
+    let unknown = |name| format!("advertised.listeners has {name}, which is not in listeners");
+    problems.extend(advertised.keys().map(unknown));
+    let listeners: Result<_, String> = outcomes.into_iter().collect();
+    listeners.unwrap_or_default()
+}
+
+fn has(listeners: &[Listener], name: &str) -> bool {
+    listeners
+        .iter()
+        .any(|listener| canonical(&listener.name).eq_ignore_ascii_case(name))
+}
+
+/// Refuses a setting that is missing, or that none of the listeners needs.
+fn check_use(
+    listeners: &[Listener],
+    needs: fn(SecurityProtocol) -> bool,
+    key: &str,
+    is_given: bool,
+) -> Result<(), String> {
+    let needing = listeners.iter().find(|it| needs(it.protocol));
+    let (listener, verb, remedy) = match (needing, is_given) {
+        (Some(listener), false) => (listener, "needs", ""),
+        (None, true) => (&listeners[0], "does not use", ": remove the setting"),
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "listener {}: {} {verb} {key}{remedy}",
+        listener.name,
+        listener.protocol.name()
+    ))
+}
+
+/// Whether both can't be listened on.
+pub(crate) fn clash(a: &HostPort, b: &HostPort) -> bool {
+    let covers = |a: &HostPort, b: &HostPort| match a.ip() {
+        Some(IpAddr::V4(ip)) => ip.is_unspecified() && !b.ip().is_some_and(|ip| ip.is_ipv6()),
+        Some(IpAddr::V6(ip)) => ip.is_unspecified(),
+        None => a.host.is_empty(),
+    };
+    a.port == b.port && a.port != 0 && (a.host == b.host || covers(a, b) || covers(b, a))
+}
+
+/// Says which of the settings that were given can't be given together.
+pub(crate) fn contradiction(is_given: impl Fn(&str) -> bool) -> Option<String> {
+    let first = |keys: [&'static str; 3]| keys.into_iter().find(|key| is_given(key));
+    let one = first(["listen", "advertise", "listener.security.protocol"]);
+    let several = first([
+        "listeners",
+        "advertised.listeners",
+        "listener.security.protocol.map",
+    ])?;
+    match one {
+        Some(one) => Some(format!(
+            "{one} applies only to a broker with one listener: remove either it or {several}"
+        )),
+        None if !is_given("listeners") => Some(format!("{several} needs listeners")),
+        None => None,
+    }
+}
+
+/// Settings `listeners` and `advertised.listeners`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Addresses(Vec<(String, HostPort)>);
+
+impl Addresses {
+    /// The same names and ports, on all addresses of the machine.
+    pub(crate) fn on_all_addresses(mut self) -> Addresses {
+        self.0
+            .iter_mut()
+            .for_each(|(_, address)| address.host.clear());
+        self
+    }
+}
+
+impl Value for Addresses {
+    fn parse(text: &str) -> Result<Self, String> {
+        let address = |text: &str| {
+            let expected = || "NAME://HOST:PORT,NAME://HOST:PORT,… is expected".to_owned();
+            let (name, address) = text.split_once("://").ok_or_else(expected)?;
+            // Without a host, Kafka listens on all addresses.
+            let address = match address.strip_prefix(':') {
+                Some(port) => HostPort {
+                    host: String::new(),
+                    port: port
+                        .parse()
+                        .map_err(|_| format!("`{port}` is not a valid port"))?,
+                },
+                None => address.parse()?,
+            };
+            Ok((name.to_uppercase(), address))
+        };
+        entries(text, address).map(Addresses)
+    }
+    fn show(&self) -> String {
+        let entries = self.0.iter();
+        join(entries.map(|(name, address)| format!("{name}://{address}")))
+    }
+}
+
+/// Setting `listener.security.protocol.map`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Protocols(Vec<(String, SecurityProtocol)>);
+
+impl Protocols {
+    /// A listener that is called like a protocol has it without being here.
+    pub fn of(&self, name: &str) -> Result<SecurityProtocol, String> {
+        let known = self.0.iter().find(|(known, _)| known == name);
+        let known = known.map(|(_, protocol)| *protocol);
+        let missing = |_| format!("listener.security.protocol.map has no protocol for {name}");
+        known.map_or_else(|| Value::parse(name).map_err(missing), Ok)
+    }
+}
+
+impl Value for Protocols {
+    fn parse(text: &str) -> Result<Self, String> {
+        let protocol = |text: &str| {
+            let expected = || "NAME:PROTOCOL,NAME:PROTOCOL,… is expected".to_owned();
+            let (name, protocol) = text.split_once(':').ok_or_else(expected)?;
+            Ok((name.to_uppercase(), Value::parse(protocol)?))
+        };
+        entries(text, protocol).map(Protocols)
+    }
+    fn show(&self) -> String {
+        let entries = self.0.iter();
+        join(entries.map(|(name, protocol)| format!("{name}:{}", protocol.name())))
+    }
+}
+
+/// A list of names, in upper case.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Names(Vec<String>);
+
+impl Value for Names {
+    fn parse(text: &str) -> Result<Self, String> {
+        let names = entries(text, |name| Ok((name.to_uppercase(), ())))?;
+        Ok(Names(names.into_iter().map(|(name, ())| name).collect()))
+    }
+    fn show(&self) -> String {
+        self.0.join(",")
+    }
+}
+
+/// Reads a list in which no name is empty or there twice.
+fn entries<T>(
+    text: &str,
+    entry: impl Fn(&str) -> Result<(String, T), String>,
+) -> Result<Vec<(String, T)>, String> {
+    let mut names = BTreeSet::new();
+    let texts = text
+        .split(',')
+        .map(str::trim)
+        .filter(|text| !text.is_empty());
+    let entries = texts.map(|text| {
+        let (name, value) = entry(text)?;
+        if name.is_empty() {
+            return Err(format!("`{text}` has no listener name"));
+        }
+        if !names.insert(name.clone()) {
+            return Err(format!("{name} is listed twice"));
+        }
+        Ok((name, value))
+    });
+    entries.collect()
+}
+
+fn join(entries: impl Iterator<Item = String>) -> String {
+    entries.collect::<Vec<_>>().join(",")
+}
+
+/// The values of `listener.name.NAME.KEY`. Some are passwords, so none is printed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OfListeners(BTreeMap<(String, &'static str), Secret>);
+
+impl OfListeners {
+    /// Sets what has this key in any spelling; `None` if it is about no single listener.
+    pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
+        let key = canonical(key).to_lowercase();
+        let rest = key.strip_prefix("listener_name_")?;
+        let keys = [&tls::KEYS[..], &[MECHANISMS]].concat();
+        let found = keys.iter().find_map(|key| {
+            let name = rest.strip_suffix(&canonical(key))?.strip_suffix('_')?;
+            Some((name.to_owned(), *key))
+        });
+        let unknown = || {
+            format!(
+                "only these settings can be set per listener: {}",
+                keys.join(", ")
+            )
+        };
+        Some(found.ok_or_else(unknown).map(|at| {
+            self.0.insert(at, Secret::new(text.trim()));
+        }))
+    }
+
+    /// Whether there is such a key.
+    pub(crate) fn has(key: &str) -> bool {
+        matches!(OfListeners::default().set(key, ""), Some(Ok(())))
+    }
+
+    pub fn get(&self, name: &str, key: &'static str) -> Option<&str> {
+        let value = self.0.get(&(canonical(name).to_lowercase(), key));
+        value.map(Secret::expose)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(|(name, _)| name.as_str())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{Setup, load};
+    use super::*;
+
+    fn listeners(file: &str) -> Vec<Listener> {
+        of(&load(Some(file), &[]).unwrap()).unwrap()
+    }
+
+    fn refused(file: &str) -> String {
+        load(Some(file), &[]).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn several_are_named_as_in_kafka() {
+        let found = listeners(
+            "listeners = \"internal://127.0.0.1:0, EXTERNAL://0.0.0.0:9094,SSL://:9095\"\n\
+             advertised.listeners = \"EXTERNAL://kafka.example:19094\"\n\
+             listener.security.protocol.map = \"INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL\"\n\
+             ssl.keystore.location = \"all.pem\"\n\
+             listener.name.external.ssl.keystore.location = \"external.pem\"\n\
+             sasl.admin.password.file = \"password\"",
+        );
+        let shown = found.iter().map(|it| {
+            let advertised = it.advertised(([127, 0, 0, 1], 7).into());
+            let keystore = it.tls.as_ref().and_then(|it| it.keystore.source.path());
+            let keystore = keystore.map_or("none", |it| it.to_str().unwrap());
+            (it.name.as_str(), it.protocol.name(), advertised, keystore)
+        });
+        let shown: Vec<_> = shown.collect();
+        let at = |text: &str| text.parse::<HostPort>().unwrap();
+        assert_eq!(
+            shown[0],
+            ("INTERNAL", "PLAINTEXT", at("127.0.0.1:7"), "none")
+        );
+        let external = at("kafka.example:19094");
+        assert_eq!(shown[1], ("EXTERNAL", "SASL_SSL", external, "external.pem"));
+        assert_eq!((shown[2].1, shown[2].3), ("SSL", "all.pem"));
+        assert!(!shown[2].2.host.is_empty(), "the machine's name");
+    }
+
+    #[test]
+    fn one_is_called_like_its_protocol() {
+        let [only] = &listeners("listen = \"127.0.0.1:9\"\nadvertise = \"a.example:8\"")[..] else {
+            panic!("one listener");
+        };
+        assert_eq!((only.name.as_str(), only.address.port), ("PLAINTEXT", 9));
+        let advertised = only.advertised(([127, 0, 0, 1], 9).into());
+        assert_eq!(advertised.to_string(), "a.example:8");
+    }
+
+    #[test]
+    fn those_of_kafkas_controllers_are_left_out() {
+        let found = listeners(
+            "process.roles = \"broker,controller\"\n\
+             listeners = \"PLAINTEXT://:9092,CONTROLLER://:9093\"\n\
+             advertised.listeners = \"PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\"\n\
+             controller.listener.names = \"CONTROLLER\"\n\
+             inter.broker.listener.name = \"PLAINTEXT\"\n\
+             listener.security.protocol.map = \"CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\"",
+        );
+        let names: Vec<_> = found.iter().map(|it| it.name.as_str()).collect();
+        assert_eq!(names, ["PLAINTEXT"]);
+        let only = "listeners = \"CONTROLLER://:9093\"\ncontroller.listener.names = \"CONTROLLER\"";
+        assert!(
+            refused(only)
+                .ends_with("no client listener: add one that is not in controller.listener.names")
+        );
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        let two = "listeners = \"A://127.0.0.1:1,SSL://0.0.0.0:2\"\n";
+        let with = |more: &str| refused(&format!("{two}{more}"));
+        for (error, cause) in [
+            (
+                with(""),
+                "listener.security.protocol.map has no protocol for A",
+            ),
+            (
+                with("listener.security.protocol.map = \"A:TLS\""),
+                "SASL_SSL is expected",
+            ),
+            (
+                with("listener.security.protocol.map = \"A:SSL,A:SSL\""),
+                "A is listed twice",
+            ),
+            (
+                with("listen = \"127.0.0.1:3\""),
+                "listen applies only to a broker with one listener",
+            ),
+            (
+                refused("advertised.listeners = \"A://b:1\""),
+                "needs listeners",
+            ),
+            (refused("listeners = \"127.0.0.1:3\""), "NAME://HOST:PORT"),
+            (
+                refused("listeners = \"SSL://127.0.0.1:x\""),
+                "`x` is not a valid port",
+            ),
+            (
+                refused("listeners = \"PLAINTEXT://0.0.0.0:1\""),
+                "must have PLAINTEXT",
+            ),
+            (
+                refused(
+                    "listeners = \"PLAINTEXT://:1,A://127.0.0.1:1\"\nlistener.security.protocol.map = \"A:PLAINTEXT\"",
+                ),
+                "127.0.0.1:1 is",
+            ),
+            (
+                refused("listeners = \"PLAINTEXT://127.0.0.1:9644\""),
+                "127.0.0.1:9644 is",
+            ),
+        ] {
+            assert!(error.contains(cause), "{error}");
+        }
+        let one = |more: &str| refused(&format!("listeners = \"PLAINTEXT://127.0.0.1:1\"\n{more}"));
+        for (error, cause) in [
+            (
+                one("advertised.listeners = \"B://b:1\""),
+                "has B, which is not in listeners",
+            ),
+            (
+                one("advertised.listeners = \"PLAINTEXT://0.0.0.0:1\""),
+                "a wildcard address",
+            ),
+            (
+                one("listener.name.b.ssl.keystore.location = \"x\""),
+                "no client listener named b",
+            ),
+            (
+                one("listener.name.plaintext.ssl.keystore.location = \"x\""),
+                "does not use",
+            ),
+            (
+                one("listener.name.plaintext.ssl.protokoll = \"x\""),
+                "unknown key",
+            ),
+        ] {
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn who_shows_certificates_is_decided_as_in_kafka() {
+        let file = "listeners = \"SSL://127.0.0.1:1,SASL_SSL://127.0.0.1:2,IN://127.0.0.1:3\"\n\
+             listener.security.protocol.map = \"IN:SSL\"\n\
+             ssl.keystore.location = \"key.pem\"\nsasl.admin.password.file = \"password\"\n\
+             ssl.client.auth = \"required\"\nssl.truststore.location = \"ca.pem\"\n\
+             listener.name.in.ssl.client.auth = \"requested\"\n\
+             listener.name.in.ssl.truststore.location = \"in.pem\"\n";
+        let shown = |file: &str| {
+            let certificates = listeners(file).into_iter().map(|it| it.tls?.clients);
+            let certificates = certificates.map(|it| {
+                let it = it?;
+                let truststore = it.truststore.source.to_string();
+                Some((it.are_required, truststore, it.principal_rules.is_some()))
+            });
+            certificates.collect::<Vec<_>>()
+        };
+        let all = (true, "ca.pem".to_owned(), true);
+        let own = (false, "in.pem".to_owned(), true);
+        assert_eq!(shown(file), [Some(all.clone()), None, Some(own)]);
+        let both = format!("{file}listener.name.sasl_ssl.ssl.client.auth = \"required\"");
+        let both = shown(&both).swap_remove(1);
+        assert_eq!(both, Some((true, all.1, false)), "the login says who it is");
+    }
+
+    #[test]
+    fn certificates_that_nobody_could_check_are_refused() {
+        let ssl = "listener.security.protocol = \"SSL\"\nssl.keystore.location = \"key.pem\"\n";
+        let required = "ssl.client.auth = \"required\"\n";
+        let trusted = "ssl.truststore.location = \"ca.pem\"\n";
+        let rules = "ssl.principal.mapping.rules = \"RULE:a/b\"";
+        for (file, cause) in [
+            (
+                required.to_owned(),
+                "PLAINTEXT does not use ssl.client.auth",
+            ),
+            (
+                [ssl, required].concat(),
+                "client authentication needs ssl.truststore.location",
+            ),
+            ([ssl, required, trusted, rules].concat(), "`RULE:a/b`"),
+            (
+                [ssl, "ssl.client.auth = \"yes\""].concat(),
+                "none, requested or required",
+            ),
+        ] {
+            let error = refused(&file);
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_files_in_the_manual_are_understood() {
+        let manual = include_str!("../../../docs/SECURING.md");
+        let files = manual.split("```toml\n").skip(1);
+        let files = files.filter_map(|rest| rest.split("```").next());
+        let counts: Vec<_> = files.map(|file| listeners(file).len()).collect();
+        assert_eq!(counts, [1, 1, 1, 1, 1, 2, 2]);
+    }
+
+    #[test]
+    fn a_listener_has_variables_of_its_own() {
+        let own = Setup::toml("listeners = \"SASL_SSL://:1\"\nsasl.admin.password.file = \"p\"")
+            .env(&[(
+                "DRAVE_LISTENER_NAME_SASL_SSL_SSL_KEYSTORE_LOCATION",
+                "x.pem",
+            )])
+            .config()
+            .of_listeners;
+        assert_eq!(own.get("SASL_SSL", KEYSTORE).unwrap(), "x.pem");
+        assert!(OfListeners::has("listener_name_a_ssl_keystore_location"));
+        assert!(!OfListeners::has("listener_name_a_ssl") && !OfListeners::has("listeners"));
+    }
+}

@@ -1,0 +1,105 @@
+//! Assembles a broker's configuration from a file, variables and flags, in this order of precedence.
+
+use std::path::Path;
+
+use super::draft::Draft;
+use super::report::{ConfigError, Report};
+use super::sources::{self, Entry, Source};
+use super::{Config, Overrides, canonical, kafka_defaults, listeners, membership};
+
+impl Config {
+    /// Reads and validates the configuration. The report has the warnings.
+    pub fn load(
+        file: Option<&Path>,
+        overrides: &Overrides,
+    ) -> Result<(Config, Report), ConfigError> {
+        let container = overrides.container.as_ref();
+        let mounted = container.and_then(|container| container.properties());
+        let entries = match file.or(mounted.as_deref()) {
+            Some(path) if path.extension().is_some_and(|it| it == "properties") => {
+                sources::properties_file(path)
+            }
+            Some(path) => sources::toml_file(path),
+            None => Ok(Vec::new()),
+        };
+        let Draft {
+            config, mut report, ..
+        } = assemble(entries.map_err(ConfigError::new)?, overrides);
+        if let (Some(file), Some(mounted)) = (file, &mounted)
+            && file != mounted
+        {
+            let (file, mounted) = (file.display(), mounted.display());
+            let warning = format!("{mounted} is not read, because the config file is {file}");
+            report.warnings.push(warning);
+        }
+        if report.errors.is_empty() {
+            Ok((config, report))
+        } else {
+            Err(ConfigError(report))
+        }
+    }
+}
+
+/// Applies the overrides and the defaults to the entries of a file, and runs all checks.
+pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft {
+    let container = overrides.container.as_ref();
+    let has_properties = entries.iter().any(|it| it.source == Source::Properties);
+    if container.is_some() {
+        entries.extend(sources::kafka_variables(&overrides.variables));
+    }
+    entries.extend(sources::drave_variables(&overrides.variables));
+    entries.extend(overrides.flags.iter().cloned());
+    let is_single_replica = (entries.iter())
+        .filter(|it| canonical(&it.key) == "offsets_topic_replication_factor")
+        .max_by_key(|it| it.source)
+        .is_some_and(|it| it.value == "1");
+
+    let root = container.map_or("/".into(), |container| container.root.clone());
+    let mut draft = Draft::new(entries, root);
+    kafka_defaults::complete_listeners(&mut draft, has_properties, container.is_some());
+    if let Some(container) = container {
+        container.complete(&mut draft);
+    }
+    membership::check_quorum(&mut draft, is_single_replica);
+    membership::complete_sole_voter(&mut draft);
+    if has_properties || container.is_some() {
+        membership::complete_peer_listener(&mut draft);
+    }
+    membership::check_peer_security(&mut draft);
+    kafka_defaults::complete_authorizer(&mut draft);
+    kafka_defaults::check_bitnami_client_auth(&mut draft);
+    check_data(&mut draft);
+
+    let is_given = |key: &str| {
+        let entry = draft.applied.get(key);
+        entry.is_some_and(|it| it.source != Source::Derived || key == "listeners")
+    };
+    let contradiction = listeners::contradiction(is_given);
+    draft
+        .invalid
+        .extend(contradiction.as_ref().map(|_| "listeners"));
+    let problems = draft.config.problems(&draft.invalid);
+    let problems = contradiction.into_iter().chain(problems);
+    (draft.report.errors).extend(problems.map(|problem| format!("configuration: {problem}")));
+    draft
+}
+
+/// A broker has one directory for all of its data.
+fn check_data(draft: &mut Draft) {
+    let data = draft.config.data.clone();
+    if let Some(entry) = draft.applied.get("data").cloned()
+        && entry.value.contains(',')
+        && !draft.resolve(&data).is_dir()
+    {
+        let text = "lists several directories, but a broker has one data directory: combine the \
+                    disks with RAID or LVM, or run one broker per disk";
+        draft.refuse(&entry, text);
+    }
+    if let Some(entry) = draft.checked("metadata.log.dir")
+        && Path::new(&entry.value) != data
+    {
+        let text = "is not supported: the metadata is stored in the data directory. Remove the \
+                    setting";
+        draft.refuse(&entry, text);
+    }
+}

@@ -1,0 +1,147 @@
+//! The memory budget: divides `memory.max.bytes` among caches, queues and unsent responses.
+//!
+//! The memory for each partition, connection and idempotent producer is not part of the budget. It
+//! grows with their number, not with the load.
+
+use std::fs;
+use std::path::Path;
+
+use drave_base::limits::{FETCH_BYTES_MAX, PARTITION_QUEUED_BYTES_MAX};
+
+use crate::Config;
+
+/// The default is this, or one [`MACHINE_SHARE`]th of what the machine or the container has, if that is less …
+const BYTES: u64 = 1 << 30;
+const MACHINE_SHARE: u64 = 4;
+/// … but at least this.
+pub(crate) const BYTES_MIN: u64 = 64 << 20;
+/// Bytes of the store's caches for keys, and of what it has not written to tables yet, with [`BYTES`].
+const STORE_CACHE_BYTES: u64 = 16 << 20;
+
+/// Bytes for each purpose. Records on their way from a socket to the disk are there once, and count in several of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Memory {
+    /// Recent records, for readers and for the other replicas.
+    pub tail_cache: usize,
+    /// Requests that are being read or served.
+    pub requests: usize,
+    /// Batches that wait for their partition.
+    pub queued: usize,
+    /// Records in responses that are not sent yet.
+    pub fetched: usize,
+    /// All responses that are not sent yet.
+    pub responses: usize,
+    /// What waits for the disk.
+    pub store_queue: usize,
+    /// The store's cache, and each of its memtables.
+    pub store_cache: usize,
+}
+
+impl Memory {
+    /// What `config` says, and shares of the whole for the rest.
+    pub fn of(config: &Config) -> Memory {
+        let all = config.memory_max_bytes.unwrap_or_else(default_bytes);
+        let share = |parts: u64| usize::try_from(all / parts).unwrap_or(usize::MAX);
+        let set = |bytes: Option<u64>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        // The largest request or record fits, however little there is.
+        let largest = config.socket_request_max_bytes as usize;
+        Memory {
+            tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
+            requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
+            queued: share(4).max(PARTITION_QUEUED_BYTES_MAX),
+            fetched: share(4).max(FETCH_BYTES_MAX + 1024),
+            responses: share(2).max(2 * FETCH_BYTES_MAX),
+            store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
+            store_cache: share(BYTES / STORE_CACHE_BYTES).clamp(4 << 20, 64 << 20),
+        }
+    }
+}
+
+fn default_bytes() -> u64 {
+    let machine = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let available = [total(&machine), limit(Path::new("/sys/fs/cgroup"), &groups)];
+    let available = available.into_iter().flatten().min();
+    available.map_or(BYTES, |bytes| {
+        (bytes / MACHINE_SHARE).clamp(BYTES_MIN, BYTES)
+    })
+}
+
+/// Memory of the machine, of what `/proc/meminfo` says.
+fn total(machine: &str) -> Option<u64> {
+    let line = machine
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib * 1024)
+}
+
+/// The lowest limit of the control groups that this process is in, of what `/proc/self/cgroup` says: a container's or a service's.
+fn limit(mounted: &Path, groups: &str) -> Option<u64> {
+    let limits = groups.lines().filter_map(|line| {
+        let (_, controllers_and_path) = line.split_once(':')?;
+        let (controllers, path) = controllers_and_path.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (mounted.to_owned(), "memory.max"),
+            "memory" => (mounted.join("memory"), "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let group = root.join(path.trim_start_matches('/'));
+        // A container sees its own group as the root.
+        let above = group.ancestors().take_while(|it| it.starts_with(&root));
+        let read = |folder: &Path| {
+            fs::read_to_string(folder.join(file))
+                .ok()?
+                .trim()
+                .parse()
+                .ok()
+        };
+        above.filter_map(read).min()
+    });
+    limits.min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_all_groups_counts() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let write = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+            fs::write(path, text).expect("a file");
+        };
+        assert_eq!(limit(folder.path(), "0::/\n"), None);
+        write("memory.max", "max\n");
+        write("system.slice/memory.max", "3000\n");
+        write("system.slice/drave.service/memory.max", "max\n");
+        let groups = "0::/system.slice/drave.service\n";
+        assert_eq!(limit(folder.path(), groups), Some(3000));
+        write("memory/docker/1/memory.limit_in_bytes", "2000\n");
+        let groups = "5:cpu,cpuacct:/\n4:memory:/docker/1\n";
+        assert_eq!(limit(folder.path(), groups), Some(2000));
+        assert_eq!(limit(folder.path(), "nonsense"), None);
+        assert_eq!(
+            total("MemTotal:        2048 kB\nMemFree: 1 kB"),
+            Some(2 << 20)
+        );
+    }
+
+    #[test]
+    fn what_is_set_counts_and_the_rest_is_shared_out() {
+        let mut config = Config {
+            memory_max_bytes: Some(1 << 30),
+            ..Config::default()
+        };
+        let memory = Memory::of(&config);
+        assert_eq!((memory.tail_cache, memory.requests), (64 << 20, 256 << 20));
+        config.tail_cache_bytes = Some(7);
+        assert_eq!(Memory::of(&config).tail_cache, 7);
+        config.memory_max_bytes = Some(BYTES_MIN);
+        let memory = Memory::of(&config);
+        assert!(memory.requests >= config.socket_request_max_bytes as usize);
+        assert!(memory.fetched > FETCH_BYTES_MAX && memory.responses >= memory.fetched);
+    }
+}

@@ -1,0 +1,82 @@
+//! Environment variables and command line flags of all settings.
+
+use clap::parser::ValueSource;
+
+use super::container::Container;
+use super::sources::{Entry, Source};
+use super::{Config, SETTINGS};
+
+/// Settings from the environment and from flags; a flag overrides the variable.
+#[derive(Default)]
+pub struct Overrides {
+    pub(crate) flags: Vec<Entry>,
+    /// The whole environment, sorted by name.
+    pub(crate) variables: Vec<(String, String)>,
+    pub(crate) container: Option<Container>,
+}
+
+impl Overrides {
+    /// Also reads the variables, files and volumes of Kafka's container images.
+    pub fn for_container(&mut self) {
+        self.container = Some(Container::current());
+    }
+}
+
+impl clap::Args for Overrides {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        SETTINGS.iter().fold(command, |command, setting| {
+            let flag = setting.flag();
+            let default = setting.value(&Config::default());
+            let help = if default.is_empty() {
+                setting.help.trim().to_owned()
+            } else {
+                format!("{} [default: {default}]", setting.help.trim())
+            };
+            command.arg(
+                clap::Arg::new(setting.key)
+                    .value_name("VALUE")
+                    .env(setting.variable())
+                    .hide_env_values(true)
+                    .help(help)
+                    .long(flag),
+            )
+        })
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for Overrides {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let flags = SETTINGS.iter().filter_map(|setting| {
+            let value = matches.get_one::<String>(setting.key)?;
+            let is_flag = matches.value_source(setting.key) == Some(ValueSource::CommandLine);
+            is_flag.then(|| Entry {
+                key: setting.key.to_owned(),
+                value: value.trim().to_owned(),
+                source: Source::Flag,
+                origin: format!("--{}", setting.flag()),
+            })
+        });
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((
+                name.into_string().ok()?,
+                value.to_string_lossy().into_owned(),
+            ))
+        });
+        let mut variables: Vec<_> = variables.collect();
+        variables.sort();
+        Ok(Overrides {
+            flags: flags.collect(),
+            variables,
+            container: None,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}

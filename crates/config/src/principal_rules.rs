@@ -1,0 +1,271 @@
+//! `ssl.principal.mapping.rules`: maps the subject of a client certificate to a principal name.
+//!
+//! The rules have Kafka's syntax and are separated by commas. `DEFAULT` uses the subject unchanged.
+//! `RULE:PATTERN/REPLACEMENT/` rewrites a subject that `PATTERN` matches in full, and a trailing
+//! `L` or `U` converts the result to lower or upper case. Matching takes linear time, so patterns
+//! with lookaround or backreferences are rejected.
+
+use std::sync::LazyLock;
+
+use regex::{Captures, Regex};
+
+/// One rule and what separates it from the next.
+#[expect(clippy::unwrap_used, reason = "the pattern is a valid constant")]
+static RULE: LazyLock<Regex> = LazyLock::new(|| {
+    let rule = r"\A\s*(?:DEFAULT|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?))?\s*(?:,|\z)";
+    Regex::new(rule).unwrap()
+});
+
+/// The first that matches a subject decides.
+#[derive(Debug)]
+pub struct PrincipalRules {
+    text: String,
+    rules: Vec<Rule>,
+}
+
+impl PartialEq for PrincipalRules {
+    fn eq(&self, other: &PrincipalRules) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for PrincipalRules {}
+
+#[derive(Debug)]
+enum Rule {
+    Default,
+    Rewrite(Box<Rewrite>),
+}
+
+#[derive(Debug)]
+struct Rewrite {
+    pattern: Regex,
+    /// The same for a whole subject.
+    whole: Regex,
+    replacement: Vec<Piece>,
+    case: Case,
+}
+
+/// A part of a replacement.
+#[derive(Debug)]
+enum Piece {
+    Character(char),
+    Group(usize),
+}
+
+#[derive(Debug)]
+enum Case {
+    Kept,
+    Lower,
+    Upper,
+}
+
+impl PrincipalRules {
+    /// The error has the rule.
+    pub fn parse(text: &str) -> Result<PrincipalRules, String> {
+        let (mut rules, mut rest) = (Vec::new(), text.trim());
+        while !rest.is_empty() {
+            let found = RULE.captures(rest).ok_or_else(|| {
+                format!("`{rest}` does not begin with DEFAULT or RULE:PATTERN/REPLACEMENT/[LU], and a comma")
+            })?;
+            let shown = found[0].trim().trim_end_matches(',');
+            if let (Some(pattern), Some(replacement)) = (found.get(1), found.get(2)) {
+                let case = match &found[3] {
+                    "L" => Case::Lower,
+                    "U" => Case::Upper,
+                    _ => Case::Kept,
+                };
+                let rewrite = Rewrite::parse(pattern.as_str(), replacement.as_str(), case);
+                let rewrite = rewrite.map_err(|why| format!("`{shown}`: {why}"))?;
+                rules.push(Rule::Rewrite(Box::new(rewrite)));
+            } else if !shown.is_empty() {
+                rules.push(Rule::Default);
+            }
+            rest = &rest[found[0].len()..];
+        }
+        if rules.is_empty() {
+            return Err("at least one rule is required, or no client could connect".to_owned());
+        }
+        Ok(PrincipalRules {
+            text: text.to_owned(),
+            rules,
+        })
+    }
+
+    /// `None` if no rule matches: the client is refused.
+    pub fn apply(&self, subject: &str) -> Option<String> {
+        self.rules.iter().find_map(|rule| match rule {
+            Rule::Default => Some(subject.to_owned()),
+            Rule::Rewrite(rewrite) => rewrite.apply(subject),
+        })
+    }
+}
+
+impl Rewrite {
+    fn parse(pattern: &str, replacement: &str, case: Case) -> Result<Rewrite, String> {
+        let compile = |text: &str| {
+            let error = |error: regex::Error| {
+                let lines = error.to_string();
+                lines.lines().last().unwrap_or_default().trim().to_owned()
+            };
+            Regex::new(text).map_err(error)
+        };
+        let pattern = compile(pattern)?;
+        Ok(Rewrite {
+            whole: compile(&format!(r"\A(?:{pattern})\z"))?,
+            replacement: pieces(replacement, &pattern)?,
+            pattern,
+            case,
+        })
+    }
+
+    fn apply(&self, subject: &str) -> Option<String> {
+        if !self.whole.is_match(subject) {
+            return None;
+        }
+        let name = self.replace(subject);
+        Some(match self.case {
+            Case::Kept => name,
+            Case::Lower => name.to_lowercase(),
+            Case::Upper => name.to_uppercase(),
+        })
+    }
+
+    /// As Java's `replaceAll`, which also replaces the nothing after a match: `.*` matches twice.
+    fn replace(&self, subject: &str) -> String {
+        let (mut name, mut copied, mut from) = (String::new(), 0, 0);
+        while let Some(groups) = self.pattern.captures_at(subject, from) {
+            let found = groups.get_match();
+            name.push_str(&subject[copied..found.start()]);
+            self.expand(&groups, &mut name);
+            copied = found.end();
+            from = copied;
+            if found.is_empty() {
+                let Some(next) = subject[from..].chars().next() else {
+                    break;
+                };
+                from += next.len_utf8();
+            }
+        }
+        name + &subject[copied..]
+    }
+
+    fn expand(&self, groups: &Captures<'_>, name: &mut String) {
+        for piece in &self.replacement {
+            match piece {
+                Piece::Character(character) => name.push(*character),
+                Piece::Group(number) => {
+                    name.push_str(groups.get(*number).map_or("", |group| group.as_str()));
+                }
+            }
+        }
+    }
+}
+
+/// Reads a replacement: `$1` is a group, `\` takes the next character as it is.
+fn pieces(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, String> {
+    let groups = pattern.captures_len() - 1;
+    let mut pieces = Vec::new();
+    let mut rest = replacement.chars();
+    while let Some(character) = rest.next() {
+        let digit = |rest: &str| rest.chars().next().and_then(|next| next.to_digit(10));
+        let piece = match (character, digit(rest.as_str())) {
+            ('\\', _) => Piece::Character(rest.next().unwrap_or(character)),
+            ('$', None) => {
+                return Err(
+                    "$ must be followed by a group number, or be escaped with \\".to_owned(),
+                );
+            }
+            ('$', Some(first)) if first as usize <= groups => {
+                let mut number = first as usize;
+                rest.next();
+                // More digits, as long as there is such a group.
+                while let Some(next) = digit(rest.as_str())
+                    && number * 10 + next as usize <= groups
+                {
+                    number = number * 10 + next as usize;
+                    rest.next();
+                }
+                Piece::Group(number)
+            }
+            ('$', Some(first)) if groups == 0 => {
+                return Err(format!("the pattern has no group {first}"));
+            }
+            _ => Piece::Character(character),
+        };
+        pieces.push(piece);
+    }
+    Ok(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALICE: &str = "CN=Alice,OU=Billing,O=Example,C=NL";
+
+    /// What `SslPrincipalMapper` of Kafka 4.4.0 says.
+    #[test]
+    fn names_are_those_that_kafka_makes() {
+        for (rules, subject, expected) in [
+            ("DEFAULT", ALICE, Some(ALICE)),
+            (",DEFAULT,", ALICE, Some(ALICE)),
+            (
+                "RULE:^CN=(.*?),OU=(.*?),O=(.*?),C=(.*?)$/$1@$2/L",
+                ALICE,
+                Some("alice@billing"),
+            ),
+            (
+                "RULE:^CN=(.*?),OU=(.*?),O=(.*?),C=(.*?)$/$1@$2/U,DEFAULT",
+                ALICE,
+                Some("ALICE@BILLING"),
+            ),
+            ("RULE:^CN=(.*?),OU=Sales.*$/$1/,DEFAULT", ALICE, Some(ALICE)),
+            ("RULE:^CN=(.*?),OU=Sales.*$/$1/", ALICE, None),
+            ("RULE:CN=Alice/x/", ALICE, None),
+            ("RULE:.*/x/", ALICE, Some("xx")),
+            ("RULE:.*/x/", "", Some("x")),
+            ("RULE:^.*$/x/", ALICE, Some("x")),
+            ("RULE:[A-Z]|.+/x/", ALICE, Some("xxx")),
+            ("RULE:x*.*/-/", "CN=a", Some("--")),
+            (
+                "RULE:^CN=(.*?),(.*)$/$12$3$0x/",
+                "CN=a,O=b",
+                Some("a2$3CN=a,O=bx"),
+            ),
+            ("RULE:^CN=(.*?),(.*)$/$5/", ALICE, Some("$5")),
+            (r"RULE:^CN=(.*?),.*$/\$1\a\\/", ALICE, Some(r"$1a\")),
+            (r"RULE:^CN=a\/b$/x\/y/", "CN=a/b", Some("x/y")),
+            (
+                "RULE:^cn=a,o=b$/x/  ,  RULE:^CN=a,O=b$/y/U",
+                "CN=a,O=b",
+                Some("Y"),
+            ),
+            ("RULE:^CN=(.+?)(,.*)?$/$1$2/", "CN=a", Some("a")),
+            ("RULE:^CN=(.*)$/$1/U", "CN=straße", Some("STRASSE")),
+        ] {
+            let name = PrincipalRules::parse(rules).unwrap().apply(subject);
+            assert_eq!(name.as_deref(), expected, "{rules} of {subject}");
+        }
+    }
+
+    #[test]
+    fn a_bad_rule_is_named() {
+        for (rules, cause) in [
+            ("", "at least one rule"),
+            ("default", "`default`"),
+            ("DEFAULTS", "`DEFAULTS`"),
+            ("DEFAULT,RULE:a/b", "`RULE:a/b`"),
+            ("RULE:a/b/c", "`RULE:a/b/c`"),
+            ("RULE:a/b/L/U", "`RULE:a/b/L/U`"),
+            ("RULE:.+/a/L DEFAULT", "`RULE:.+/a/L DEFAULT`"),
+            ("RULE:(/x/,DEFAULT", "`RULE:(/x/`: error: unclosed group"),
+            ("RULE:(?=a)/x/", "look-around"),
+            ("RULE:^CN=.*$/$1/", "no group 1"),
+            ("RULE:^CN=(.*)$/$x/", "followed by a group number"),
+        ] {
+            let error = PrincipalRules::parse(rules).unwrap_err();
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+}

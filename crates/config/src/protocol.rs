@@ -1,0 +1,67 @@
+//! Kafka's security protocols, and the listener on which a client connected.
+
+use serde::{Deserialize, Serialize};
+
+/// Kafka's security protocol of a listener. Persisted by its position, which is Kafka's id: never
+/// reorder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecurityProtocol {
+    /// Anybody may connect, and read along.
+    Plaintext,
+    /// TLS; anybody may connect.
+    Ssl,
+    /// Clients log in; their records can be read on the way.
+    SaslPlaintext,
+    /// Clients log in over TLS.
+    SaslSsl,
+}
+
+impl SecurityProtocol {
+    /// All of them, with Kafka's names.
+    pub(crate) const ALL: [(SecurityProtocol, &str); 4] = [
+        (SecurityProtocol::Plaintext, "PLAINTEXT"),
+        (SecurityProtocol::Ssl, "SSL"),
+        (SecurityProtocol::SaslPlaintext, "SASL_PLAINTEXT"),
+        (SecurityProtocol::SaslSsl, "SASL_SSL"),
+    ];
+
+    pub fn has_tls(self) -> bool {
+        matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
+    }
+
+    pub fn has_login(self) -> bool {
+        matches!(
+            self,
+            SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl
+        )
+    }
+
+    pub fn name(self) -> &'static str {
+        let mut all = SecurityProtocol::ALL.iter();
+        all.find(|(it, _)| *it == self)
+            .map_or("", |(_, name)| *name)
+    }
+}
+
+/// The listener that a client came in by. Of every broker, the client is told the address of that one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientListener {
+    /// In capitals.
+    pub name: String,
+    pub protocol: SecurityProtocol,
+    /// Whether this broker's first listener has the same protocol. Then the brokers' first ones are taken to have it that have
+    /// registered no more than an address.
+    pub is_like_first: bool,
+}
+
+impl Default for ClientListener {
+    /// The one of a broker without settings.
+    fn default() -> Self {
+        let protocol = SecurityProtocol::Plaintext;
+        ClientListener {
+            name: protocol.name().to_owned(),
+            protocol,
+            is_like_first: true,
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads TOML files, `server.properties` files and environment variables into one form: [`Entry`].
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use drave_base::{java_properties, text};
+
+use super::canonical;
+
+/// Where an entry comes from. A later source overrides an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Source {
+    /// A default that follows from other entries or from the container.
+    Derived,
+    Toml,
+    Properties,
+    /// `KAFKA_*`, as in the images of Apache and Confluent.
+    KafkaVariable,
+    /// `KAFKA_CFG_*`
+    BitnamiVariable,
+    /// `DRAVE_*`
+    Variable,
+    Flag,
+}
+
+impl Source {
+    /// Whether the entry was written for Kafka, so that Kafka's names and defaults apply.
+    pub(crate) fn is_kafkas(self) -> bool {
+        self == Source::Properties || self.is_kafka_variable()
+    }
+
+    pub(crate) fn is_kafka_variable(self) -> bool {
+        matches!(self, Source::KafkaVariable | Source::BitnamiVariable)
+    }
+}
+
+/// A key and its value. The value can be a password, so there is no `Debug`.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    /// In any spelling; for a variable, in lower case and without the prefix.
+    pub key: String,
+    pub value: String,
+    pub source: Source,
+    /// The variable, the flag, or the file and line.
+    pub origin: String,
+}
+
+impl Entry {
+    pub(crate) fn is_in_file(&self) -> bool {
+        matches!(self.source, Source::Toml | Source::Properties)
+    }
+
+    /// The name that the operator wrote.
+    pub(crate) fn name(&self) -> &str {
+        if self.is_in_file() {
+            &self.key
+        } else {
+            &self.origin
+        }
+    }
+
+    /// A message about this entry.
+    pub(crate) fn message(&self, text: &str) -> String {
+        if self.is_in_file() {
+            format!("{}: {} {text}", self.origin, self.key)
+        } else {
+            format!("{} {text}", self.origin)
+        }
+    }
+
+    /// The message for a value that the setting `key` does not accept.
+    pub(crate) fn invalid(&self, key: &str, reason: &str) -> String {
+        let Entry { origin, value, .. } = self;
+        if is_secret(key) {
+            format!("{origin}: invalid value for {key}")
+        } else {
+            format!("{origin}: invalid value `{value}` for {key}: {reason}")
+        }
+    }
+}
+
+/// Whether the value of a setting must never be printed.
+pub(crate) fn is_secret(key: &str) -> bool {
+    let key = canonical(key);
+    let endings = ["password", "passphrase", "secret", "_key", "jaas_config"];
+    endings.iter().any(|ending| key.ends_with(ending))
+}
+
+/// Reads a TOML file.
+pub(crate) fn toml_file(path: &Path) -> Result<Vec<Entry>, String> {
+    let origin = format!("config file {}", path.display());
+    let text = text::read_file(path).map_err(|error| format!("{origin}: {error}"))?;
+    let table: toml::Table = toml::from_str(&text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start));
+        let line = before.unwrap_or_default().matches('\n').count() + 1;
+        let message = error.message().lines().collect::<Vec<_>>().join(" ");
+        let hint = if path.extension().is_some_and(|it| it == "toml") {
+            ""
+        } else {
+            " (the file is read as TOML, because its name does not end in .properties)"
+        };
+        format!("{origin}: line {line}: {message}{hint}")
+    })?;
+    let entries = flatten(&table).into_iter().map(|(key, value)| Entry {
+        key,
+        value: plain(value).trim().to_owned(),
+        source: Source::Toml,
+        origin: origin.clone(),
+    });
+    Ok(entries.collect())
+}
+
+/// TOML parses `num.partitions` as a key of a nested table: joins such keys again.
+fn flatten(table: &toml::Table) -> Vec<(String, &toml::Value)> {
+    let mut flat = Vec::new();
+    for (key, value) in table {
+        match value {
+            toml::Value::Table(inner) => flat.extend(
+                flatten(inner)
+                    .into_iter()
+                    .map(|(rest, value)| (format!("{key}.{rest}"), value)),
+            ),
+            value => flat.push((key.clone(), value)),
+        }
+    }
+    flat
+}
+
+fn plain(value: &toml::Value) -> String {
+    match value {
+        toml::Value::String(text) => text.clone(),
+        toml::Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+/// Reads a `server.properties` file. If a key is repeated, the last entry applies, as in Java.
+pub(crate) fn properties_file(path: &Path) -> Result<Vec<Entry>, String> {
+    let origin = format!("config file {}", path.display());
+    let bytes = std::fs::read(path).map_err(|error| format!("{origin}: {error}"))?;
+    let properties =
+        java_properties::parse(&bytes).map_err(|error| format!("{origin}: {error}"))?;
+    let mut seen = BTreeSet::new();
+    let last = (properties.into_iter().rev()).filter(|it| seen.insert(it.key.clone()));
+    let mut entries: Vec<_> = last
+        .map(|property| Entry {
+            key: property.key,
+            value: property.value.trim().to_owned(),
+            source: Source::Properties,
+            origin: format!("{origin}: line {}", property.line),
+        })
+        .collect();
+    entries.reverse();
+    Ok(entries)
+}
+
+/// Reads the `KAFKA_*` and `KAFKA_CFG_*` variables. An empty variable counts as unset.
+pub(crate) fn kafka_variables(variables: &[(String, String)]) -> Vec<Entry> {
+    let entries = variables.iter().filter_map(|(name, value)| {
+        let key = name.strip_prefix("KAFKA_")?;
+        if value.is_empty() || is_service_link(name, value) {
+            return None;
+        }
+        let (key, source) = match key.strip_prefix("CFG_") {
+            Some(key) => (key, Source::BitnamiVariable),
+            None => (key, Source::KafkaVariable),
+        };
+        // The images write `_` as `__`, and `-` as `___`.
+        let key = key.replace("___", "_").replace("__", "_");
+        Some(variable(name, &key, value, source))
+    });
+    entries.collect()
+}
+
+/// Reads the `DRAVE_*` variables, except those that are not settings of a broker.
+pub(crate) fn drave_variables(variables: &[(String, String)]) -> Vec<Entry> {
+    let entries = variables.iter().filter_map(|(name, value)| {
+        let key = name.strip_prefix("DRAVE_")?;
+        let is_other = OTHER_VARIABLES.contains(&name.as_str()) || key.starts_with("TEST_");
+        (!is_other && !is_service_link(name, value))
+            .then(|| variable(name, key, value, Source::Variable))
+    });
+    entries.collect()
+}
+
+/// Set when the broker restarts itself because of corruption: describes it to the new process.
+pub const DAMAGE_FOUND: &str = "DRAVE_DAMAGE_FOUND";
+
+const OTHER_VARIABLES: [&str; 6] = [
+    "DRAVE_CONFIG",
+    "DRAVE_CONFIG_ERROR_STATUS",
+    "DRAVE_BOOTSTRAP",
+    "DRAVE_COMMAND_CONFIG",
+    "DRAVE_PROFILE",
+    DAMAGE_FOUND,
+];
+
+fn variable(name: &str, key: &str, value: &str, source: Source) -> Entry {
+    Entry {
+        key: key.to_lowercase(),
+        value: value.trim().to_owned(),
+        source,
+        origin: name.to_owned(),
+    }
+}
+
+/// Whether Kubernetes set the variable for a Service with a name such as `kafka` or `kafka-ui`.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let after_port = name.split_once("_PORT_").map(|(_, rest)| rest);
+    let has_number = after_port.is_some_and(|it| it.starts_with(|it: char| it.is_ascii_digit()));
+    let is_link = has_number
+        || name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || (name.ends_with("_PORT") && value.contains("://"));
+    is_link && !name.contains("_LISTENER_NAME_")
+}

@@ -1,0 +1,294 @@
+//! What files, variables and flags make of the settings.
+
+use clap::{Args, FromArgMatches};
+
+use super::container::Container;
+use super::report::Report;
+use super::*;
+
+/// The surroundings of a broker, with a temporary directory as the root of its container.
+pub(crate) struct Setup {
+    root: tempfile::TempDir,
+    file: Option<PathBuf>,
+    overrides: Overrides,
+}
+
+impl Setup {
+    pub(crate) fn new() -> Setup {
+        Setup {
+            root: tempfile::tempdir().unwrap(),
+            file: None,
+            overrides: Overrides::default(),
+        }
+    }
+
+    pub(crate) fn toml(text: impl AsRef<[u8]>) -> Setup {
+        Setup::new().config_file("node.toml", text)
+    }
+
+    pub(crate) fn properties(text: &str) -> Setup {
+        Setup::new().config_file("server.properties", text)
+    }
+
+    pub(crate) fn config_file(mut self, name: &str, text: impl AsRef<[u8]>) -> Setup {
+        self.file = Some(self.root.path().join(name));
+        self.write(name, text)
+    }
+
+    pub(crate) fn write(self, path: &str, text: impl AsRef<[u8]>) -> Setup {
+        let path = self.root.path().join(path.trim_start_matches('/'));
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+        self
+    }
+
+    pub(crate) fn container(mut self, mount_points: &[&str]) -> Setup {
+        self.overrides.container = Some(Container {
+            root: self.root.path().to_owned(),
+            mount_points: mount_points.iter().map(|it| (*it).to_owned()).collect(),
+        });
+        self
+    }
+
+    pub(crate) fn env(mut self, variables: &[(&str, &str)]) -> Setup {
+        let variables = variables.iter();
+        let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        self.overrides.variables.extend(variables);
+        self
+    }
+
+    pub(crate) fn flags(mut self, flags: &[&str]) -> Setup {
+        let command = Overrides::augment_args(clap::Command::new("server"));
+        let matches = command.get_matches_from([&["server"], flags].concat());
+        self.overrides.flags = Overrides::from_arg_matches(&matches).unwrap().flags;
+        self
+    }
+
+    pub(crate) fn load(&self) -> Result<(Config, Report), ConfigError> {
+        Config::load(self.file.as_deref(), &self.overrides)
+    }
+
+    pub(crate) fn config(&self) -> Config {
+        self.load().unwrap().0
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        self.load()
+            .map_or_else(|error| error.0, |(_, report)| report)
+    }
+
+    pub(crate) fn convert(&self) -> (String, Report) {
+        convert(self.file.as_deref().unwrap()).unwrap()
+    }
+}
+
+/// Asserts that there is exactly one message for each expected part.
+#[track_caller]
+pub(crate) fn assert_messages(messages: &[String], expected: &[&str]) {
+    assert_eq!(messages.len(), expected.len(), "{messages:#?}");
+    for part in expected {
+        let is_found = messages.iter().any(|message| message.contains(part));
+        assert!(is_found, "no `{part}` in {messages:#?}");
+    }
+}
+
+pub(crate) fn load(file: Option<&str>, flags: &[&str]) -> Result<Config, ConfigError> {
+    load_bytes(file.map(str::as_bytes), flags)
+}
+
+fn load_bytes(file: Option<&[u8]>, flags: &[&str]) -> Result<Config, ConfigError> {
+    let setup = file.map_or_else(Setup::new, Setup::toml);
+    setup.flags(flags).load().map(|(config, _)| config)
+}
+
+#[test]
+fn a_flag_beats_the_file_and_the_file_beats_the_default() {
+    let file = "node_id = 2\nnum.partitions = 3\nauto_create_topics_enable = false";
+    let config = load(Some(file), &["--num-partitions", "5"]).unwrap();
+    assert_eq!((config.node_id, config.num_partitions), (2, 5));
+    assert!(!config.auto_create_topics_enable);
+    assert_eq!(config.message_max_bytes, 1_048_588);
+}
+
+#[test]
+fn a_file_is_read_in_every_encoding_that_tells_itself() {
+    let text = "# für uns\r\nrack = \"küche\"\r\n";
+    let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes);
+    let marked = [&b"\xff\xfe"[..], &utf16.collect::<Vec<u8>>()].concat();
+    for file in [text.as_bytes(), &marked] {
+        let config = load_bytes(Some(file), &[]).unwrap();
+        assert_eq!(config.rack.as_deref(), Some("küche"));
+    }
+    let legacy = b"node_id = 1\nrack = \"k\xfcche\"\n";
+    let error = load_bytes(Some(legacy), &[]).unwrap_err().to_string();
+    assert!(
+        error.contains("line 2 is not UTF-8: save the file in that encoding"),
+        "{error}"
+    );
+}
+
+#[test]
+fn every_default_reads_back_as_itself() {
+    for setting in SETTINGS {
+        let mut config = Config::default();
+        let text = setting.value(&config);
+        if !(text.is_empty() && setting.key == "peers") {
+            setting.set(&mut config, &text).unwrap();
+        }
+        assert_eq!(config, Config::default(), "{}", setting.key);
+    }
+    assert_eq!(load(None, &[]).unwrap(), Config::default());
+}
+
+#[test]
+fn an_unknown_key_is_refused_by_name_in_one_line() {
+    let error = load(Some("node_id = 1\nnum.partition = 3\n"), &[])
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("unknown key `num.partition`"), "{error}");
+    assert!(error.contains("did you mean `num.partitions`?"), "{error}");
+    assert_eq!(error.lines().count(), 1);
+    let error = load(Some("log.retention.huors = 1\n"), &[]).unwrap_err();
+    assert!(
+        error.to_string().contains("`log.retention.hours`?"),
+        "{error}"
+    );
+}
+
+#[test]
+fn a_malformed_file_is_refused_with_its_line() {
+    let error = load(Some("node_id = 1\nlisten = = 3\n"), &[])
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("line 2"), "{error}");
+    assert_eq!(error.lines().count(), 1, "{error}");
+}
+
+#[test]
+fn a_bad_value_names_where_it_came_from() {
+    let error = load(None, &["--listen", "localhost"])
+        .unwrap_err()
+        .to_string();
+    assert_eq!(
+        error,
+        "--listen: invalid value `localhost` for listen: HOST:PORT is expected"
+    );
+}
+
+#[test]
+fn every_listener_is_on_loopback_by_default() {
+    let config = Config::default();
+    for address in [config.listen, config.peer_listen, config.http_listen] {
+        assert!(address.ip().unwrap().is_loopback());
+    }
+    let error = load(None, &["--listen", "0.0.0.0:9092"])
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("advertise must be set"), "{error}");
+}
+
+#[test]
+fn without_peers_a_broker_is_alone() {
+    let config = load(None, &["--node-id", "7"]).unwrap();
+    assert_eq!(config.brokers(), vec![(7, loopback(9093))]);
+}
+
+#[test]
+fn one_start_reports_all_problems() {
+    let file = "num.partition = 3\nnum.partitions = 0\nmax.connections = \"many\"\n\
+                listener.security.protocol = \"SASL_SSL\"\npeers = \"2@b:9093\"\n\
+                log.retention.hours = \"x\"\nreplica.selector.class = \"x\"";
+    let report = Setup::toml(file).report();
+    let expected = [
+        "unknown key `num.partition`",
+        "num.partitions must be at least 1",
+        "invalid value `many` for max.connections",
+        "needs ssl.keystore.location",
+        "needs sasl.admin.password.file",
+        "peers must include this broker",
+        "invalid value `x` for log.retention.hours",
+    ];
+    assert_messages(&report.errors, &expected);
+    assert_messages(&report.warnings, &["replica.selector.class is ignored"]);
+}
+
+#[test]
+fn an_invalid_value_causes_no_further_errors() {
+    let file = "listeners = \"9092\"\nadvertised.listeners = \"A://a:1\"\nnode_id = \"x\"\n\
+                peers = \"2@b:9093\"";
+    let errors = Setup::toml(file).report().errors;
+    assert_messages(&errors, &["for listeners", "for node_id"]);
+}
+
+#[test]
+fn a_hint_is_given_only_for_a_similar_name() {
+    let error = |key: &str| {
+        load(Some(&format!("{key} = 1")), &[])
+            .unwrap_err()
+            .to_string()
+    };
+    for (key, hint) in [
+        ("num.io.thread", "(did you mean `num.io.threads`?)"),
+        ("retention.ms", "(did you mean `log.retention.ms`?)"),
+        ("broker.id", "(use `node_id`)"),
+        ("num.worker.threads", "`num.worker.threads`"),
+        ("ssl.something", "`ssl.something`"),
+    ] {
+        assert!(error(key).ends_with(hint), "{}", error(key));
+    }
+}
+
+#[test]
+fn a_misspelled_variable_is_reported_and_those_of_kubernetes_are_not() {
+    let setup = Setup::new().env(&[
+        ("PATH", "/bin"),
+        ("DRAVE_NUM_PARTITION", "3"),
+        ("DRAVE_LOG_DIR", "/var/log"),
+        ("DRAVE_XYZ", "1"),
+        ("DRAVE_CONFIG", "x"),
+        ("DRAVE_PORT", "tcp://10.0.0.1:9092"),
+        ("DRAVE_PORT_9092_TCP_PORT", "9092"),
+        ("DRAVE_CONSOLE_SERVICE_HOST", "10.0.0.2"),
+        ("KAFKA_NUM_PARTITIONS", "only read in a container"),
+    ]);
+    let (config, report) = setup.load().unwrap();
+    assert_eq!(config, Config::default());
+    let expected = [
+        "DRAVE_NUM_PARTITION is not a known setting (did you mean `DRAVE_NUM_PARTITIONS`?)",
+        "DRAVE_LOG_DIR is not a known setting (use `DRAVE_DATA`)",
+        "DRAVE_XYZ is not a known setting",
+    ];
+    assert_messages(&report.warnings, &expected);
+}
+
+#[test]
+fn a_value_that_a_running_broker_would_skip_is_refused() {
+    let config = load(None, &["--message-max-bytes", "57671680"]).unwrap();
+    assert_eq!(config.message_max_bytes, 57_671_680);
+    for (flag, value, limit) in [
+        ("--message-max-bytes", "57671681", "at most 57671680"),
+        ("--log-cleaner-threads", "2147483648", "at most 2147483647"),
+    ] {
+        assert_messages(
+            &Setup::new().flags(&[flag, value]).report().errors,
+            &[limit],
+        );
+    }
+}
+
+#[test]
+fn a_list_of_data_directories_is_refused_unless_it_is_one_that_exists() {
+    let setup = Setup::toml("data = \"/a,/b\"").container(&[]);
+    assert_messages(&setup.report().errors, &["one data directory"]);
+    let config = setup.write("/a,/b/identity.json", "").config();
+    assert_eq!(config.data.to_str(), Some("/a,/b"));
+}
+
+#[test]
+fn a_properties_file_with_another_name_gets_a_hint() {
+    let errors = Setup::new()
+        .config_file("kafka.conf", "log.dirs=/data")
+        .report()
+        .errors;
+    assert_messages(&errors, &["does not end in .properties"]);
+}

@@ -1,0 +1,140 @@
+//! Defaults of topic configs in a broker's configuration, under the names that they have in Kafka's server.properties.
+
+use std::collections::BTreeMap;
+
+use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig};
+
+/// Kafka's coarser names of a time: each is the second name, in so many milliseconds. A finer one wins.
+const COARSER: [(&str, &str, i64); 4] = [
+    ("log.retention.minutes", "log.retention.ms", 60_000),
+    ("log.retention.hours", "log.retention.ms", 3_600_000),
+    ("log.roll.hours", "log.roll.ms", 3_600_000),
+    ("log.roll.jitter.hours", "log.roll.jitter.ms", 3_600_000),
+];
+
+/// The broker's defaults for configs that a topic does not override.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopicDefaults {
+    /// By the broker's name of the config, with the milliseconds of the unit in which it was given.
+    values: BTreeMap<&'static str, (i64, String)>,
+}
+
+impl TopicDefaults {
+    /// The value of a topic config, by the name of its broker setting.
+    pub fn get(&self, broker_name: &str) -> Option<&str> {
+        self.values.get(broker_name).map(|(_, value)| &**value)
+    }
+
+    pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
+        let rows = TOPIC_CONFIGS.iter().map(|row| row.broker_name);
+        let coarser = COARSER.iter().map(|(name, ..)| *name);
+        rows.filter(|name| !name.is_empty()).chain(coarser)
+    }
+
+    /// Whether a default has this key.
+    pub(crate) fn has(key: &str) -> bool {
+        TopicDefaults::default().set(key, "").is_some()
+    }
+
+    /// Replaces those that `others` has.
+    pub(crate) fn override_by(&mut self, others: TopicDefaults) {
+        self.values.extend(others.values);
+    }
+
+    /// Sets the default that has this key in any spelling; `None` if there is no such.
+    pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
+        let has_key = |name: &str| super::canonical(name) == super::canonical(key);
+        let coarser = COARSER.iter().find(|(name, ..)| has_key(name));
+        let (name, unit_ms) = coarser.map_or((key, 1), |(_, finer, unit_ms)| (*finer, *unit_ms));
+        let mut rows = TOPIC_CONFIGS.iter();
+        let row = rows.find(|row| super::canonical(row.broker_name) == super::canonical(name))?;
+        Some(self.set_row(row, text, unit_ms))
+    }
+
+    fn set_row(&mut self, row: &TopicConfig, text: &str, unit_ms: i64) -> Result<(), String> {
+        let mut value = text.trim().to_owned();
+        if unit_ms > 1 {
+            let number: i64 = value.parse().map_err(|_| "not an integer".to_owned())?;
+            value = match number {
+                // For ever.
+                ..0 => number,
+                _ => number.saturating_mul(unit_ms),
+            }
+            .to_string();
+        }
+        if row.kind == Kind::Replicas {
+            return Err("throttled replicas can only be set per topic".to_owned());
+        }
+        if let Some(fault) = row.kind.fault(&value) {
+            return Err(fault);
+        }
+        if let Support::OnlyDefault(reason) = row.support
+            && !value.eq_ignore_ascii_case(row.default)
+        {
+            return Err(format!(
+                "the only supported value is {}: {reason}",
+                row.default
+            ));
+        }
+        let known = self.values.get(row.broker_name);
+        if known.is_none_or(|(known_ms, _)| unit_ms <= *known_ms) {
+            self.values.insert(row.broker_name, (unit_ms, value));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{Setup, load};
+    use super::TopicDefaults;
+
+    #[test]
+    fn what_server_properties_says_of_topics_is_understood() {
+        let file = "min.insync.replicas = 2\nlog.retention.hours = 48\nlog_cleanup_policy = \"compact\"\n\
+                    log.roll.ms = 5\nlog.roll.hours = 1\nlog.retention.bytes = 7";
+        let defaults = load(Some(file), &[]).unwrap().topic_defaults;
+        assert_eq!(defaults.get("min.insync.replicas"), Some("2"));
+        assert_eq!(defaults.get("log.retention.ms"), Some("172800000"));
+        assert_eq!(defaults.get("log.roll.ms"), Some("5"));
+        assert_eq!(defaults.get("log.cleanup.policy"), Some("compact"));
+        assert_eq!(defaults.get("log.retention.bytes"), Some("7"));
+        let forever = load(Some("log.retention.hours = -1"), &[]).unwrap();
+        assert_eq!(forever.topic_defaults.get("log.retention.ms"), Some("-1"));
+    }
+
+    #[test]
+    fn a_variable_wins_over_the_file() {
+        let variables = [("DRAVE_LOG_RETENTION_HOURS", "1")];
+        let config = Setup::toml("log.retention.ms = 5").env(&variables).config();
+        assert_eq!(
+            config.topic_defaults.get("log.retention.ms"),
+            Some("3600000")
+        );
+        assert!(TopicDefaults::has("log_retention_hours") && !TopicDefaults::has("xyz"));
+    }
+
+    #[test]
+    fn a_default_that_no_topic_could_have_is_refused() {
+        for (line, reason) in [
+            ("min.insync.replicas = 0", "at least 1"),
+            ("log.retention.hours = \"x\"", "not an integer"),
+            ("unclean.leader.election.enable = true", "acknowledged"),
+            ("leader.replication.throttled.replicas = \"*\"", "per topic"),
+        ] {
+            let error = load(Some(line), &[]).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn other_names_of_server_properties_are_translated() {
+        let error = load(Some("log.dirs = \"/data\""), &[]).unwrap_err();
+        assert!(
+            error
+                .to_string()
+                .ends_with("unknown key `log.dirs` (use `data`)"),
+            "{error}"
+        );
+    }
+}

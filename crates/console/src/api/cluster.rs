@@ -1,0 +1,118 @@
+//! API endpoints for the cluster, its brokers and reassignments.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Extension, State};
+use drave_admin::inspect::configs::{self, Owner, Source};
+use drave_admin::inspect::health::health_of;
+use drave_admin::inspect::overview::{
+    BrokerLine, State as BrokerState, load_free_disk_space, visible_overview,
+};
+use drave_admin::inspect::{moving, next_steps};
+use drave_auth::authorizer::Resource;
+use drave_base::version;
+use drave_broker::http_server::Visitor;
+use drave_metadata::state::acls::Operation;
+use drave_storage::Unpoisoned;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::failure::{Failure, Named};
+use crate::sharing::Question;
+use crate::{Console, history};
+
+/// Topics whose moves are told.
+const MOVING_TOPICS_MAX: usize = 20;
+
+pub(super) async fn state(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Value> {
+    let asked = ask_state(&console, &visitor);
+    let shared = console.shared(&visitor, Question::Cluster, asked);
+    let mut answer = Value::clone(&*shared.await?);
+    answer["user"] = json!(visitor.is_known.then_some(&*visitor.principal));
+    Ok(Fresh(answer))
+}
+
+async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failure> {
+    let cluster = console.cluster(visitor);
+    let mut overview = visible_overview(&cluster).await?;
+    load_free_disk_space(&cluster, &mut overview.brokers).await;
+    // A broker that is still to be upgraded serves clients, and can't answer here.
+    let older = console.older.lock().unpoisoned().clone();
+    let is_older = |it: &&mut BrokerLine| u32::try_from(it.id).is_ok_and(|id| older.contains(&id));
+    let mut notes = Vec::new();
+    if overview.hidden.is_some() {
+        notes.push("this status covers only what you are authorized to describe".to_owned());
+    }
+    for broker in overview.brokers.iter_mut().filter(is_older) {
+        if broker.state == BrokerState::NoAnswer {
+            broker.state = BrokerState::Up;
+            broker.no_answer_because = None;
+            notes.push(format!(
+                "broker {} runs an older version, which this console cannot inspect",
+                broker.id
+            ));
+        }
+    }
+    let (health, mut reasons) = health_of(&overview);
+    reasons.append(&mut notes);
+    Ok(json!({
+        "this_broker": console.broker.config.node_id,
+        "version": version::text(),
+        "allows": console.broker.config.console_allow.names(),
+        "health": health,
+        "reasons": reasons,
+        "next_steps": next_steps::of(&overview),
+        "cluster": overview,
+    }))
+}
+
+pub(super) async fn history(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Arc<Value>> {
+    if !(visitor.rights).have(Operation::Describe, Resource::Cluster) {
+        return Err(Failure::lacks_acl("describe on the cluster"));
+    }
+    let asked = async {
+        let (image, raft) = (console.broker.metadata.image(), &console.broker.raft);
+        let brokers = image.brokers_here().map(|it| it.replica.broker);
+        let asked = brokers.map(async |id| (id, history::of_broker(raft, id).await));
+        let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
+        Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
+    };
+    let shared = console.shared(&visitor, Question::History, asked);
+    shared.await.map(Fresh)
+}
+
+/// Lists the reassignments in progress.
+pub(super) async fn moves(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Arc<Value>> {
+    let asked = async {
+        let cluster = console.cluster(&visitor);
+        let (topics, moving) = moving::of_first(&cluster, MOVING_TOPICS_MAX).await?;
+        Ok(json!({ "topics": topics, "moving": moving }))
+    };
+    let shared = console.shared(&visitor, Question::Moves, asked);
+    shared.await.map(Fresh)
+}
+
+pub(super) async fn broker(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(broker): Named<u32>,
+) -> Answer<Value> {
+    console.check_broker(broker)?;
+    let all = configs::all(&console.cluster(&visitor), Owner::Broker(broker)).await?;
+    let (defaults, set): (Vec<_>, Vec<_>) =
+        (all.into_iter()).partition(|config| config.source == Source::Default);
+    Ok(Fresh(
+        json!({ "broker": broker, "configs": set, "defaults": defaults }),
+    ))
+}

@@ -1,0 +1,149 @@
+//! API endpoints for groups and their lag.
+
+use std::sync::Arc;
+
+use axum::extract::{Extension, State};
+use drave_admin::inspect::groups::reading::{self, Reading};
+use drave_admin::inspect::groups::{self, GroupLine};
+use drave_auth::authorizer::{Resource, Rights};
+use drave_broker::broker::Broker;
+use drave_broker::http_server::Visitor;
+use drave_broker::lag::{self, Position};
+use drave_metadata::state::acls::Operation;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::failure::{Asked, Failure, Named};
+use crate::paging::Page;
+use crate::sharing::Question;
+use crate::{Console, history, lag_history};
+
+/// Groups that the overview plots.
+const PLOTTED_MAX: usize = 5;
+
+#[derive(Serialize)]
+struct LaggingGroup<'a> {
+    #[serde(flatten)]
+    group: &'a GroupLine,
+    /// Records; `None` without offsets.
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+}
+
+pub(super) async fn list(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let listed = groups::list(&console.cluster(&visitor)).await?;
+        let lags = lag_history::newest(&console.broker).await;
+        let lines = listed.lines.iter().map(|group| {
+            let unread = lags.get(&*group.group);
+            LaggingGroup {
+                group,
+                lag: unread.map(|it| it.records),
+                lag_seconds: unread.and_then(|it| it.seconds),
+            }
+        });
+        let lacks = listed.check_complete().err().map(|lacks| lacks.to_string());
+        Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
+    };
+    let shared = console.shared(&visitor, Question::Groups, asked);
+    Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
+}
+
+pub(super) async fn describe(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(group): Named<String>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let mut read = reading::without_ages(&console.cluster(&visitor), &group).await?;
+        add_ages(&console.broker, &mut read).await;
+        let lines = || read.offsets.iter();
+        let mut answer = json!(read);
+        answer["lag"] = json!(lines().filter_map(|it| it.lag).fold(0, add_lag));
+        answer["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
+        Ok(answer)
+    };
+    let shared = console.shared(&visitor, Question::Group(group.clone()), asked);
+    Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
+}
+
+/// A group may have committed an offset beyond the end.
+fn add_lag(sum: i64, lag: i64) -> i64 {
+    sum.saturating_add(lag.max(0))
+}
+
+/// Asks the leaders for times only, where a client has to fetch a batch of each partition.
+async fn add_ages(broker: &Broker, read: &mut Reading) {
+    let image = broker.metadata.image();
+    let behind = read.offsets.iter_mut().filter(|line| line.lag > Some(0));
+    let placed = behind.filter_map(|line| {
+        let position = Position {
+            topic: image.topic(&line.topic)?.id,
+            partition: line.partition,
+            offset: line.committed?,
+        };
+        Some((line, position))
+    });
+    let (lines, positions): (Vec<_>, Vec<_>) = placed.unzip();
+    let unread = lag::unread_at(broker, &positions).await;
+    for (line, unread) in lines.into_iter().zip(unread) {
+        line.lag_seconds = unread.and_then(|it| it.seconds);
+    }
+}
+
+/// Who may describe the cluster has all groups in `/metrics`, too.
+fn may_see(rights: &Rights, group: &str) -> bool {
+    rights.have(Operation::Describe, Resource::Cluster)
+        || rights.have(Operation::Describe, Resource::Group(group))
+}
+
+pub(super) async fn lag(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(group): Named<String>,
+) -> Answer<Value> {
+    if !may_see(&console.rights(&visitor), &group) {
+        return Err(Failure::lacks_acl("describe on the group"));
+    }
+    Ok(Fresh(curves(&console.broker, &[group.into()]).await))
+}
+
+/// Those whose oldest unread record is oldest.
+pub(super) async fn furthest_behind(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+) -> Answer<Arc<Value>> {
+    let asked = async {
+        let rights = console.rights(&visitor);
+        let all = lag_history::newest(&console.broker).await.into_iter();
+        let mut seen: Vec<_> = all.filter(|(group, _)| may_see(&rights, group)).collect();
+        seen.sort_by(|(a, of_a), (b, of_b)| {
+            let by_age = (of_b.seconds.unwrap_or(0.0)).total_cmp(&of_a.seconds.unwrap_or(0.0));
+            by_age.then(of_b.records.cmp(&of_a.records)).then(a.cmp(b))
+        });
+        let first = seen.into_iter().take(PLOTTED_MAX);
+        let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
+        Ok(curves(&console.broker, &groups).await)
+    };
+    let shared = console.shared(&visitor, Question::Lag, asked);
+    shared.await.map(Fresh)
+}
+
+async fn curves(broker: &Broker, groups: &[Arc<str>]) -> Value {
+    let curves = lag_history::curves(broker, groups).await;
+    let of_group = |group: &Arc<str>| {
+        let samples = curves.get(group).into_iter().flatten();
+        let samples = samples.map(|(at_ms, unread)| {
+            json!({ "at_ms": at_ms, "lag": unread.records, "lag_seconds": unread.seconds })
+        });
+        json!({ "group": group, "samples": samples.collect::<Value>() })
+    };
+    let groups: Value = groups.iter().map(of_group).collect();
+    json!({ "interval_seconds": history::INTERVAL.as_secs(), "groups": groups })
+}

@@ -1,0 +1,76 @@
+//! `/api/v1`: the console's JSON API. Where an equivalent command exists, the response matches its
+//! `--output json`.
+
+mod cluster;
+mod groups;
+mod topics;
+
+use axum::http::HeaderValue;
+use axum::http::header::CACHE_CONTROL;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use drave_broker::envelope::{self, Sender};
+use drave_broker::http_server::Visitor;
+use drave_client::Cluster;
+use serde::Serialize;
+
+use super::Console;
+use super::failure::Failure;
+
+pub(crate) fn routes() -> Router<Console> {
+    const RECORD: &str = "/api/v1/topics/{topic}/records/{partition}/{offset}";
+    Router::new()
+        .route("/api/v1/cluster", get(cluster::state))
+        .route("/api/v1/history", get(cluster::history))
+        .route("/api/v1/moves", get(cluster::moves))
+        .route("/api/v1/brokers/{broker}", get(cluster::broker))
+        .route("/api/v1/topics", get(topics::list))
+        .route("/api/v1/topics/{topic}", get(topics::describe))
+        .route("/api/v1/topics/{topic}/configs", get(topics::configs))
+        .route("/api/v1/topics/{topic}/records", get(topics::find_records))
+        .route(RECORD, get(topics::one_record))
+        .route("/api/v1/groups", get(groups::list))
+        .route("/api/v1/groups/{group}", get(groups::describe))
+        .route("/api/v1/groups/{group}/lag", get(groups::lag))
+        .route("/api/v1/lag", get(groups::furthest_behind))
+        .route("/api/{*path}", get(nothing))
+}
+
+async fn nothing() -> Failure {
+    Failure::not_found("unknown API path")
+}
+
+/// A JSON response that must not be cached.
+pub(crate) struct Fresh<T>(pub(crate) T);
+
+impl<T: Serialize> IntoResponse for Fresh<T> {
+    fn into_response(self) -> Response {
+        let no_store = HeaderValue::from_static("no-store");
+        ([(CACHE_CONTROL, no_store)], Json(self.0)).into_response()
+    }
+}
+
+pub(crate) type Answer<T> = Result<Fresh<T>, Failure>;
+
+impl Console {
+    /// Fails unless the broker belongs to the cluster, whether it is up or not.
+    pub(crate) fn check_broker(&self, broker: u32) -> Result<(), Failure> {
+        let metadata = &self.broker.metadata;
+        if metadata.is_current() && !metadata.image().brokers.contains_key(&broker) {
+            return Err(Failure::not_found(format!(
+                "broker {broker} does not exist"
+            )));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn cluster(&self, visitor: &Visitor) -> Cluster {
+        let sender = Sender {
+            principal: visitor.principal.clone(),
+            address: visitor.address,
+            client_id: "drave-console",
+        };
+        envelope::cluster_for(&self.broker, sender, &self.older)
+    }
+}

@@ -1,0 +1,111 @@
+//! API endpoints for topics, partitions and records.
+
+use axum::extract::{Extension, State};
+use drave_admin::inspect::configs::{self, Owner, Source};
+use drave_admin::inspect::sizes;
+use drave_admin::inspect::topics::{self, TopicLine};
+use drave_broker::http_server::Visitor;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::Console;
+use crate::failure::{Asked, Failure, Named};
+use crate::paging::Page;
+use crate::records::{self, Wanted};
+use crate::sharing::Question;
+use crate::shown::Shown;
+
+#[derive(Serialize)]
+struct SizedTopic<'a> {
+    #[serde(flatten)]
+    topic: &'a TopicLine,
+    /// Of the leaders' records; `None` if no leader has answered.
+    bytes: Option<u64>,
+}
+
+pub(super) async fn list(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let cluster = console.cluster(&visitor);
+        let metadata = cluster.metadata_with_retry(None).await?;
+        let lines = topics::list(&metadata);
+        let names: Vec<&str> = lines.iter().map(|line| &*line.name).collect();
+        let sizes = sizes::of_topics(&cluster, &metadata, &names).await;
+        let sized = lines.iter().map(|topic| SizedTopic {
+            topic,
+            bytes: sizes.get(&topic.name).map(|size| size.values().sum()),
+        });
+        Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
+    };
+    let shared = console.shared(&visitor, Question::Topics, asked);
+    Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
+}
+
+pub(super) async fn describe(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let cluster = console.cluster(&visitor);
+        let described = topics::describe(&cluster, &topic).await?;
+        let metadata = cluster.metadata_with_retry(Some(&[&topic])).await?;
+        let sizes = sizes::of_topics(&cluster, &metadata, &[&topic]).await;
+        let mut answer = json!(described);
+        for (at, line) in described.partitions.iter().enumerate() {
+            let size = sizes.get(&topic).and_then(|it| it.get(&line.partition));
+            answer["partitions"][at]["bytes"] = json!(size);
+        }
+        Ok(answer)
+    };
+    let shared = console.shared(&visitor, Question::Topic(topic.clone()), asked);
+    let answer = shared.await?;
+    Ok(Fresh(page.or_all_of(&answer, "partitions", "partition")))
+}
+
+pub(super) async fn configs(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+) -> Answer<Value> {
+    let all = configs::all(&console.cluster(&visitor), Owner::Topic(&topic)).await?;
+    let (defaults, set): (Vec<_>, Vec<_>) =
+        (all.into_iter()).partition(|config| config.source == Source::Default);
+    Ok(Fresh(
+        json!({ "topic": topic, "configs": set, "defaults": defaults }),
+    ))
+}
+
+pub(super) async fn find_records(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+    Asked(wanted): Asked<Wanted>,
+) -> Answer<records::Found> {
+    let _permit = console.searches.acquire().await;
+    let cluster = console.cluster(&visitor);
+    records::find(&cluster, &console.schemas, &topic, &wanted)
+        .await
+        .map(Fresh)
+}
+
+pub(super) async fn one_record(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named((topic, partition, offset)): Named<(String, i32, i64)>,
+) -> Answer<Shown> {
+    let _permit = console.searches.acquire().await;
+    let cluster = console.cluster(&visitor);
+    let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;
+    let none = || {
+        Failure::not_found(format!(
+            "{topic}-{partition} has no record at offset {offset}"
+        ))
+    };
+    found.map(Fresh).ok_or_else(none)
+}

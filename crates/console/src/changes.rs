@@ -1,0 +1,310 @@
+//! The console's mutating endpoints, which `console.allow` enables.
+//!
+//! The brokers authorize each change and record it in the audit log, as for any other client.
+
+use std::collections::BTreeMap;
+
+use axum::extract::rejection::JsonRejection;
+use axum::extract::{DefaultBodyLimit, Extension, FromRequest, State};
+use axum::http::StatusCode;
+use axum::routing::{patch, post};
+use axum::{Json, Router};
+use drave_admin::inspect::configs::Owner;
+use drave_admin::inspect::json_fields::JsonFields;
+use drave_admin::inspect::moving;
+use drave_admin::inspect::start_position::StartPosition;
+use drave_admin::operate::group_offsets::{IdleGroup, Offsets, To};
+use drave_admin::operate::reassignments::Placements;
+use drave_admin::operate::{configs, reassignments, records, topics};
+use drave_base::limits::{CONSOLE_CHANGE_BYTES_MAX, ENVELOPE_BYTES_MAX};
+use drave_broker::http_server::Visitor;
+use drave_config::ConsoleChange;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Console;
+use super::api::{Answer, Fresh};
+use super::failure::{Failure, Named};
+
+pub(crate) fn routes() -> Router<Console> {
+    Router::new()
+        .route("/api/v1/topics", post(create_topic))
+        .route(
+            "/api/v1/topics/{topic}",
+            patch(alter_topic).delete(delete_topic),
+        )
+        .route("/api/v1/topics/{topic}/records", post(write_record))
+        .route(
+            "/api/v1/topics/{topic}/moves",
+            post(begin_moves).delete(cancel_moves),
+        )
+        .route("/api/v1/groups/{group}/offsets", post(reset_offsets))
+        .route("/api/v1/brokers", patch(alter_brokers))
+        .route("/api/v1/brokers/{broker}", patch(alter_broker))
+        .layer(DefaultBodyLimit::max(CONSOLE_CHANGE_BYTES_MAX))
+}
+
+/// The body of a request. Browsers send JSON for another page only if this one allows it, which it never does.
+struct Body<T>(T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
+    type Rejection = Failure;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Body<T>, Failure> {
+        let read = Json::<T>::from_request(request, state).await;
+        read.map(|Json(body)| Body(body))
+            .map_err(|rejection: JsonRejection| Failure {
+                status: rejection.status(),
+                reason: rejection.body_text(),
+            })
+    }
+}
+
+impl Console {
+    /// Refuses what `console.allow` does not name.
+    fn check(&self, change: ConsoleChange) -> Result<(), Failure> {
+        if self.broker.config.console_allow.0.contains(&change) {
+            return Ok(());
+        }
+        let name = change.name();
+        Err(Failure {
+            status: StatusCode::FORBIDDEN,
+            reason: format!(
+                "this change is disabled in this broker's console: add {name} to console.allow"
+            ),
+        })
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewTopic {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    configs: BTreeMap<String, String>,
+}
+
+async fn create_topic(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Body(new): Body<NewTopic>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Topics)?;
+    let name = new.name;
+    let wanted = topics::Wanted {
+        partitions: new.partitions,
+        replication_factor: new.replication_factor,
+        configs: new.configs,
+    };
+    let cluster = console.cluster(&visitor);
+    topics::create(&cluster, &name, &wanted).await?;
+    let partitions = topics::wait_for_leaders(&cluster, &name).await?;
+    Ok(Fresh(json!({ "topic": name, "partitions": partitions })))
+}
+
+async fn delete_topic(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Topics)?;
+    topics::delete(&console.cluster(&visitor), &topic).await?;
+    Ok(Fresh(json!({ "topic": topic })))
+}
+
+/// New value of each config; null resets it.
+type Configs = BTreeMap<String, Option<String>>;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicChange {
+    /// How many there are to be.
+    partitions: Option<i32>,
+    #[serde(default)]
+    configs: Configs,
+}
+
+async fn alter_topic(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+    Body(change): Body<TopicChange>,
+) -> Answer<Value> {
+    let cluster = console.cluster(&visitor);
+    let owner = || Owner::Topic(&topic);
+    let (set, reset) = split(change.configs);
+    let has_configs = !set.is_empty() || !reset.is_empty();
+    if has_configs {
+        console.check(ConsoleChange::Configs)?;
+    }
+    if let Some(partitions) = change.partitions {
+        console.check(ConsoleChange::Topics)?;
+        // All of it is done, or nothing.
+        if has_configs {
+            configs::check_alter(&cluster, owner(), &set, &reset).await?;
+        }
+        topics::enlarge(&cluster, &topic, partitions).await?;
+    }
+    if has_configs {
+        configs::alter(&cluster, owner(), &set, &reset).await?;
+    }
+    Ok(Fresh(json!({ "topic": topic })))
+}
+
+/// Those that get a value, and those that go back to their defaults.
+fn split(wanted: Configs) -> (Vec<(String, String)>, Vec<String>) {
+    let (mut set, mut reset) = (Vec::new(), Vec::new());
+    for (name, value) in wanted {
+        match value {
+            Some(value) => set.push((name, value)),
+            None => reset.push(name),
+        }
+    }
+    (set, reset)
+}
+
+async fn alter(
+    console: &Console,
+    visitor: &Visitor,
+    owner: Owner<'_>,
+    wanted: Configs,
+) -> Result<(), Failure> {
+    console.check(ConsoleChange::Configs)?;
+    let (set, reset) = split(wanted);
+    Ok(configs::alter(&console.cluster(visitor), owner, &set, &reset).await?)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BrokerChange {
+    configs: Configs,
+}
+
+async fn alter_broker(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(broker): Named<u32>,
+    Body(change): Body<BrokerChange>,
+) -> Answer<Value> {
+    console.check_broker(broker)?;
+    alter(&console, &visitor, Owner::Broker(broker), change.configs).await?;
+    Ok(Fresh(json!({ "broker": broker })))
+}
+
+async fn alter_brokers(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Body(change): Body<BrokerChange>,
+) -> Answer<Value> {
+    alter(&console, &visitor, Owner::Brokers, change.configs).await?;
+    Ok(Fresh(json!({ "broker": null })))
+}
+
+async fn write_record(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+    Body(record): Body<JsonFields>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Produce)?;
+    // Between brokers a record goes as a whole, with what is around it.
+    if record.bytes() > ENVELOPE_BYTES_MAX - ENVELOPE_BYTES_MAX / 8 {
+        return Err(Failure {
+            status: StatusCode::PAYLOAD_TOO_LARGE,
+            reason: "the record is too large: the console produces records of up to 896 KiB"
+                .to_owned(),
+        });
+    }
+    let written = records::write(&console.cluster(&visitor), &topic, record).await?;
+    let (partition, offset) = written;
+    Ok(Fresh(
+        json!({ "topic": topic, "partition": partition, "offset": offset }),
+    ))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Reset {
+    /// Only this one; else all with offsets.
+    topic: Option<String>,
+    /// As `drave consume --from`.
+    to: String,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+async fn reset_offsets(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(name): Named<String>,
+    Body(wanted): Body<Reset>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Offsets)?;
+    let start: StartPosition = wanted.to.parse().map_err(Failure::bad)?;
+    let cluster = console.cluster(&visitor);
+    let group = IdleGroup::find(&cluster, &name)
+        .await
+        .map_err(Failure::conflict)?;
+    let topics: Vec<String> = match wanted.topic {
+        Some(topic) => vec![topic],
+        None => group.before.keys().cloned().collect(),
+    };
+    if topics.is_empty() {
+        return Err(Failure {
+            status: StatusCode::NOT_FOUND,
+            reason: format!(
+                "group {name} does not exist or has no committed offsets: specify a topic"
+            ),
+        });
+    }
+    let mut after = Offsets::new();
+    for topic in topics {
+        let offsets = group.offsets(&cluster, &topic, &To::Start(start)).await?;
+        after.insert(topic, offsets);
+    }
+    if !wanted.dry_run {
+        group.set(&cluster, &after).await?;
+    }
+    let lines = group.lines(&after);
+    Ok(Fresh(json!({ "group": name, "offsets": lines })))
+}
+
+/// Brokers of each partition, the preferred leader first.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Moves {
+    partitions: BTreeMap<i32, Vec<i32>>,
+}
+
+async fn begin_moves(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+    Body(moves): Body<Moves>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Moves)?;
+    let placements = moves.partitions.into_iter();
+    let placements = placements.map(|(partition, replicas)| (partition, Some(replicas)));
+    let topics = BTreeMap::from([(&*topic, placements.collect())]);
+    reassignments::begin(&console.cluster(&visitor), &topics).await?;
+    Ok(Fresh(json!({ "topic": topic })))
+}
+
+async fn cancel_moves(
+    State(console): State<Console>,
+    Extension(visitor): Extension<Visitor>,
+    Named(topic): Named<String>,
+) -> Answer<Value> {
+    console.check(ConsoleChange::Moves)?;
+    let cluster = console.cluster(&visitor);
+    let moving = moving::of_topic(&cluster, &topic).await?;
+    let placements: Placements = moving.iter().map(|it| (it.partition, None)).collect();
+    let cancelled = placements.len();
+    if cancelled > 0 {
+        reassignments::begin(&cluster, &BTreeMap::from([(&*topic, placements)])).await?;
+    }
+    Ok(Fresh(json!({ "topic": topic, "partitions": cancelled })))
+}

@@ -1,0 +1,137 @@
+//! The filter of a record search.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use drave_base::limits::CONSOLE_SHOWN_BYTES_MAX;
+use drave_client::Record;
+use drave_storage::Unpoisoned;
+use memchr::memmem::Finder;
+use serde::Serialize;
+
+use super::expression::Expression;
+use super::schemas::Schemas;
+use super::shown::{Contents, Shown};
+
+/// Texts that a record has in its key, its value, and the name or value of a header, and an expression that it fits.
+pub(crate) struct Filter {
+    key: Option<Finder<'static>>,
+    value: Option<Finder<'static>>,
+    header: Option<Finder<'static>>,
+    expression: Option<Expression>,
+    schemas: Schemas,
+    unread: Mutex<Unread>,
+}
+
+/// Records of which nobody knows whether they fit the expression.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Unread {
+    pub(crate) count: usize,
+    /// Why the first of them could not be read.
+    because: String,
+}
+
+impl Filter {
+    /// An empty text is in every record, and an empty expression fits each.
+    pub(crate) fn of(
+        [key, value, header]: [&str; 3],
+        expression: &str,
+        schemas: Schemas,
+    ) -> Result<Filter, String> {
+        let expression = (!expression.trim().is_empty()).then(|| Expression::parse(expression));
+        let find = |text: &str| {
+            let finder = Finder::new(text.as_bytes()).into_owned();
+            (!text.is_empty()).then_some(finder)
+        };
+        Ok(Filter {
+            key: find(key),
+            value: find(value),
+            header: find(header),
+            expression: expression.transpose()?,
+            schemas,
+            unread: Mutex::default(),
+        })
+    }
+
+    /// The record as it is shown, if it passes. Only where a thread may wait.
+    pub(crate) fn show(&self, partition: i32, record: &Record) -> Option<Shown> {
+        if !self.has_texts(record) {
+            return None;
+        }
+        let read = Contents::of(record, &self.schemas);
+        if let Some(expression) = &self.expression {
+            let passes = match read.problem(|variable| expression.names(variable)) {
+                Some(problem) => Err(problem.to_owned()),
+                None => expression.passes(record, partition, (read.key(), read.value())),
+            };
+            match passes {
+                Ok(true) => {}
+                Ok(false) => return None,
+                Err(because) => {
+                    let mut unread = self.unread.lock().unpoisoned();
+                    if unread.count == 0 {
+                        let offset = record.offset;
+                        unread.because =
+                            format!("partition {partition}, offset {offset}: {because}");
+                    }
+                    unread.count += 1;
+                    return None;
+                }
+            }
+        }
+        Some(Shown::new(
+            partition,
+            record,
+            &read,
+            CONSOLE_SHOWN_BYTES_MAX,
+        ))
+    }
+
+    pub(crate) fn unread(&self) -> Unread {
+        self.unread.lock().unpoisoned().clone()
+    }
+
+    fn has_texts(&self, record: &Record) -> bool {
+        let has = |finder: &Option<Finder<'_>>, bytes: &Option<Bytes>| {
+            let wanted = finder.as_ref();
+            wanted.is_none_or(|it| bytes.as_ref().is_some_and(|in_it| it.find(in_it).is_some()))
+        };
+        let in_header = |it: &Finder<'_>| {
+            let mut headers = record.headers.iter();
+            headers.any(|(name, value)| {
+                let value = value.as_deref().unwrap_or_default();
+                it.find(name.as_bytes()).is_some() || it.find(value).is_some()
+            })
+        };
+        has(&self.key, &record.key)
+            && has(&self.value, &record.value)
+            && self.header.as_ref().is_none_or(in_header)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_passes_if_each_text_is_where_it_should_be() {
+        let record = Record {
+            offset: 1,
+            timestamp: 0,
+            key: None,
+            value: Some("an order".into()),
+            headers: vec![("trace".to_owned(), Some("abc".into()))],
+        };
+        let passes = |key: &str, value: &str, header: &str| {
+            let filter = Filter::of([key, value, header], "", Schemas::default()).unwrap();
+            filter.show(0, &record).is_some()
+        };
+        assert!(passes("", "", "") && passes("", "order", "bc") && passes("", "", "race"));
+        assert!(!passes("a", "", "") && !passes("", "Order", "") && !passes("", "order", "x"));
+        let fits = |expression| {
+            let filter = Filter::of(["", "order", ""], expression, Schemas::default()).unwrap();
+            filter.show(0, &record).is_some()
+        };
+        assert!(fits(" ") && fits("offset == 1") && !fits("offset == 2"));
+    }
+}

@@ -1,0 +1,209 @@
+//! The lag of each group over the last 15 minutes.
+//!
+//! All brokers sample [`drave_broker::lag`] at the same instants. A group's chart combines the samples of
+//! all brokers, so it does not depend on which broker was the coordinator or led the partitions of
+//! a share group.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_base::limits::{CONSOLE_LAG_OFFSETS_MAX, CONSOLE_LAG_SAMPLES_MAX};
+use drave_broker::broker::Broker;
+use drave_broker::lag;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_partition::unread::Unread;
+use drave_raft::{FormatError, RaftNode};
+use drave_storage::Unpoisoned;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::history::{INTERVAL, SAMPLES_MAX};
+
+const INTERVAL_MS: i64 = INTERVAL.as_millis() as i64;
+/// A broker that is silent for longer is left out.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Times in milliseconds since 1970, and what a group had not read then in all its partitions.
+pub(crate) type Curve = BTreeMap<i64, Unread>;
+
+/// Samples of this broker.
+#[derive(Default)]
+pub(crate) struct LagHistory(Mutex<Samples>);
+
+#[derive(Default)]
+struct Samples {
+    /// Time of the last round.
+    newest_ms: i64,
+    /// The newest last.
+    groups: HashMap<Arc<str>, VecDeque<(i64, Unread)>>,
+}
+
+impl Samples {
+    fn add(&mut self, at_ms: i64, groups: HashMap<Arc<str>, Unread>) {
+        self.newest_ms = at_ms;
+        // A clock may go back.
+        let kept = at_ms - INTERVAL_MS * (SAMPLES_MAX as i64 - 1)..at_ms;
+        self.groups.retain(|group, samples| {
+            samples.retain(|(at_ms, _)| kept.contains(at_ms));
+            !samples.is_empty() || groups.contains_key(group)
+        });
+        for (group, unread) in groups {
+            let samples = self.groups.entry(group).or_default();
+            samples.push_back((at_ms, unread));
+        }
+        let most = (CONSOLE_LAG_SAMPLES_MAX / self.groups.len().max(1)).max(1);
+        for samples in self.groups.values_mut().filter(|it| it.len() > most) {
+            samples.drain(..samples.len() - most);
+            samples.shrink_to(most + 1);
+        }
+    }
+
+    fn find(&self, asked: &AskSamples) -> Vec<(Arc<str>, i64, Unread)> {
+        let named =
+            |group: &Arc<str>, (at_ms, unread): &(i64, Unread)| (group.clone(), *at_ms, *unread);
+        match asked {
+            AskSamples::Newest => {
+                let groups = self.groups.iter();
+                let newest = groups.filter_map(|(group, all)| Some(named(group, all.back()?)));
+                (newest.filter(|(_, at_ms, _)| *at_ms == self.newest_ms)).collect()
+            }
+            AskSamples::AllOf(groups) => {
+                let known = (groups.iter()).filter_map(|it| self.groups.get_key_value(it));
+                let all = known.flat_map(|(group, all)| all.iter().map(|it| named(group, it)));
+                all.collect()
+            }
+        }
+    }
+}
+
+impl LagHistory {
+    /// Samples at each multiple of the interval; less often where groups have very many offsets.
+    pub(crate) async fn sample(self: Arc<Self>, broker: Arc<Broker>) {
+        let clock = broker.raft.clock();
+        let mut interval_ms = INTERVAL_MS;
+        loop {
+            let left_ms = interval_ms - clock.now_ms().rem_euclid(interval_ms);
+            tokio::time::sleep(Duration::from_millis(left_ms.unsigned_abs())).await;
+            let at_ms = (clock.now_ms() + INTERVAL_MS / 2).div_euclid(INTERVAL_MS) * INTERVAL_MS;
+            let lags = lag::of_groups(&broker).await;
+            interval_ms = INTERVAL_MS * (1 + lags.len() / CONSOLE_LAG_OFFSETS_MAX) as i64;
+            let history = self.clone();
+            let add = move || {
+                let known = lags
+                    .into_iter()
+                    .filter_map(|it| Some((it.group, it.unread?)));
+                let groups = sums(known);
+                history.0.lock().unpoisoned().add(at_ms, groups);
+            };
+            broker.partitions.run_cpu_bound(add).await;
+        }
+    }
+}
+
+fn sums(parts: impl Iterator<Item = (Arc<str>, Unread)>) -> HashMap<Arc<str>, Unread> {
+    let mut sums: HashMap<Arc<str>, Unread> = HashMap::new();
+    for (group, unread) in parts {
+        let sum = sums.entry(group).or_default();
+        *sum = sum.and(unread);
+    }
+    sums
+}
+
+/// Asks a broker for its samples.
+#[derive(Serialize, Deserialize)]
+enum AskSamples {
+    /// The last one of each group.
+    Newest,
+    AllOf(Vec<Arc<str>>),
+}
+
+impl PeerRequest for AskSamples {
+    /// Each with its group and time.
+    type Response = Vec<(Arc<str>, i64, Unread)>;
+    const SERVICE: Service = Service::LagHistory;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}
+
+/// Registers the service.
+pub(crate) fn serve(raft: &RaftNode, history: &Arc<LagHistory>) {
+    peer_calls::serve(raft, history, |history, _, asked| async move {
+        history.0.lock().unpoisoned().find(&asked)
+    });
+}
+
+/// Without those of brokers that don't answer.
+async fn ask_all(
+    broker: &Broker,
+    asked: AskSamples,
+) -> impl Iterator<Item = (Arc<str>, i64, Unread)> {
+    let image = broker.metadata.image();
+    let up = image.brokers_here().map(|it| it.replica.broker);
+    let calls = up.map(|id| peer_calls::call(&broker.raft, id, &asked, TIMEOUT));
+    join_all(calls).await.into_iter().flatten().flatten()
+}
+
+/// How far each group with offsets was behind some seconds ago.
+pub(crate) async fn newest(broker: &Broker) -> HashMap<Arc<str>, Unread> {
+    let samples = ask_all(broker, AskSamples::Newest).await;
+    sums(samples.map(|(group, _, unread)| (group, unread)))
+}
+
+pub(crate) async fn curves(broker: &Broker, groups: &[Arc<str>]) -> HashMap<Arc<str>, Curve> {
+    let mut curves: HashMap<Arc<str>, Curve> = HashMap::new();
+    for (group, at_ms, unread) in ask_all(broker, AskSamples::AllOf(groups.to_vec())).await {
+        let sum = curves.entry(group).or_default().entry(at_ms).or_default();
+        *sum = sum.and(unread);
+    }
+    curves
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn round(samples: &mut Samples, number: i64, groups: impl IntoIterator<Item = String>) {
+        let unread = Unread {
+            records: number,
+            seconds: None,
+        };
+        let groups = groups.into_iter().map(|group| (group.into(), unread));
+        samples.add(number * INTERVAL_MS, groups.collect());
+    }
+
+    fn records(samples: &Samples, asked: &AskSamples) -> Vec<i64> {
+        let found = samples.find(asked).into_iter();
+        found.map(|(_, _, unread)| unread.records).collect()
+    }
+
+    #[test]
+    fn a_group_that_has_gone_elsewhere_keeps_its_past_here_for_a_quarter_of_an_hour() {
+        let (mut samples, of_a) = (Samples::default(), AskSamples::AllOf(vec!["a".into()]));
+        for number in 1..=3 {
+            round(&mut samples, number, ["a".to_owned()]);
+        }
+        assert_eq!(records(&samples, &AskSamples::Newest), [3]);
+        round(&mut samples, 3, ["a".to_owned()]);
+        round(&mut samples, 4, []);
+        assert_eq!(records(&samples, &of_a), [1, 2, 3], "each time once");
+        assert!(records(&samples, &AskSamples::Newest).is_empty());
+        round(&mut samples, 182, []);
+        assert_eq!(records(&samples, &of_a), [3]);
+        round(&mut samples, 183, []);
+        assert!(samples.groups.is_empty());
+    }
+
+    #[test]
+    fn very_many_groups_have_shorter_curves() {
+        let mut samples = Samples::default();
+        for number in 1..=4 {
+            let groups = (0..CONSOLE_LAG_SAMPLES_MAX / 2).map(|at| at.to_string());
+            round(&mut samples, number, groups);
+        }
+        let of_one = AskSamples::AllOf(vec!["1".into()]);
+        assert_eq!(records(&samples, &of_one), [3, 4]);
+    }
+}

@@ -1,0 +1,140 @@
+//! The web console: a page that shows the cluster in a browser, and the JSON API behind it.
+//!
+//! - [`api`] serves `/api/v1`, the page's only source of data.
+//! - [`changes`] serves the mutating requests, if they are enabled.
+//! - [`history`] and [`lag_history`] keep the samples for the charts.
+//! - [`sharing`] shares one response among identical requests.
+//!
+//! Any broker's console covers the whole cluster. [`drave_broker::envelope`] forwards requests to the
+//! other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
+
+mod api;
+mod changes;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+mod cursor;
+mod expression;
+mod failure;
+mod filter;
+#[cfg(test)]
+mod fuzz_tests;
+mod history;
+mod hosts;
+mod lag_history;
+mod page;
+mod paging;
+mod records;
+mod schemas;
+mod sharing;
+mod shown;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::http::StatusCode;
+use axum::middleware::from_fn_with_state;
+use axum::routing::get;
+use drave_base::limits::CONSOLE_SEARCHES_MAX;
+use drave_broker::broker::Broker;
+use drave_broker::envelope::Older;
+use drave_broker::http_server::Access;
+use drave_config::Config;
+use drave_config::listeners::{self, Listener};
+use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
+use tracing::warn;
+
+use self::history::History;
+use self::hosts::Forged;
+use self::lag_history::LagHistory;
+use self::schemas::Schemas;
+use self::sharing::Answers;
+
+/// What the handlers of requests know.
+#[derive(Clone)]
+struct Console {
+    broker: Arc<Broker>,
+    answers: Arc<Answers>,
+    older: Older,
+    forged: Arc<Forged>,
+    /// A permit for each search.
+    searches: Arc<Semaphore>,
+    schemas: Schemas,
+}
+
+/// Why browsers don't see the cluster here; `None` if they do. Who need not log in does so only where clients need not either: else
+/// the page would show everybody what clients keep for themselves.
+fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'static str> {
+    let listeners = listeners::of(config).unwrap_or_default();
+    match config.console_enable {
+        Some(false) => Some("console.enable is false"),
+        wanted if !has_login && listeners.iter().any(Listener::knows_clients) => {
+            let why = "Kafka clients must authenticate but HTTP clients need not: change \
+                       http.security.protocol";
+            if wanted.is_some() {
+                warn!(reason = why, "the console is disabled");
+            }
+            Some(why)
+        }
+        None if !has_login && !is_loopback => Some(
+            "anyone who can reach this port could read all records without authentication; to \
+             allow that, set console.enable = true (DRAVE_CONSOLE_ENABLE=true)",
+        ),
+        _ => None,
+    }
+}
+
+/// The console of a broker.
+pub struct Started {
+    /// If the console is disabled, serves only the reason.
+    pub router: Router,
+    /// The tasks that sample metrics and lag, which other brokers' consoles use too.
+    pub tasks: [JoinHandle<()>; 2],
+    pub forged: Arc<Forged>,
+}
+
+/// Starts this broker's console, and registers the peer services that other consoles query.
+pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow::Result<Started> {
+    let forged = Arc::<Forged>::default();
+    let router = match why_off(&broker.config, access.knows_visitors(), is_loopback) {
+        None => routes(broker, &forged)?,
+        Some(why) => {
+            let said = (
+                StatusCode::NOT_FOUND,
+                format!("The console is disabled on this broker: {why}\n"),
+            );
+            Router::new().route("/", get(|| async { said }))
+        }
+    };
+    let (history, lags) = (Arc::<History>::default(), Arc::<LagHistory>::default());
+    history::serve(&broker.raft, &history);
+    lag_history::serve(&broker.raft, &lags);
+    let tasks = [
+        tokio::spawn(history.sample(broker.clone())),
+        tokio::spawn(lags.sample(broker.clone())),
+    ];
+    Ok(Started {
+        router,
+        tasks,
+        forged,
+    })
+}
+
+fn routes(broker: &Arc<Broker>, forged: &Arc<Forged>) -> anyhow::Result<Router> {
+    let console = Console {
+        broker: broker.clone(),
+        answers: Arc::default(),
+        older: Arc::default(),
+        forged: forged.clone(),
+        searches: Arc::new(Semaphore::new(CONSOLE_SEARCHES_MAX)),
+        schemas: Schemas::of(&broker.config)?,
+    };
+    let check = from_fn_with_state(console.clone(), hosts::check);
+    let renew = from_fn_with_state(console.clone(), sharing::renew);
+    let router = api::routes()
+        .merge(changes::routes().layer(renew))
+        .merge(page::routes())
+        .layer(check);
+    Ok(router.with_state(console))
+}

@@ -1,0 +1,126 @@
+//! Filters, sorts and paginates lists, so that the browser receives only the rows that it displays.
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// Lines of a list that are sent unless the request says how many, and at most.
+const PAGE: usize = 100;
+const PAGE_MAX: usize = 1_000;
+
+/// Which lines of a list are wanted, in which order.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Page {
+    /// A part of the name, in small or capital letters.
+    contains: String,
+    /// A field of the lines.
+    sort: String,
+    descending: bool,
+    /// From 0 on.
+    page: usize,
+    per_page: Option<usize>,
+}
+
+impl Page {
+    /// An answer with a part of the lines in its field `list`, which are found by their field `name`. `all` says how many lines there
+    /// are, and `found` how many fit.
+    pub(crate) fn of(&self, answer: &Value, list: &str, name: &str) -> Value {
+        self.cut(answer, list, name, PAGE)
+    }
+
+    /// The same for a list that is whole unless `per_page` is given, as a command prints it.
+    pub(crate) fn or_all_of(&self, answer: &Value, list: &str, name: &str) -> Value {
+        self.cut(answer, list, name, usize::MAX)
+    }
+
+    fn cut(&self, answer: &Value, list: &str, name: &str, size: usize) -> Value {
+        let all = answer[list].as_array().map_or(&[][..], Vec::as_slice);
+        let wanted = self.contains.to_lowercase();
+        let fits = |line: &&Value| wanted.is_empty() || text(&line[name]).contains(&wanted);
+        let mut lines: Vec<&Value> = all.iter().filter(fits).collect();
+        if !self.sort.is_empty() {
+            lines.sort_by_cached_key(|line| Key::of(&line[&self.sort]));
+        }
+        if self.descending {
+            lines.reverse();
+        }
+        let size = self.per_page.map_or(size, |size| size.clamp(1, PAGE_MAX));
+        let shown = lines.iter().skip(self.page.saturating_mul(size)).take(size);
+        let others = answer.as_object().into_iter().flatten();
+        let others = others.filter(|(field, _)| *field != list);
+        let mut cut: Map<String, Value> =
+            (others.map(|(field, it)| (field.clone(), it.clone()))).collect();
+        cut.insert("all".to_owned(), all.len().into());
+        cut.insert("found".to_owned(), lines.len().into());
+        cut.insert(list.to_owned(), shown.copied().cloned().collect());
+        cut.into()
+    }
+}
+
+/// In small letters.
+fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.to_lowercase(),
+        value => value.to_string(),
+    }
+}
+
+/// What a list is sorted by: what is unknown, numbers, text.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Unknown,
+    /// In thousandths.
+    Number(i128),
+    Text(String),
+}
+
+impl Key {
+    fn of(value: &Value) -> Key {
+        let whole = |number: i128| Key::Number(number * 1_000);
+        match value {
+            Value::String(_) => Key::Text(text(value)),
+            Value::Bool(is) => whole(i128::from(*is)),
+            Value::Array(all) => whole(all.len() as i128),
+            Value::Number(number) => match (number.as_i128(), number.as_f64()) {
+                (Some(number), _) => whole(number),
+                (None, real) => Key::Number((real.unwrap_or(0.0) * 1_000.0) as i128),
+            },
+            Value::Null | Value::Object(_) => Key::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_page_is_a_part_of_what_fits() {
+        let lines = [
+            ("b", json!(9.5)),
+            ("A1", json!(9)),
+            ("a2", json!(100)),
+            ("c", Value::Null),
+        ];
+        let lines = lines.map(|(name, size)| json!({ "name": name, "size": size }));
+        let answer = json!({ "of": "x", "lines": lines });
+        let shown = |asked: Value| {
+            let page: Page = serde_json::from_value(asked).unwrap();
+            let cut = page.of(&answer, "lines", "name");
+            assert_eq!((&cut["all"], &cut["of"]), (&json!(4), &json!("x")));
+            let lines = cut["lines"].as_array().unwrap().iter();
+            let names: Vec<&str> = lines.map(|it| it["name"].as_str().unwrap()).collect();
+            format!("{}: {}", cut["found"], names.join(" "))
+        };
+        assert_eq!(shown(json!({})), "4: b A1 a2 c");
+        assert_eq!(shown(json!({ "sort": "size" })), "4: c A1 b a2");
+        let largest = json!({ "contains": "A", "sort": "size", "descending": true });
+        assert_eq!(shown(largest), "2: a2 A1");
+        let second = json!({ "sort": "name", "page": 1, "per_page": 3 });
+        assert_eq!(shown(second), "4: c");
+        let beyond = json!({ "sort": "nothing", "page": usize::MAX, "per_page": 0 });
+        assert_eq!(shown(beyond), "4: ");
+    }
+}

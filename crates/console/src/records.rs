@@ -1,0 +1,453 @@
+//! Searches the records of a topic: the newest ones, those from a start position, or those that
+//! match a filter.
+//!
+//! A request returns after about [`TIME`] with the matches so far and a cursor. A long search
+//! therefore shows results as it proceeds, and stops when the browser stops sending requests.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use drave_admin::inspect::start_position::StartPosition;
+use drave_base::limits::{
+    CONSOLE_CANDIDATES_MAX, CONSOLE_PARTITIONS_MAX, CONSOLE_RECORD_BYTES_MAX, CONSOLE_RECORDS_MAX,
+};
+use drave_client::{
+    ClientError, Cluster, Consumer, ConsumerConfig, EARLIEST, Fetched, LATEST, Record,
+    available_offsets,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::cursor::{Cursor, Ranges, UNAVAILABLE};
+use super::failure::Failure;
+use super::filter::{Filter, Unread};
+use super::schemas::Schemas;
+use super::shown::{Contents, Shown};
+
+/// Time for a request.
+const TIME: Duration = Duration::from_millis(1_500);
+/// Records that a request gets unless it says how many.
+const COUNT: usize = 50;
+/// The newest records, newest first. Other places are those of `drave consume --from`.
+const NEWEST: &str = "newest";
+
+/// The parameters of a search. Unknown fields are rejected, because a misspelled filter would
+/// otherwise match every record.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Wanted {
+    /// Only of this one.
+    partition: Option<i32>,
+    from: Option<String>,
+    /// The cursor from the previous response.
+    pub(crate) next: Option<String>,
+    count: Option<usize>,
+    /// Texts that a record has in its key, its value, and the name or value of a header.
+    key: String,
+    value: String,
+    header: String,
+    /// What it fits: see [`super::expression`].
+    expression: String,
+}
+
+/// The matching records, and the cursor for the next request.
+#[derive(Debug, Serialize)]
+pub(crate) struct Found {
+    records: Vec<Shown>,
+    next: String,
+    /// Whether there are no others, for now.
+    done: bool,
+    /// Offsets that were searched.
+    searched: i64,
+    /// Offsets that are left.
+    left: i64,
+    /// Partitions that are left out, since they have no leader that answers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unavailable: Vec<i32>,
+    /// What an expression could not be asked about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unread: Option<Unread>,
+}
+
+/// Reads the records of a request.
+pub(crate) async fn find(
+    cluster: &Cluster,
+    schemas: &Schemas,
+    topic: &str,
+    wanted: &Wanted,
+) -> Result<Found, Failure> {
+    let texts = [&*wanted.key, &*wanted.value, &*wanted.header];
+    let filter = Filter::of(texts, &wanted.expression, schemas.clone());
+    let filter = filter.map_err(|why| Failure::bad(format!("expression: {why}")))?;
+    let count = wanted.count.unwrap_or(COUNT).clamp(1, CONSOLE_RECORDS_MAX);
+    let mut cursor = match &wanted.next {
+        None => begin(cluster, topic, wanted).await?,
+        Some(text) => {
+            let cursor = Cursor::parse(text);
+            let cursor = cursor.ok_or_else(|| {
+                Failure::bad("next: invalid cursor: pass the value from the previous response")
+            })?;
+            follow(cluster, topic, cursor, wanted).await?
+        }
+    };
+    if cursor.ranges.len() > CONSOLE_PARTITIONS_MAX {
+        return Err(Failure::bad(
+            "the topic has too many partitions to search at once: specify a partition",
+        ));
+    }
+    let before = cursor.left();
+    let records = if cursor.newest_first {
+        newest(cluster, topic, &mut cursor, &filter, count).await?
+    } else {
+        let mut found = Vec::new();
+        let add = |shown| {
+            found.push(shown);
+            found.len() < count
+        };
+        read(cluster, topic, &mut cursor.ranges, &filter, add).await?;
+        found
+    };
+    let left = cursor.left();
+    let unavailable = cursor.ranges.iter().filter(|(_, it)| **it == UNAVAILABLE);
+    Ok(Found {
+        records,
+        next: cursor.text(),
+        done: left == 0,
+        searched: before - left,
+        left,
+        unavailable: unavailable.map(|(partition, _)| *partition).collect(),
+        unread: Some(filter.unread()).filter(|unread| unread.count > 0),
+    })
+}
+
+/// Reads one record, truncated to the response limit.
+pub(crate) async fn one(
+    cluster: &Cluster,
+    schemas: &Schemas,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> Result<Option<Shown>, Failure> {
+    let offsets = BTreeMap::from([(partition, offset)]);
+    let mut consumer = Consumer::start(cluster.clone(), topic, &offsets, config()).await?;
+    let Ok(Some(fetched)) = timeout_at(Instant::now() + TIME, consumer.next()).await else {
+        let ends = available_offsets(cluster, topic, LATEST).await?;
+        check_available(cluster, topic, partition, ends.contains_key(&partition)).await?;
+        return Ok(None);
+    };
+    for batch in fetched?.batches.iter().filter(|batch| !batch.is_control()) {
+        let mut records = drave_client::records(batch)?.into_iter();
+        if let Some(record) = records.find(|record| record.offset == offset) {
+            let show = || {
+                let contents = Contents::of(&record, schemas);
+                Shown::new(partition, &record, &contents, CONSOLE_RECORD_BYTES_MAX)
+            };
+            return Ok(Some(tokio::task::block_in_place(show)));
+        }
+    }
+    Ok(None)
+}
+
+async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor, Failure> {
+    let from = wanted.from.as_deref().unwrap_or(NEWEST);
+    let newest_first = from == NEWEST;
+    let position = if newest_first {
+        StartPosition::Beginning
+    } else {
+        from.parse()
+            .map_err(|why| Failure::bad(format!("from: {why}")))?
+    };
+    let starts = position.available_offsets(cluster, topic).await?;
+    let ends = available_offsets(cluster, topic, LATEST).await?;
+    let range = |it: i32| Some((*starts.get(&it)?.min(ends.get(&it)?), *ends.get(&it)?));
+    let partitions = match wanted.partition {
+        Some(it) => {
+            check_available(cluster, topic, it, range(it).is_some()).await?;
+            it..it + 1
+        }
+        None => 0..cluster.leaders(topic, false).await?.len() as i32,
+    };
+    let ranges = partitions.map(|it| (it, range(it).unwrap_or(UNAVAILABLE)));
+    Ok(Cursor {
+        newest_first,
+        window: 0,
+        ranges: ranges.collect(),
+    })
+}
+
+/// Says why the leader of a partition has not answered, unless it has.
+async fn check_available(
+    cluster: &Cluster,
+    topic: &str,
+    partition: i32,
+    has_answered: bool,
+) -> Result<(), Failure> {
+    if has_answered {
+        return Ok(());
+    }
+    let count = cluster.leaders(topic, false).await?.len();
+    let (status, why) = if usize::try_from(partition).is_ok_and(|it| it < count) {
+        (StatusCode::SERVICE_UNAVAILABLE, "has no reachable leader")
+    } else {
+        (StatusCode::NOT_FOUND, "does not exist")
+    };
+    let reason = format!("{topic}-{partition} {why}");
+    Err(Failure { status, reason })
+}
+
+/// Whoever has come to the end goes on with what was written since then, also to partitions that are new, or are back.
+async fn follow(
+    cluster: &Cluster,
+    topic: &str,
+    mut cursor: Cursor,
+    wanted: &Wanted,
+) -> Result<Cursor, Failure> {
+    if !cursor.newest_first && cursor.left() == 0 {
+        for (partition, end) in available_offsets(cluster, topic, LATEST).await? {
+            match cursor.ranges.get_mut(&partition) {
+                Some(range) if *range == UNAVAILABLE => *range = (end, end),
+                Some((_, to)) => *to = end.max(*to),
+                None if wanted.partition.is_none() => {
+                    cursor.ranges.insert(partition, (0, end));
+                }
+                None => {}
+            }
+        }
+    } else if cursor.newest_first {
+        // Meanwhile retention may have deleted some.
+        let firsts = available_offsets(cluster, topic, EARLIEST).await?;
+        for (partition, (from, to)) in &mut cursor.ranges {
+            *from = firsts.get(partition).map_or(*from, |it| (*it).max(*from));
+            *from = (*from).min(*to);
+        }
+    }
+    Ok(cursor)
+}
+
+fn config() -> ConsumerConfig {
+    ConsumerConfig {
+        wait: Duration::from_millis(100),
+        bytes_max: 8 << 20,
+        partition_bytes_max: 4 << 20,
+        ..ConsumerConfig::default()
+    }
+}
+
+/// Reads on until everything is read, or the time is over, or `add`, which gets the records that pass, wants no more. What is read
+/// leaves `ranges`. Returns the timestamp of the first record that was read in each partition.
+async fn read(
+    cluster: &Cluster,
+    topic: &str,
+    ranges: &mut Ranges,
+    filter: &Filter,
+    mut add: impl FnMut(Shown) -> bool,
+) -> Result<BTreeMap<i32, i64>, ClientError> {
+    let until = Instant::now() + TIME;
+    let mut first_times = BTreeMap::new();
+    let unread = ranges.iter().filter(|(_, (from, to))| from < to);
+    let unread: BTreeMap<i32, i64> = unread.map(|(it, (from, _))| (*it, *from)).collect();
+    if unread.is_empty() {
+        return Ok(first_times);
+    }
+    let mut consumer = Consumer::start(cluster.clone(), topic, &unread, config()).await?;
+    let mut wants_more = true;
+    while wants_more && ranges.values().any(|(from, to)| from < to) {
+        let Ok(Some(fetched)) = timeout_at(until, consumer.next()).await else {
+            break;
+        };
+        let fetched = fetched?;
+        let Some(range) = ranges.get_mut(&fetched.partition) else {
+            continue;
+        };
+        // Unpacking megabytes takes a while, in which others need this thread.
+        let mut look_at = |record: &Record| {
+            first_times
+                .entry(fetched.partition)
+                .or_insert(record.timestamp);
+            filter.show(fetched.partition, record).is_none_or(&mut add)
+        };
+        let taken = tokio::task::block_in_place(|| take(&fetched, range, until, &mut look_at));
+        wants_more = taken.map_err(|error| ClientError::Malformed {
+            address: format!("{topic}-{}", fetched.partition),
+            reason: format!("{error:#}"),
+        })?;
+    }
+    Ok(first_times)
+}
+
+/// Looks at the records in the range, and moves its start behind them. Returns whether more are wanted.
+fn take(
+    fetched: &Fetched,
+    range: &mut (i64, i64),
+    until: Instant,
+    look_at: &mut impl FnMut(&Record) -> bool,
+) -> anyhow::Result<bool> {
+    for batch in fetched.batches.iter().filter(|batch| !batch.is_control()) {
+        for record in drave_client::records(batch)? {
+            if record.offset < range.0 {
+                continue;
+            }
+            if record.offset >= range.1 {
+                return Ok(true);
+            }
+            if Instant::now() > until {
+                // What is left is for the next request.
+                return Ok(false);
+            }
+            range.0 = record.offset + 1;
+            if !look_at(&record) {
+                return Ok(false);
+            }
+        }
+    }
+    // Offsets without a record are behind it too: those of markers, and what compaction has taken out.
+    range.0 = fetched.next_offset.clamp(range.0, range.1);
+    Ok(true)
+}
+
+/// Records of each partition, the newest last.
+type ByPartition = BTreeMap<i32, VecDeque<Shown>>;
+
+/// Reads the ends of the ranges, each time more of them, until the newest `count` records are found that pass.
+async fn newest(
+    cluster: &Cluster,
+    topic: &str,
+    cursor: &mut Cursor,
+    filter: &Filter,
+    count: usize,
+) -> Result<Vec<Shown>, ClientError> {
+    let began = Instant::now();
+    let Cursor {
+        ranges,
+        window: last_window,
+        ..
+    } = cursor;
+    let unread = ranges
+        .values()
+        .filter(|(from, to)| from < to)
+        .count()
+        .max(1);
+    let kept_max = (CONSOLE_CANDIDATES_MAX / unread).clamp(1, count);
+    let mut found = ByPartition::new();
+    // Each partition is searched back to this time.
+    let mut reached: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut window = match *last_window {
+        0 => kept_max as i64,
+        window => window,
+    };
+    loop {
+        let step = Instant::now();
+        let is_open = |it: &i32| found.get(it).is_none_or(|records| records.len() < kept_max);
+        let ends = ranges.iter().filter(|(partition, _)| is_open(partition));
+        let ends = ends.map(|(partition, (from, to))| {
+            (*partition, (to.saturating_sub(window).max(*from), *to))
+        });
+        let ends: Ranges = ends.collect();
+        let mut rest = ends.clone();
+        let mut caught = ByPartition::new();
+        let add = |shown: Shown| {
+            let records = caught.entry(shown.partition).or_default();
+            records.push_back(shown);
+            if records.len() > kept_max {
+                records.pop_front();
+            }
+            true
+        };
+        let first_times = read(cluster, topic, &mut rest, filter, add).await?;
+        let mut is_behind = false;
+        for (partition, (from, to)) in rest {
+            if from < to {
+                // Not read to its end: what was found would leave a gap, and is found again.
+                is_behind = true;
+                continue;
+            }
+            reached.extend(first_times.get_key_value(&partition));
+            let older = caught.remove(&partition).unwrap_or_default();
+            if let Some(range) = ranges.get_mut(&partition) {
+                let first = older.front().filter(|_| older.len() == kept_max);
+                // There may be others before the first that was kept.
+                range.1 = first.map_or(ends[&partition].0, |first| first.offset);
+            }
+            let records = found.entry(partition).or_default();
+            older
+                .into_iter()
+                .rev()
+                .for_each(|it| records.push_front(it));
+        }
+        if is_behind {
+            window = (window / 8).max(1);
+        }
+        *last_window = window;
+        // A busy partition may have newer ones than those that were found in a quiet one.
+        let is_open = |it: &i32| found.get(it).is_none_or(|records| records.len() < kept_max);
+        let open = (ranges.iter()).filter(|(it, (from, to))| from < to && is_open(it));
+        let unsure_before = open
+            .map(|(it, _)| reached.get(it).copied().unwrap_or(i64::MAX))
+            .max();
+        let is_enough = unsure_before.is_none_or(|time| {
+            let sure = found.values().flatten().filter(|it| it.timestamp >= time);
+            sure.count() >= count
+        });
+        if is_enough || began.elapsed() > TIME {
+            return Ok(merge(found, ranges, count));
+        }
+        if !is_behind && step.elapsed() < TIME / 8 {
+            window = window.saturating_mul(4);
+        }
+    }
+}
+
+/// The newest of all partitions, newest first. What is not among them goes back into the ranges.
+fn merge(mut found: ByPartition, ranges: &mut Ranges, count: usize) -> Vec<Shown> {
+    let mut newest = Vec::new();
+    while newest.len() < count {
+        let last = found.iter().filter_map(|(partition, records)| {
+            let last = records.back()?;
+            Some((last.timestamp, *partition))
+        });
+        let Some((_, partition)) = last.max() else {
+            break;
+        };
+        newest.extend(found.get_mut(&partition).and_then(VecDeque::pop_back));
+    }
+    for (partition, records) in found {
+        if let (Some(last), Some(range)) = (records.back(), ranges.get_mut(&partition)) {
+            range.1 = last.offset + 1;
+        }
+    }
+    newest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(partition: i32, offset: i64, timestamp: i64) -> Shown {
+        Shown {
+            partition,
+            offset,
+            timestamp,
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            key_bytes: 0,
+            value_bytes: 0,
+            cut: false,
+            key_schema: None,
+            value_schema: None,
+        }
+    }
+
+    #[test]
+    fn the_newest_of_all_partitions_come_first_and_none_is_lost() {
+        let found = ByPartition::from([
+            (0, [record(0, 5, 50), record(0, 6, 90)].into()),
+            (1, [record(1, 7, 60), record(1, 8, 70)].into()),
+        ]);
+        let mut ranges = Ranges::from([(0, (0, 5)), (1, (2, 7))]);
+        let newest = merge(found, &mut ranges, 2);
+        assert_eq!(newest, [record(0, 6, 90), record(1, 8, 70)]);
+        assert_eq!(ranges, Ranges::from([(0, (0, 6)), (1, (2, 8))]));
+    }
+}

@@ -1,0 +1,148 @@
+//! Caches API responses briefly, and shares them among users who are authorized to see the same
+//! data. Ten viewers of a large cluster then cost as much as one.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Request, State};
+use axum::middleware::Next;
+use axum::response::Response;
+use drave_auth::authorizer::{Resource, Rights};
+use drave_broker::http_server::Visitor;
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::image::Image;
+use drave_storage::Unpoisoned;
+use serde_json::Value;
+use tokio::sync::OnceCell;
+
+use super::Console;
+use super::failure::Failure;
+
+/// An answer is shared for so long for each partition of the cluster, since that is what it costs …
+const SHARED_PER_PARTITION: Duration = Duration::from_micros(500);
+/// … within these bounds. Pages ask every five seconds.
+const SHARED_MIN: Duration = Duration::from_secs(1);
+const SHARED_MAX: Duration = Duration::from_secs(5);
+/// Answers about all partitions are shared so many times as long while nothing happens to the cluster.
+const CALM_TIMES: u32 = 3;
+
+/// What is asked.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(crate) enum Question {
+    Cluster,
+    History,
+    Moves,
+    Topics,
+    Topic(String),
+    Groups,
+    Group(String),
+    Lag,
+}
+
+impl Question {
+    /// Whether brokers hide nothing of the answer from somebody.
+    fn is_all_seen_with(&self, rights: &Rights) -> bool {
+        let has_own_right = match self {
+            Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
+            Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
+            _ => true,
+        };
+        has_own_right
+            && rights.have(Operation::Describe, Resource::Cluster)
+            && rights.have_every_topic(Operation::Describe)
+    }
+}
+
+/// Who shares an answer.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Viewers {
+    /// All from whom ACLs hide nothing of it.
+    Unrestricted,
+    /// Rights depend on both.
+    Person(Arc<str>, IpAddr),
+}
+
+struct Shared {
+    asked: Instant,
+    /// The metadata then, if the cluster was calm and the answer is about all partitions.
+    calm_with: Option<Arc<Image>>,
+    answer: OnceCell<Result<Arc<Value>, Failure>>,
+}
+
+/// The answers of the last moments, by what was asked.
+#[derive(Default)]
+pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
+
+impl Console {
+    /// What the brokers allow somebody, also who has not logged in.
+    pub(crate) fn rights(&self, visitor: &Visitor) -> Rights {
+        (self.broker.authorizer).rights_of(visitor.principal.clone(), visitor.address)
+    }
+
+    /// What `ask` answers, or has answered a moment ago.
+    pub(crate) async fn shared(
+        &self,
+        visitor: &Visitor,
+        question: Question,
+        ask: impl Future<Output = Result<Value, Failure>>,
+    ) -> Result<Arc<Value>, Failure> {
+        let viewers = if question.is_all_seen_with(&self.rights(visitor)) {
+            Viewers::Unrestricted
+        } else {
+            Viewers::Person(visitor.principal.clone(), visitor.address)
+        };
+        let shared = {
+            let (calm_with, time) = (self.calm_image(), self.shared_for());
+            let is_fresh = |answer: &Shared| {
+                let images = answer.calm_with.as_ref().zip(calm_with.as_ref());
+                let is_calm = images.is_some_and(|(then, now)| Arc::ptr_eq(then, now))
+                    && !matches!(answer.answer.get(), Some(Err(_)));
+                let times = if is_calm { CALM_TIMES } else { 1 };
+                answer.asked.elapsed() < (time * times).max(SHARED_MIN)
+            };
+            let mut answers = self.answers.0.lock().unpoisoned();
+            answers.retain(|_, answer| is_fresh(answer));
+            let is_about_all = matches!(question, Question::Cluster | Question::Topics);
+            let new = || {
+                Arc::new(Shared {
+                    asked: Instant::now(),
+                    calm_with: calm_with.filter(|_| is_about_all),
+                    answer: OnceCell::new(),
+                })
+            };
+            let shared = answers.entry((viewers, question)).or_insert_with(new);
+            shared.clone()
+        };
+        let answer = (shared.answer).get_or_init(|| async { ask.await.map(Arc::new) });
+        answer.await.clone()
+    }
+
+    fn shared_for(&self) -> Duration {
+        let image = self.broker.metadata.image();
+        let partitions: usize = image.topics.values().map(|it| it.partitions.len()).sum();
+        let time = SHARED_PER_PARTITION.mul_f64(partitions as f64);
+        time.min(SHARED_MAX)
+    }
+
+    /// The metadata, if there is a controller, all brokers are alive, and no leader has found a replica out of sync.
+    fn calm_image(&self) -> Option<Arc<Image>> {
+        let metadata = &self.broker.metadata;
+        let is_calm = metadata.controller().is_some()
+            && metadata.is_all_in_sync()
+            && self.broker.raft.peers().iter().all(|peer| peer.alive);
+        is_calm.then(|| metadata.image())
+    }
+}
+
+/// Whoever has changed something sees it in the next answer.
+pub(crate) async fn renew(
+    State(console): State<Console>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let response = next.run(request).await;
+    console.answers.0.lock().unpoisoned().clear();
+    response
+}

@@ -1,0 +1,43 @@
+//! The group types with broker-side assignment.
+
+use std::sync::Arc;
+
+use crate::group_type::GroupType;
+use crate::streams::topology::Topology;
+
+/// What a group is, with what only that kind has.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Kind {
+    #[default]
+    Consumer,
+    /// Its members share partitions.
+    Share,
+    /// Its members have tasks of the topology.
+    Streams(Arc<Topology>),
+}
+
+impl Kind {
+    pub fn group_type(&self) -> GroupType {
+        match self {
+            Kind::Consumer => GroupType::Consumer,
+            Kind::Share => GroupType::Share,
+            Kind::Streams(_) => GroupType::Streams,
+        }
+    }
+
+    pub(crate) fn is_share(&self) -> bool {
+        matches!(self, Kind::Share)
+    }
+
+    pub(crate) fn topology(&self) -> Option<&Arc<Topology>> {
+        match self {
+            Kind::Streams(topology) => Some(topology),
+            Kind::Consumer | Kind::Share => None,
+        }
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.topology().map_or(0, |topology| topology.bytes())
+    }
+}

@@ -1,0 +1,236 @@
+//! [`LiveGroup`] for groups with broker-side assignment: heartbeats, deadlines, and persisting
+//! changes.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError;
+
+use super::kind::Kind;
+use super::stored::{Changes, Member};
+use super::{Accepted, Answer, AssignedGroup, Effect, Heartbeat, Responses, reconcile, target};
+use crate::command::{ChangeMembers, GroupCommand};
+use crate::live_group::{LiveGroup, Millis, Token};
+
+/// Pause after changes could not be stored.
+const RETRY_MS: Millis = 100;
+
+impl AssignedGroup {
+    /// Handles a heartbeat that changes nothing; `None` if it may change something.
+    pub(crate) fn keep_alive(&mut self, heartbeat: &Heartbeat, now: Millis) -> Option<Accepted> {
+        let id = &heartbeat.member_id;
+        let member = self.state.members.get(id)?;
+        let is_known = heartbeat.is_plain()
+            && member.classic.is_none()
+            && heartbeat.epoch == member.epoch
+            && (heartbeat.instance_id.is_none() || heartbeat.instance_id == member.instance_id)
+            && heartbeat.client_id == member.client_id
+            && heartbeat.client_host == member.client_host
+            && (member.subscription.pattern.is_empty() || self.rights.contains_key(id));
+        let is_settled = self.is_saved() && !self.needs_target && self.queue.is_empty();
+        if !is_known || !is_settled || !reconcile::has_followed(member, self.state.epoch) {
+            return None;
+        }
+        self.extend_session(id, now);
+        Some(Accepted {
+            member_id: id.clone(),
+            epoch: heartbeat.epoch,
+            assignment: None,
+            streams: self.streams_answer(heartbeat),
+        })
+    }
+
+    /// Handles a heartbeat. The response is an effect, when what it tells of is stored.
+    pub(crate) fn heartbeat(&mut self, heartbeat: Heartbeat, token: Token, now: Millis) {
+        self.extend_session(&heartbeat.member_id, now);
+        self.queue.push((token, heartbeat));
+        self.advance(now);
+    }
+
+    pub(super) fn extend_session(&mut self, id: &str, now: Millis) {
+        let timeout_ms = self.session_timeout_ms(id);
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.ends_at = now + timeout_ms;
+        }
+    }
+
+    /// Handles the heartbeats that wait and stores what has changed, unless changes are being stored.
+    pub(super) fn advance(&mut self, now: Millis) {
+        if self.is_storing || self.retry_at.is_some() {
+            return;
+        }
+        let heartbeats = std::mem::take(&mut self.queue).into_iter();
+        let admitted: Vec<_> = heartbeats
+            .map(|(token, heartbeat)| {
+                let admitted = self.admit(&heartbeat, now);
+                (token, heartbeat, admitted)
+            })
+            .collect();
+        self.update_target(now);
+        for (token, heartbeat, admitted) in admitted {
+            let answer = admitted.and_then(|()| self.respond(&heartbeat, now));
+            self.responses.push((token, answer));
+        }
+        self.save();
+    }
+
+    fn update_target(&mut self, now: Millis) {
+        if !self.needs_target {
+            return;
+        }
+        if self.streams.assigns_at.is_some_and(|at| at > now) {
+            // Its members have an epoch all the same, and nothing else.
+            self.state.epoch = self.state.epoch.max(1);
+            return;
+        }
+        self.streams.assigns_at = None;
+        // An older image may lack topics that members have.
+        if self.image.applied_index < self.state.metadata_index {
+            return;
+        }
+        self.needs_target = false;
+        self.state.metadata_index = self.image.applied_index;
+        let mut has_changed = self.state.epoch == 0;
+        let targets = match self.state.kind {
+            Kind::Streams(_) => self.assign_tasks(),
+            Kind::Consumer | Kind::Share => target::assign(&self.state, &self.rights, &self.image),
+        };
+        for (id, target) in targets {
+            let member = &self.state.members[&id];
+            if member.target != target {
+                let member = Member {
+                    target,
+                    ..member.clone()
+                };
+                self.put(&id, Some(member));
+                has_changed = true;
+            }
+        }
+        if has_changed {
+            self.state.epoch = self.state.epoch.checked_add(1).unwrap_or(1);
+        }
+    }
+
+    fn is_saved(&self) -> bool {
+        !self.is_storing && !self.is_unsure && self.unsaved.is_empty()
+    }
+
+    /// Proposes what has changed. Responses wait until it is stored.
+    fn save(&mut self) {
+        let responses = std::mem::take(&mut self.responses);
+        if self.is_saved() {
+            return self.send(responses);
+        }
+        let mut unsaved = std::mem::take(&mut self.unsaved);
+        if self.is_unsure {
+            unsaved = self.state.members.keys().cloned().collect();
+        }
+        let members = unsaved.into_iter().map(|id| {
+            let member = self.state.members.get(&id).cloned();
+            (id, member)
+        });
+        let members: BTreeMap<_, _> = members.collect();
+        self.state.revision += 1;
+        let kind = match &self.state.kind {
+            Kind::Consumer => None,
+            Kind::Share => Some(Kind::Share),
+            // Its topology is large, so only the first changes have it.
+            streams @ Kind::Streams(_) => {
+                (self.is_unsure || self.state.revision == 1).then(|| streams.clone())
+            }
+        };
+        let changes = Changes {
+            revision: self.state.revision,
+            is_whole: self.is_unsure,
+            epoch: self.state.epoch,
+            metadata_index: self.state.metadata_index,
+            members,
+            kind,
+        };
+        self.is_storing = true;
+        let command = GroupCommand::ChangeMembers(ChangeMembers {
+            group: self.id.clone(),
+            changes,
+        });
+        self.effects.push(Effect::Propose(command, responses));
+    }
+
+    fn send(&mut self, responses: Responses) {
+        let responses = responses.into_iter();
+        self.effects
+            .extend(responses.map(|(token, answer)| Effect::Answer(token, answer)));
+    }
+
+    /// Removes members that were silent for too long, or have not given up their partitions in time.
+    fn expire_sessions(&mut self, now: Millis) {
+        let is_over = |session: &super::Session| {
+            session.ends_at <= now || session.revoked_by.is_some_and(|by| by <= now)
+        };
+        let sessions = self.sessions.iter();
+        let expired = sessions.filter(|(_, session)| is_over(session));
+        let expired: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        for id in expired {
+            self.remove(&id);
+        }
+    }
+}
+
+impl LiveGroup for AssignedGroup {
+    type Answer = Answer;
+    type OnStored = Responses;
+
+    fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn stored(&mut self, responses: Responses, outcome: Result<(), ResponseError>, now: Millis) {
+        self.is_storing = false;
+        match outcome {
+            Ok(()) => {
+                self.is_unsure = false;
+                self.send(responses);
+            }
+            Err(error) => {
+                // The members repeat their requests, and are met where they are by now.
+                self.is_unsure = true;
+                self.retry_at = Some(now + RETRY_MS);
+                let refused = responses.into_iter();
+                self.send(
+                    refused
+                        .map(|(token, _)| (token, Err(error.into())))
+                        .collect(),
+                );
+            }
+        }
+        self.advance(now);
+    }
+
+    fn next_deadline(&self) -> Option<Millis> {
+        if self.is_storing || self.retry_at.is_some() {
+            return self.retry_at;
+        }
+        let sessions = self.sessions.values();
+        sessions
+            .flat_map(|session| [Some(session.ends_at), session.revoked_by])
+            .flatten()
+            .chain(self.streams.assigns_at.filter(|_| self.needs_target))
+            .min()
+    }
+
+    fn tick(&mut self, now: Millis) {
+        if self.is_storing || self.retry_at.is_some_and(|at| at > now) {
+            return;
+        }
+        if self.retry_at.take().is_none() {
+            self.expire_sessions(now);
+        }
+        self.advance(now);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.state.members.is_empty() && self.is_saved() && self.queue.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

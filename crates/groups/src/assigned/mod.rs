@@ -1,0 +1,385 @@
+//! Groups with broker-side assignment, which use the heartbeat-driven protocol of KIP-848.
+//!
+//! Each is a [live group](super::live_group): a pure state machine on the coordinator's leader. The
+//! group computes a [`target`] assignment when members, subscriptions or topics change. With each
+//! heartbeat, a member takes one reconciliation [step](reconcile) towards its target. A partition
+//! is revoked from its owner before it is assigned to another member. All of this state is
+//! [`stored`], so a new leader resumes from it; only the session timers restart.
+//!
+//! A response is sent after the changes that it reflects are committed. Heartbeats that arrive in
+//! the meantime are queued and handled as one batch.
+//!
+//! There are three [kinds](kind): consumer, share and streams groups. The members of a share group
+//! share partitions, so no revocation is needed. The members of a streams group are assigned
+//! [tasks](super::streams) instead of partitions.
+//!
+//! Invariants: at most one member of a consumer group may read a partition. A member may read its
+//! `assigned` and its `revoking` partitions.
+
+pub mod assignors;
+pub(crate) mod classic_members;
+mod embedded;
+pub mod kind;
+mod live;
+mod members;
+pub mod partitions;
+mod reconcile;
+mod requests;
+pub mod stored;
+pub(crate) mod stored_streams;
+mod streams_members;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_auth::authorizer::Rights;
+use drave_metadata::state::changes::TopicChange;
+use drave_metadata::state::group_configs::{
+    Bounds, SESSION_TIMEOUT_MS, SHARE_SESSION_TIMEOUT_MS, STREAMS_SESSION_TIMEOUT_MS,
+};
+use drave_metadata::state::image::{Image, Topic};
+use kafka_protocol::ResponseError;
+use uuid::Uuid;
+
+use self::kind::Kind;
+pub use self::requests::{Accepted, Heartbeat, MemberKind, Refused};
+use self::stored::{Member, StoredAssignedGroup};
+use self::streams_members::StreamsState;
+use self::target::Patterns;
+use super::classic::Identity;
+use super::group_type::GroupType;
+use super::live_group::{Millis, Token};
+use super::streams::assignor::STICKY;
+use super::streams::tasks;
+
+/// Epoch with which a member leaves.
+pub const LEAVE: i32 = -1;
+/// Epoch with which a static member leaves that will come back.
+pub const AWAY: i32 = -2;
+
+/// Settings of all groups.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Settings {
+    /// Members with the classic protocol can be in the group too (`group.consumer.migration.policy`).
+    pub converts: bool,
+    /// Timeouts and intervals, which the group may set of its own.
+    pub bounds: Bounds,
+    /// `group.max.size`
+    pub members_max: usize,
+    /// `group.share.max.size`
+    pub share_members_max: usize,
+    /// `group.streams.max.size`
+    pub streams_members_max: usize,
+    /// Subscriptions of all members.
+    pub bytes_max: usize,
+}
+
+type Answer = Result<Accepted, Refused>;
+/// Requests and the responses that they get once changes are stored.
+type Responses = Vec<(Token, Answer)>;
+type Effect = super::live_group::Effect<Answer, Responses>;
+
+/// Deadlines of a member.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Session {
+    /// The member is removed unless it sends a heartbeat before.
+    ends_at: Millis,
+    /// The member is removed unless it has given up partitions before.
+    revoked_by: Option<Millis>,
+}
+
+/// A group on its coordinator's leader.
+pub(crate) struct AssignedGroup {
+    id: String,
+    settings: Settings,
+    state: StoredAssignedGroup,
+    sessions: BTreeMap<String, Session>,
+    /// Member ids by `group.instance.id`.
+    instances: BTreeMap<String, String>,
+    /// Of members with a pattern, from their last heartbeats. A new leader has still to hear them.
+    rights: BTreeMap<String, Rights>,
+    /// The member that may read a partition.
+    owners: BTreeMap<(Uuid, i32), String>,
+    /// Of a streams group.
+    streams: StreamsState,
+    /// Estimated memory of the members.
+    bytes: usize,
+    /// The newest metadata that the group knows.
+    image: Arc<Image>,
+    /// Members, subscriptions or topics have changed since the last target assignment.
+    needs_target: bool,
+    /// Heartbeats that are not handled yet.
+    queue: Vec<(Token, Heartbeat)>,
+    responses: Responses,
+    /// Ids of members that have changed since changes were proposed.
+    unsaved: BTreeSet<String>,
+    /// It is unknown what is stored: all members have to be stored again.
+    is_unsure: bool,
+    /// Changes are proposed, and nothing changes until they are stored.
+    is_storing: bool,
+    /// When to propose changes again that could not be stored.
+    retry_at: Option<Millis>,
+    effects: Vec<Effect>,
+}
+
+impl AssignedGroup {
+    /// Restores a group from its stored state, or creates one. The members' session timers restart.
+    pub(crate) fn restore(
+        id: &str,
+        settings: Settings,
+        stored: &StoredAssignedGroup,
+        image: Arc<Image>,
+        now: Millis,
+    ) -> AssignedGroup {
+        let mut group = AssignedGroup {
+            id: id.to_owned(),
+            settings,
+            state: StoredAssignedGroup {
+                members: BTreeMap::new(),
+                kind: stored.kind.clone(),
+                ..*stored
+            },
+            sessions: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            rights: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            streams: StreamsState::default(),
+            bytes: stored.kind.bytes(),
+            image,
+            // Topics may have changed while nobody led.
+            needs_target: !stored.members.is_empty(),
+            queue: Vec::new(),
+            responses: Vec::new(),
+            unsaved: BTreeSet::new(),
+            is_unsure: false,
+            is_storing: false,
+            retry_at: None,
+            effects: Vec::new(),
+        };
+        for (id, member) in &stored.members {
+            group.put(id, Some(member.clone()));
+            group.begin_session(id, now);
+            group.watch_revocation(id, now);
+        }
+        group.unsaved.clear();
+        let image = group.image.clone();
+        group.follow_image(&image);
+        group
+    }
+
+    /// Converts a classic group. The classic group is replaced once the new group is stored.
+    pub(crate) fn replacing(
+        id: &str,
+        settings: Settings,
+        converted: &StoredAssignedGroup,
+        image: Arc<Image>,
+        now: Millis,
+    ) -> AssignedGroup {
+        AssignedGroup {
+            is_unsure: true,
+            ..AssignedGroup::restore(id, settings, converted, image, now)
+        }
+    }
+
+    /// Replaces, adds or removes a member.
+    fn put(&mut self, id: &str, member: Option<Member>) {
+        if self.state.members.get(id) == member.as_ref() {
+            return;
+        }
+        if let Some(before) = self.state.members.remove(id) {
+            self.bytes -= id.len() + before.bytes();
+            for partition in self.exclusive(&before) {
+                let owner = self.owners.remove(&partition);
+                assert_eq!(
+                    owner.as_deref(),
+                    Some(id),
+                    "a member released a partition that it did not own"
+                );
+            }
+            if let Some(instance) = &before.instance_id {
+                self.instances.remove(instance);
+            }
+            let gives_up = |member: &Member| !member.revoking.is_empty();
+            if gives_up(&before)
+                && !member.as_ref().is_some_and(gives_up)
+                && let Some(session) = self.sessions.get_mut(id)
+            {
+                session.revoked_by = None;
+            }
+        }
+        match member {
+            Some(member) => {
+                self.bytes += id.len() + member.bytes();
+                for partition in self.exclusive(&member) {
+                    let other = self.owners.insert(partition, id.to_owned());
+                    assert_eq!(other, None, "a partition has two owners");
+                }
+                if let Some(instance) = &member.instance_id {
+                    self.instances.insert(instance.clone(), id.to_owned());
+                }
+                self.state.members.insert(id.to_owned(), member);
+            }
+            None => {
+                self.sessions.remove(id);
+                self.rights.remove(id);
+                self.streams.forget(id);
+            }
+        }
+        self.unsaved.insert(id.to_owned());
+    }
+
+    /// Partitions that only this member may read.
+    fn exclusive<'a>(&self, member: &'a Member) -> impl Iterator<Item = (Uuid, i32)> + use<'a> {
+        let group_type = self.state.kind.group_type();
+        member
+            .readable()
+            .filter(move |(topic, _)| match group_type {
+                GroupType::Share => false,
+                GroupType::Streams => tasks::is_active(*topic),
+                GroupType::Classic | GroupType::Consumer => true,
+            })
+    }
+
+    /// Applies a newer metadata image, in which the group's topics or their ACLs may have changed.
+    pub(crate) fn observe(&mut self, image: &Arc<Image>) {
+        if image.applied_index <= self.image.applied_index {
+            return;
+        }
+        if !self.needs_target {
+            let changes = image.topics_since(&self.image);
+            let resized: Vec<&str> = changes.filter_map(resized).collect();
+            let are_others = !image.acls.are_as(&self.image.acls);
+            let sees_others = are_others && self.rights.values().any(|it| !it.are_all());
+            self.needs_target = sees_others || self.is_subscribed(&resized);
+        }
+        let before = std::mem::replace(&mut self.image, image.clone());
+        self.follow_image(&before);
+    }
+
+    /// Whether any member is subscribed to any of the topics.
+    pub(crate) fn is_subscribed(&self, topics: &[&str]) -> bool {
+        if topics.is_empty() {
+            return false;
+        }
+        if let Some(topology) = self.state.kind.topology() {
+            let mut needed = topology.topics();
+            return !self.state.members.is_empty() && needed.any(|name| topics.contains(&name));
+        }
+        let patterns = Patterns::of(self.state.members.values());
+        let mut members = self.state.members.values();
+        members.any(|member| {
+            let wanted = &member.subscription;
+            let is_named = |topic: &&str| wanted.topics.iter().any(|name| name == topic);
+            let pattern = patterns.get(&wanted.pattern);
+            let is_matched = |topic: &&str| pattern.is_some_and(|pattern| pattern.matches(topic));
+            topics
+                .iter()
+                .any(|topic| is_named(topic) || is_matched(topic))
+        })
+    }
+
+    fn session_timeout_ms(&self, member: &str) -> Millis {
+        let classic = self
+            .state
+            .members
+            .get(member)
+            .and_then(|it| it.classic.as_ref());
+        if let Some(classic) = classic {
+            return Millis::try_from(classic.session_timeout_ms)
+                .unwrap_or(0)
+                .max(1);
+        }
+        let name = match &self.state.kind {
+            Kind::Consumer => SESSION_TIMEOUT_MS,
+            Kind::Share => SHARE_SESSION_TIMEOUT_MS,
+            Kind::Streams(_) => STREAMS_SESSION_TIMEOUT_MS,
+        };
+        self.settings
+            .bounds
+            .value(&self.image, &self.id, name)
+            .into()
+    }
+
+    pub(crate) fn state(&self) -> &StoredAssignedGroup {
+        &self.state
+    }
+
+    /// Kafka's name of the group's state.
+    pub(crate) fn phase(&self) -> &'static str {
+        let epoch = self.state.epoch;
+        let mut members = self.state.members.values();
+        match self.state.members.is_empty() {
+            true => "Empty",
+            false if self.state.kind.is_share() => "Stable",
+            false if self.lacks_topics() => "NotReady",
+            false if self.needs_target => "Assigning",
+            false if members.all(|member| reconcile::has_followed(member, epoch)) => "Stable",
+            false => "Reconciling",
+        }
+    }
+
+    /// Name of the assignor that the group uses.
+    pub(crate) fn assignor(&self) -> &'static str {
+        match self.state.kind {
+            Kind::Streams(_) => STICKY,
+            Kind::Consumer | Kind::Share => target::assignor(&self.state).0,
+        }
+    }
+
+    /// Checks that a member or a standalone consumer may commit offsets. `knows_epochs` is false
+    /// for request versions that predate member epochs, which members must not use.
+    pub(crate) fn check_commit(
+        &self,
+        identity: &Identity,
+        epoch: i32,
+        knows_epochs: bool,
+    ) -> Result<(), ResponseError> {
+        if epoch < 0 && self.state.members.is_empty() {
+            return Ok(());
+        }
+        let member = self.state.members.get(&identity.member_id);
+        let member = member.ok_or(ResponseError::UnknownMemberId)?;
+        match epoch == member.epoch {
+            is_same if member.classic.is_some() => {
+                if is_same {
+                    Ok(())
+                } else {
+                    Err(ResponseError::IllegalGeneration)
+                }
+            }
+            _ if !knows_epochs => Err(ResponseError::UnsupportedVersion),
+            true => Ok(()),
+            false => Err(ResponseError::StaleMemberEpoch),
+        }
+    }
+
+    /// Checks that a member, or a client without a member id, may fetch committed offsets.
+    pub(crate) fn check_fetch(&self, id: Option<&str>, epoch: i32) -> Result<(), ResponseError> {
+        if id.is_none() && epoch < 0 {
+            return Ok(());
+        }
+        let member = self.state.members.get(id.unwrap_or_default());
+        match member.ok_or(ResponseError::UnknownMemberId)? {
+            member if member.epoch == epoch => Ok(()),
+            member if member.classic.is_some() => Err(ResponseError::IllegalGeneration),
+            _ => Err(ResponseError::StaleMemberEpoch),
+        }
+    }
+}
+
+/// Name of a topic that was created or deleted, or has more partitions.
+fn resized(change: TopicChange<'_>) -> Option<&str> {
+    let size = |topic: &Arc<Topic>| (topic.id, topic.partitions.len());
+    let topic = change.now.or(change.before)?;
+    (change.before.map(size) != change.now.map(size)).then_some(&topic.name)
+}
+
+impl Member {
+    /// Partitions that the member may read.
+    fn readable(&self) -> impl Iterator<Item = (Uuid, i32)> {
+        self.assigned.iter().chain(self.revoking.iter())
+    }
+}

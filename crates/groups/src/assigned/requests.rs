@@ -1,0 +1,146 @@
+//! Heartbeat requests and responses of groups with broker-side assignment.
+
+use drave_auth::authorizer::Rights;
+use kafka_protocol::ResponseError;
+
+use super::kind::Kind;
+use super::partitions::Partitions;
+use super::stored::{ClassicMember, Subscription};
+use crate::group_type::GroupType;
+use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
+
+/// A member's ConsumerGroupHeartbeat request. A `None` field is unchanged since its last request.
+#[derive(Clone, Debug, Default)]
+pub struct Heartbeat {
+    pub member_id: String,
+    /// 0 to join, [`LEAVE`](super::LEAVE) or [`AWAY`](super::AWAY) to leave.
+    pub epoch: i32,
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    pub rack: Option<String>,
+    pub client_id: String,
+    pub client_host: String,
+    pub rebalance_timeout_ms: Option<i32>,
+    /// Names of topics.
+    pub topics: Option<Vec<String>>,
+    /// Regular expression for names of topics.
+    pub pattern: Option<String>,
+    /// What the member may see of what its pattern matches.
+    pub rights: Rights,
+    pub assignor: Option<String>,
+    /// Partitions that the member has not given up.
+    pub owned: Option<Partitions>,
+    /// The member uses the classic protocol.
+    pub classic: Option<ClassicMember>,
+    pub kind: MemberKind,
+}
+
+/// The type of group that a member joins, with the request fields specific to that type.
+#[derive(Clone, Debug, Default)]
+pub enum MemberKind {
+    #[default]
+    Consumer,
+    Share,
+    Streams(StreamsHeartbeat),
+}
+
+impl Heartbeat {
+    /// Type of the member's group.
+    pub fn group_type(&self) -> GroupType {
+        match self.kind {
+            MemberKind::Consumer => GroupType::Consumer,
+            MemberKind::Share => GroupType::Share,
+            MemberKind::Streams(_) => GroupType::Streams,
+        }
+    }
+
+    /// Kind of the group that is created for the member.
+    pub(crate) fn new_group(&self) -> Kind {
+        match &self.kind {
+            MemberKind::Consumer => Kind::Consumer,
+            MemberKind::Share => Kind::Share,
+            MemberKind::Streams(told) => {
+                (told.topology.clone()).map_or(Kind::Consumer, Kind::Streams)
+            }
+        }
+    }
+
+    /// The request fields specific to streams groups.
+    pub(crate) fn streams(&self) -> Option<&StreamsHeartbeat> {
+        match &self.kind {
+            MemberKind::Streams(told) => Some(told),
+            MemberKind::Consumer | MemberKind::Share => None,
+        }
+    }
+
+    /// Whether this is a full heartbeat, which a member sends after a failed request. The member
+    /// may not know its assignment then.
+    pub(super) fn is_full(&self) -> bool {
+        self.rebalance_timeout_ms.is_some()
+            && (self.topics.is_some() || self.pattern.is_some() || self.streams().is_some())
+            && self.owned.is_some()
+    }
+
+    /// Whether the heartbeat reports no changes.
+    pub(super) fn is_plain(&self) -> bool {
+        self.epoch > 0
+            && self.rack.is_none()
+            && self.rebalance_timeout_ms.is_none()
+            && self.topics.is_none()
+            && self.pattern.is_none()
+            && self.assignor.is_none()
+            && self.streams().is_none_or(StreamsHeartbeat::is_plain)
+    }
+
+    /// The subscription after this request.
+    pub(super) fn subscription(&self, before: &Subscription) -> Subscription {
+        let topics = self.topics.clone().map(|mut topics| {
+            topics.sort();
+            topics.dedup();
+            topics
+        });
+        Subscription {
+            topics: topics.unwrap_or_else(|| before.topics.clone()),
+            pattern: (self.pattern.clone()).unwrap_or_else(|| before.pattern.clone()),
+        }
+    }
+}
+
+/// Response to a heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Accepted {
+    pub member_id: String,
+    pub epoch: i32,
+    /// `None` if the member knows it.
+    pub assignment: Option<Partitions>,
+    /// For members of streams groups.
+    pub streams: Option<StreamsAnswer>,
+}
+
+/// Response with an error.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Refused {
+    pub error: ResponseError,
+    /// Explains the error to people.
+    pub message: String,
+}
+
+impl Refused {
+    pub fn new(error: ResponseError, message: impl Into<String>) -> Refused {
+        Refused {
+            error,
+            message: message.into(),
+        }
+    }
+
+    pub(super) fn full(of: &str) -> Refused {
+        let message = format!("The group has reached its limit on {of}.");
+        Refused::new(ResponseError::GroupMaxSizeReached, message)
+    }
+}
+
+impl From<ResponseError> for Refused {
+    fn from(error: ResponseError) -> Refused {
+        Refused::new(error, "")
+    }
+}

@@ -1,0 +1,194 @@
+//! The persisted state of a group with broker-side assignment: its members with their
+//! subscriptions, assignments and epochs. A new leader resumes from this state.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::kind::Kind;
+use super::partitions::Partitions;
+use crate::streams::client::StreamsClient;
+
+/// Estimated memory of a member besides its texts and partitions.
+const MEMBER_BYTES: usize = 512;
+
+/// A group whose partitions the broker assigns: a consumer group, a share group or a streams group. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StoredAssignedGroup {
+    /// Grows with every change, so that none is applied twice or out of order; 0 if no member has ever joined.
+    pub revision: u64,
+    /// Grows with every new target assignment.
+    pub epoch: i32,
+    /// Index of the metadata that the target assignment was made for. An older image that lacks a topic does not
+    /// prove that it was deleted.
+    pub metadata_index: u64,
+    /// By member id.
+    pub members: BTreeMap<String, Member>,
+    /// Revision of the last change that removed a member. What was allowed before may not be any more.
+    pub removed_at: u64,
+    /// Time of the last change, ms since 1970.
+    pub stamp: i64,
+    /// What it is stored with says so.
+    #[serde(skip)]
+    pub kind: Kind,
+}
+
+/// A member of a consumer group. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Member {
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    pub rack: Option<String>,
+    /// Client id of its connection.
+    pub client_id: String,
+    /// Host of its connection.
+    pub client_host: String,
+    /// Time to give up partitions.
+    pub rebalance_timeout_ms: i32,
+    pub subscription: Subscription,
+    /// Assignor that the member asks for.
+    pub assignor: Option<String>,
+    /// Epoch of the group up to which its assignment has followed; [`AWAY`](super::AWAY) while a static member restarts.
+    pub epoch: i32,
+    /// The epoch before: the response with the present one may have been lost.
+    pub previous_epoch: i32,
+    /// Partitions that it may read.
+    pub assigned: Partitions,
+    /// Partitions that it has to give up, and may still read.
+    pub revoking: Partitions,
+    /// Partitions that it will have when all members have followed.
+    pub target: Partitions,
+    /// Set while the member uses the classic protocol.
+    pub classic: Option<ClassicMember>,
+    /// Set in a streams group, which stores it in a part of its own.
+    #[serde(skip)]
+    pub streams: Option<StreamsClient>,
+}
+
+/// What is only known of members with the classic protocol. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ClassicMember {
+    /// Time without heartbeat after which the member is removed.
+    pub session_timeout_ms: i32,
+    /// Names of its assignors, preferred first.
+    pub protocols: Vec<String>,
+}
+
+/// What a member wants to read. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subscription {
+    /// Names of topics, ordered.
+    pub topics: Vec<String>,
+    /// Regular expression for names of topics; empty for none.
+    pub pattern: String,
+}
+
+/// Changes of a consumer group that are stored together. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Changes {
+    pub revision: u64,
+    /// Whether `members` has all members, whatever was stored before.
+    pub is_whole: bool,
+    pub epoch: i32,
+    pub metadata_index: u64,
+    /// By member id; `None` for those that have left.
+    pub members: BTreeMap<String, Option<Member>>,
+    /// `None`: the group stays what it is, and a new one is a consumer group. The command's tag says so.
+    #[serde(skip)]
+    pub kind: Option<Kind>,
+}
+
+impl StoredAssignedGroup {
+    /// Applies changes that follow on what is stored; false if they don't.
+    pub(crate) fn apply(&mut self, changes: Changes, stamp: i64) -> bool {
+        let follows = if changes.is_whole {
+            changes.revision > self.revision
+        } else {
+            changes.revision == self.revision + 1
+        };
+        if !follows {
+            return false;
+        }
+        if changes.is_whole {
+            self.members.clear();
+            self.removed_at = changes.revision;
+        }
+        for (id, member) in changes.members {
+            match member {
+                Some(member) => drop(self.members.insert(id, member)),
+                None => {
+                    self.members.remove(&id);
+                    self.removed_at = changes.revision;
+                }
+            }
+        }
+        self.revision = changes.revision;
+        self.epoch = changes.epoch;
+        self.metadata_index = changes.metadata_index;
+        self.stamp = stamp;
+        if let Some(kind) = changes.kind {
+            self.kind = kind;
+        }
+        true
+    }
+
+    /// Generation that a commit has at least if no member was removed since it was allowed.
+    pub(crate) fn generation(&self) -> i32 {
+        if self.exists() {
+            generation(self.removed_at)
+        } else {
+            -1
+        }
+    }
+
+    /// Whether any member has ever joined.
+    pub fn exists(&self) -> bool {
+        self.revision > 0
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        let members = self.members.iter();
+        let members = members.map(|(id, member)| id.len() + member.bytes());
+        members.sum::<usize>() + self.kind.bytes()
+    }
+}
+
+/// Generation of a commit that is allowed at this revision.
+pub(crate) fn generation(revision: u64) -> i32 {
+    i32::try_from(revision).unwrap_or(i32::MAX)
+}
+
+impl Member {
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        MEMBER_BYTES
+            + self.instance_id.as_ref().map_or(0, String::len)
+            + self.rack.as_ref().map_or(0, String::len)
+            + self.client_id.len()
+            + self.chosen_bytes()
+            + self.assigned.bytes()
+            + self.revoking.bytes()
+            + self.target.bytes()
+            + self
+                .classic
+                .iter()
+                .flat_map(|it| &it.protocols)
+                .map(String::len)
+                .sum::<usize>()
+    }
+
+    /// Bytes whose number the client chooses, and of which a group has room for so many.
+    pub(crate) fn chosen_bytes(&self) -> usize {
+        self.subscription.bytes() + self.streams.as_ref().map_or(0, StreamsClient::bytes)
+    }
+}
+
+impl Subscription {
+    /// Bytes whose number the client chooses.
+    pub fn bytes(&self) -> usize {
+        let topics = self.topics.iter();
+        let topics = topics.map(|name| size_of::<String>() + name.len());
+        topics.sum::<usize>() + self.pattern.len()
+    }
+}

@@ -1,0 +1,270 @@
+//! Members of a streams group, which are assigned the tasks of a topology instead of partitions.
+
+use std::collections::BTreeMap;
+
+use drave_metadata::state::group_configs::{
+    self, STREAMS_INITIAL_DELAY_MS, STREAMS_STANDBYS, STREAMS_TAGS,
+};
+use drave_metadata::state::image::Image;
+use kafka_protocol::ResponseError;
+use uuid::Uuid;
+
+use super::partitions::Partitions;
+use super::stored::{self, Member};
+use super::{AssignedGroup, Heartbeat, Refused};
+use crate::command::TopicCommit;
+use crate::live_group::Millis;
+use crate::streams::assignor::{Offsets, Work, Worker, assign};
+use crate::streams::endpoints;
+use crate::streams::plan::{Plan, check, plan};
+use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
+use crate::streams::status::{Status, StatusCode};
+use crate::streams::tasks::{self, Role};
+
+/// The leader's in-memory state of a streams group, in addition to the stored state.
+#[derive(Default)]
+pub(super) struct StreamsState {
+    /// What the topology needs, by the newest metadata.
+    plan: Plan,
+    /// There is no new target before: a new group waits for more members.
+    pub(super) assigns_at: Option<Millis>,
+    /// Member that wants the application to end.
+    ended_by: Option<String>,
+    /// By member id.
+    offsets: BTreeMap<String, Offsets>,
+}
+
+impl StreamsState {
+    pub(super) fn forget(&mut self, member: &str) {
+        self.offsets.remove(member);
+    }
+}
+
+/// Standby tasks of each task with state, and the tags that tell where to have them.
+fn configs<'a>(group: &AssignedGroup, image: &'a Image) -> (usize, Vec<&'a str>) {
+    let bounds = &group.settings.bounds;
+    let standbys = bounds.value(image, &group.id, STREAMS_STANDBYS) as usize;
+    let tags = group_configs::text(image, &group.id, STREAMS_TAGS);
+    let tags = tags.unwrap_or_default().split(',').map(str::trim);
+    (standbys, tags.filter(|tag| !tag.is_empty()).collect())
+}
+
+impl AssignedGroup {
+    /// Recomputes the topology's plan for a new metadata image.
+    pub(super) fn follow_image(&mut self, before: &Image) {
+        if let Some(topology) = self.state.kind.topology() {
+            self.streams.plan = plan(topology, &self.image);
+            self.needs_target |= configs(self, before) != configs(self, &self.image);
+        }
+    }
+
+    /// Whether topics are missing that the group needs.
+    pub(super) fn lacks_topics(&self) -> bool {
+        self.state.kind.topology().is_some() && self.streams.plan.tasks.is_none()
+    }
+
+    /// Converts the tasks that a member still owns.
+    pub(crate) fn read_tasks(&self, heartbeat: &mut Heartbeat) -> Result<(), Refused> {
+        let told = heartbeat.streams();
+        let owned = told.and_then(|told| told.owned.as_ref());
+        let (Some(owned), Some(topology)) = (owned, self.state.kind.topology()) else {
+            return Ok(());
+        };
+        let unknown = |id| {
+            let message = format!("Subtopology {id} does not exist.");
+            Refused::new(ResponseError::InvalidRequest, message)
+        };
+        heartbeat.owned = Some(tasks::read(topology, owned).map_err(unknown)?);
+        Ok(())
+    }
+
+    /// Validates the heartbeat of a streams group member, and records the fields that are not
+    /// persisted.
+    pub(super) fn hear(
+        &mut self,
+        id: &str,
+        told: &StreamsHeartbeat,
+        now: Millis,
+    ) -> Result<(), Refused> {
+        if let (Some(topology), Some(known)) = (&told.topology, self.state.kind.topology()) {
+            let invalid = |message| Refused::new(ResponseError::StreamsInvalidTopology, message);
+            if topology.bytes() > self.settings.bytes_max {
+                return Err(Refused::full("subtopologies"));
+            }
+            check(topology).map_err(invalid)?;
+            if topology.epoch >= known.epoch && topology != known {
+                let message = "The group has a different topology, and topology updates are not \
+                    supported. Delete the group, or use a different application id.";
+                return Err(Refused::new(ResponseError::InvalidRequest, message));
+            }
+        }
+        if self.state.members.is_empty() {
+            self.streams.ended_by = None;
+            let bounds = &self.settings.bounds;
+            let delay = bounds.value(&self.image, &self.id, STREAMS_INITIAL_DELAY_MS);
+            let delay = Millis::from(delay);
+            self.streams.assigns_at = (delay > 0).then_some(now + delay);
+        }
+        self.note_end(id, told);
+        if let (Some(offsets), Some(topology)) = (&told.offsets, self.state.kind.topology()) {
+            let counts = self.streams.plan.tasks.as_deref().unwrap_or_default();
+            let known = offsets.iter().filter_map(|(subtopology, task, offset)| {
+                let position = topology.position(subtopology)?;
+                let is_known = (0..*counts.get(position)?).contains(task);
+                is_known.then_some(((position, *task), *offset))
+            });
+            self.streams.offsets.insert(id.to_owned(), known.collect());
+        }
+        Ok(())
+    }
+
+    /// Records a member's request to shut down the application. A leaving member may send it too.
+    pub(super) fn note_end(&mut self, id: &str, told: &StreamsHeartbeat) {
+        if told.ends_application {
+            self.streams.ended_by = Some(id.to_owned());
+        }
+    }
+
+    /// Members that are threads of the same process.
+    pub(super) fn same_process(&self, id: &str, member: &Member) -> Vec<&Member> {
+        let Some(client) = &member.streams else {
+            return Vec::new();
+        };
+        let others = self.state.members.iter().filter(|(other, _)| *other != id);
+        let others = others.map(|(_, other)| other);
+        others
+            .filter(|other| {
+                let process = other.streams.as_ref().map(|it| &it.process_id);
+                process == Some(&client.process_id)
+            })
+            .collect()
+    }
+
+    /// The tasks that each member will have, by its id.
+    pub(super) fn assign_tasks(&self) -> BTreeMap<String, Partitions> {
+        let ids = self.state.members.keys().cloned();
+        let topology = self.state.kind.topology();
+        let (Some(topology), Some(counts)) = (topology, &self.streams.plan.tasks) else {
+            return ids.map(|id| (id, Partitions::default())).collect();
+        };
+        let subtopologies = topology.subtopologies.iter().zip(counts);
+        let subtopologies = subtopologies.map(|(it, count)| (*count, it.has_state()));
+        let (standbys, tags) = configs(self, &self.image);
+        let members = self.state.members.iter().map(|(id, member)| Worker {
+            client: member.streams.as_ref().expect("the member has a process"),
+            before: &member.target,
+            offsets: self.streams.offsets.get(id),
+        });
+        let work = Work {
+            subtopologies: subtopologies.collect(),
+            standbys,
+            tags,
+            members: members.collect(),
+        };
+        ids.zip(assign(&work)).collect()
+    }
+
+    /// Whether a member may commit offsets with its previous epoch, because it has kept these
+    /// partitions or the tasks that read them. The commit may have been sent before the response
+    /// with the current epoch arrived.
+    pub(crate) fn has_kept(&self, id: &str, epoch: i32, topics: &[TopicCommit]) -> bool {
+        let member = self.state.members.get(id);
+        let Some(member) = member.filter(|it| epoch > 0 && epoch == it.previous_epoch) else {
+            return false;
+        };
+        let reads = |topic: &TopicCommit, partition: i32| {
+            let Some(topology) = self.state.kind.topology() else {
+                return member.assigned.contains(topic.id, partition);
+            };
+            let mut subtopologies = topology.subtopologies.iter().enumerate();
+            subtopologies.any(|(position, subtopology)| {
+                let id = tasks::id(Role::Active, position);
+                member.assigned.contains(id, partition)
+                    && subtopology.inputs().any(|name| *name == topic.name)
+            })
+        };
+        topics.iter().all(|topic| {
+            let mut partitions = topic.partitions.iter();
+            partitions.all(|it| reads(topic, it.partition))
+        })
+    }
+
+    /// The streams-specific response fields other than the member's tasks.
+    pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsAnswer> {
+        let told = heartbeat.streams()?;
+        let topology = self.state.kind.topology()?;
+        let member = self.state.members.get(&heartbeat.member_id)?;
+        // Any change of the members gets another revision.
+        let endpoints_epoch = stored::generation(self.state.revision);
+        let members = self.state.members.values();
+        let answering =
+            members.filter_map(|member| Some((member.streams.as_ref()?, &member.assigned)));
+        let endpoints = (told.endpoints_epoch != endpoints_epoch)
+            .then(|| endpoints::partitions(topology, &self.image, answering));
+        let missing = if self.knows_topics() {
+            self.streams.plan.missing.clone()
+        } else {
+            Vec::new()
+        };
+        Some(StreamsAnswer {
+            topology: topology.clone(),
+            statuses: self.statuses(told, member),
+            missing,
+            endpoints_epoch,
+            endpoints,
+        })
+    }
+
+    /// Whether the metadata is as new as that which the target was made for.
+    fn knows_topics(&self) -> bool {
+        self.image.applied_index >= self.state.metadata_index
+    }
+
+    fn statuses(&self, told: &StreamsHeartbeat, member: &Member) -> Vec<Status> {
+        let (Some(client), Some(topology)) = (&member.streams, self.state.kind.topology()) else {
+            return Vec::new();
+        };
+        let mut statuses = Vec::new();
+        let mut add = |code, detail: String| statuses.push(Status::new(code, detail));
+        if client.topology_epoch < topology.epoch {
+            let (old, new) = (client.topology_epoch, topology.epoch);
+            let detail = format!(
+                "The member's topology epoch {old} is behind the group's topology epoch {new}."
+            );
+            add(StatusCode::StaleTopology, detail);
+        }
+        if self.needs_target {
+            let detail = "The group is waiting for more members before it assigns tasks.";
+            add(StatusCode::AssignmentDelayed, detail.to_owned());
+        }
+        let fault = self.streams.plan.fault.as_ref();
+        if let Some(fault) = fault.filter(|_| self.knows_topics()) {
+            add(fault.code, fault.detail.clone());
+        }
+        if let Some(member) = &self.streams.ended_by {
+            let detail = format!("Member {member} has requested a shutdown of the application.");
+            add(StatusCode::ShutdownApplication, detail);
+        }
+        let (_, tags) = configs(self, &self.image);
+        let missing = tags
+            .into_iter()
+            .filter(|tag| !client.tags.contains_key(*tag));
+        let missing: Vec<&str> = missing.collect();
+        if told.knows_all_codes && !missing.is_empty() {
+            let detail = format!(
+                "The member lacks client tags (client.tag.*) that are required for rack-aware \
+                 standby assignment: {}.",
+                missing.join(", ")
+            );
+            add(StatusCode::MissingClientTags, detail);
+        }
+        statuses
+    }
+}
+
+/// Whether any of the members has the task, in any role.
+pub(super) fn has_any(members: &[&Member], topic: Uuid, partition: i32) -> bool {
+    let task = (tasks::subtopology(topic), partition);
+    let mut members = members.iter();
+    members.any(|it| tasks::has(&it.assigned, task) || tasks::has(&it.revoking, task))
+}

@@ -1,0 +1,139 @@
+//! Computes a group's target assignment from the members' subscriptions and the existing topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use drave_auth::authorizer::{Resource, Rights};
+use drave_base::pattern::Pattern;
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::image::{Image, Topic};
+use uuid::Uuid;
+
+use super::assignors::{ASSIGNORS, Assignor, SHARE_ASSIGNOR, Subscriber, Task};
+use super::partitions::Partitions;
+use super::stored::{Member, StoredAssignedGroup, Subscription};
+
+/// Returns the partitions of each member by its id. `rights` has members with a pattern that have been heard.
+pub(super) fn assign(
+    group: &StoredAssignedGroup,
+    rights: &BTreeMap<String, Rights>,
+    image: &Image,
+) -> BTreeMap<String, Partitions> {
+    let members = &group.members;
+    let mut topics = BTreeMap::new();
+    let mut subscriptions = Vec::new();
+    let mut positions = BTreeMap::new();
+    let patterns = Patterns::of(members.values());
+    let matched = patterns.0.iter().map(|(text, pattern)| {
+        let topics = image.all_topics();
+        let topics = topics.filter(|topic| pattern.matches(&topic.name));
+        (*text, topics.collect())
+    });
+    let matched: BTreeMap<&str, Vec<&Arc<Topic>>> = matched.collect();
+    for (id, member) in members {
+        let rights = rights.get(id);
+        positions
+            .entry(view(id, member, rights))
+            .or_insert_with(|| {
+                let is_seen = |topic: &Topic| match rights {
+                    Some(rights) => rights.have(Operation::Describe, Resource::Topic(&topic.name)),
+                    None => member.target.topics().any(|(known, _)| *known == topic.id),
+                };
+                let wanted = subscribed(&member.subscription, &matched, is_seen, image).into_iter();
+                // A share group stores how far it is in each partition's log, and coordinators have no room for that.
+                let wanted = wanted.filter(|topic| !group.kind.is_share() || !topic.is_internal());
+                let wanted: Vec<(Uuid, i32)> = wanted.map(size).collect();
+                let ids = wanted.iter().map(|(id, _)| *id).collect::<BTreeSet<Uuid>>();
+                topics.extend(wanted);
+                subscriptions.push(ids);
+                subscriptions.len() - 1
+            });
+    }
+    // A static member that restarts under another id has the same place in the order, and so the same range.
+    let mut ordered: Vec<(&String, &Member)> = members.iter().collect();
+    ordered.sort_by_key(|(id, member)| member.instance_id.as_ref().unwrap_or(id));
+    let subscribers = ordered.iter().map(|(id, member)| Subscriber {
+        subscription: positions[&view(id, member, rights.get(*id))],
+        before: &member.target,
+    });
+    let task = Task {
+        topics,
+        subscriptions,
+        members: subscribers.collect(),
+    };
+    let assigned = assignor(group).1(&task);
+    let ids = ordered.into_iter().map(|(id, _)| id.clone());
+    ids.zip(assigned).collect()
+}
+
+/// Members for which this is equal have the same topics. Who is not heard yet keeps those of its own.
+fn view<'a>(
+    id: &'a str,
+    member: &'a Member,
+    rights: Option<&'a Rights>,
+) -> (&'a Subscription, Option<(&'a str, Option<IpAddr>)>) {
+    let subscription = &member.subscription;
+    let viewer = match rights {
+        _ if subscription.pattern.is_empty() => None,
+        None => Some((id, None)),
+        Some(rights) => (rights.subject()).map(|it| (&*it.principal, Some(it.host))),
+    };
+    (subscription, viewer)
+}
+
+/// Id and number of partitions.
+fn size(topic: &Arc<Topic>) -> (Uuid, i32) {
+    let partitions = i32::try_from(topic.partitions.len());
+    (topic.id, partitions.unwrap_or(i32::MAX))
+}
+
+/// The topics that a subscription has; of those that match its pattern (`matched`) what the member sees.
+fn subscribed<'a>(
+    subscription: &Subscription,
+    matched: &BTreeMap<&str, Vec<&'a Arc<Topic>>>,
+    is_seen: impl Fn(&Topic) -> bool,
+    image: &'a Image,
+) -> Vec<&'a Arc<Topic>> {
+    let names = subscription.topics.iter();
+    let named = names.filter_map(|name| image.topic(name));
+    let matched = matched.get(&*subscription.pattern).into_iter().flatten();
+    let seen = matched.copied().filter(|topic| is_seen(topic));
+    named.chain(seen).collect()
+}
+
+/// The patterns of all members, each compiled once.
+pub(super) struct Patterns<'a>(BTreeMap<&'a str, Pattern>);
+
+impl<'a> Patterns<'a> {
+    pub(super) fn of(members: impl Iterator<Item = &'a Member>) -> Patterns<'a> {
+        let texts = members.map(|member| member.subscription.pattern.as_str());
+        let texts: BTreeSet<&str> = texts.filter(|text| !text.is_empty()).collect();
+        // Each was valid when a member sent it.
+        let parsed = texts
+            .into_iter()
+            .filter_map(|text| Some((text, Pattern::parse(text).ok()?)));
+        Patterns(parsed.collect())
+    }
+
+    /// `None` for a subscription without one.
+    pub(super) fn get(&self, text: &str) -> Option<&Pattern> {
+        self.0.get(text)
+    }
+}
+
+/// The assignor that most members ask for. Share groups have only one.
+pub(super) fn assignor(group: &StoredAssignedGroup) -> &'static (&'static str, Assignor) {
+    if group.kind.is_share() {
+        return &SHARE_ASSIGNOR;
+    }
+    let votes = |name: &str| {
+        let members = group.members.values();
+        members
+            .filter(|member| member.assignor.as_deref() == Some(name))
+            .count()
+    };
+    // Of several with as many votes `max_by_key` returns the last one.
+    let preferred = ASSIGNORS.iter().rev().max_by_key(|(name, _)| votes(name));
+    preferred.expect("there are assignors")
+}

@@ -1,0 +1,232 @@
+//! Tests of streams groups under lost responses, failed writes and leader changes.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::ResponseError;
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use super::clients::{Client, Event, REBALANCE_TIMEOUT_MS, Run, SESSION_TIMEOUT_MS, World, events};
+use crate::assigned::partitions::Partitions;
+use crate::assigned::{AWAY, MemberKind};
+use crate::command::{PartitionCommit, TopicCommit};
+use crate::streams::requests::StreamsAnswer;
+use crate::streams::status::StatusCode;
+use crate::streams::tasks::{Role, id, is_active, subtopology};
+
+fn thread(id: &str, process: &str) -> Client {
+    Client {
+        process: Some(process.to_owned()),
+        ..Client::new(id)
+    }
+}
+
+/// Numbers of a member's tasks of the subtopology with state.
+fn tasks(client: &Client, role: Role) -> Vec<i32> {
+    let found = client.owned.of(id(role, 0)).into_iter().flatten();
+    found.copied().collect()
+}
+
+fn answer(world: &mut World, client: &Client) -> StreamsAnswer {
+    let accepted = world.send(client.heartbeat()).expect("a member");
+    accepted.streams.expect("a member of a streams group")
+}
+
+fn codes(answer: &StreamsAnswer) -> Vec<StatusCode> {
+    answer.statuses.iter().map(|status| status.code).collect()
+}
+
+#[test]
+fn standby_tasks_are_in_the_other_process_and_take_over() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
+    for _ in 0..4 {
+        one.beat(&mut world);
+        two.beat(&mut world);
+    }
+    assert_eq!(world.group.phase(), "Stable");
+    assert_eq!(
+        (
+            tasks(&one, Role::Active).len(),
+            tasks(&two, Role::Active).len()
+        ),
+        (1, 1)
+    );
+    assert_eq!(tasks(&one, Role::Active), tasks(&two, Role::Standby));
+    assert_eq!(tasks(&two, Role::Active), tasks(&one, Role::Standby));
+    world.pass(SESSION_TIMEOUT_MS / 2);
+    one.beat(&mut world);
+    world.pass(SESSION_TIMEOUT_MS / 2);
+    for _ in 0..3 {
+        one.beat(&mut world);
+    }
+    assert_eq!(tasks(&one, Role::Active), [0, 1]);
+    assert_eq!(
+        tasks(&one, Role::Standby),
+        [0; 0],
+        "there is no other process"
+    );
+}
+
+#[test]
+fn an_offset_may_come_with_the_epoch_before_if_its_task_has_stayed() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
+    for _ in 0..4 {
+        one.beat(&mut world);
+        two.beat(&mut world);
+    }
+    let kept = tasks(&one, Role::Active)[0];
+    let may_commit = |partition: i32, epoch: i32| {
+        let commit = TopicCommit {
+            id: Uuid::nil(),
+            name: "topic-0".to_owned(),
+            metadata_index: 0,
+            partitions: vec![PartitionCommit {
+                partition,
+                offset: 1,
+                leader_epoch: -1,
+                metadata: String::new(),
+            }],
+        };
+        world.group.has_kept("one", epoch, &[commit])
+    };
+    assert!(may_commit(kept, one.epoch - 1));
+    assert!(!may_commit(1 - kept, one.epoch - 1), "it has given it up");
+    assert!(!may_commit(kept, one.epoch + 1));
+}
+
+#[test]
+fn a_new_group_waits_for_more_members() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    world.configure("streams.initial.rebalance.delay.ms", "500");
+    let mut one = thread("one", "a");
+    one.beat(&mut world);
+    assert_eq!((one.epoch, one.owned.is_empty()), (1, true));
+    assert_eq!(
+        codes(&answer(&mut world, &one)),
+        [StatusCode::AssignmentDelayed]
+    );
+    world.pass(499);
+    one.beat(&mut world);
+    assert!(one.owned.is_empty());
+    world.pass(1);
+    one.beat(&mut world);
+    assert_eq!(tasks(&one, Role::Active), [0, 1]);
+    assert!(codes(&answer(&mut world, &one)).is_empty());
+}
+
+#[test]
+fn tasks_begin_when_all_topics_are_there() {
+    let mut world = World::of_application(&[2, 1]);
+    let mut one = thread("one", "a");
+    one.beat(&mut world);
+    let told = answer(&mut world, &one);
+    assert_eq!(codes(&told), [StatusCode::MissingInternalTopics]);
+    let missing: Vec<_> = told
+        .missing
+        .iter()
+        .map(|it| (&*it.name, it.partitions))
+        .collect();
+    assert_eq!(
+        (missing, world.group.phase()),
+        (vec![("topic-2", 2)], "NotReady")
+    );
+    world.resize(2, 2);
+    one.beat(&mut world);
+    assert_eq!(tasks(&one, Role::Active), [0, 1]);
+}
+
+#[test]
+fn another_topology_is_refused() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    thread("one", "a").beat(&mut world);
+    let mut other = thread("two", "b").heartbeat();
+    let MemberKind::Streams(told) = &mut other.kind else {
+        panic!("no member of a streams group");
+    };
+    let mut topology = told.topology.as_deref().cloned().expect("it joins");
+    topology.subtopologies[1].sources.push("more".to_owned());
+    told.topology = Some(topology.into());
+    let refused = world.send(other).expect_err("a refusal");
+    assert_eq!(refused.error, ResponseError::InvalidRequest);
+}
+
+#[test]
+fn a_static_member_that_restarts_gets_its_tasks_back() {
+    let mut world = World::of_application(&[4, 1, 4]);
+    let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
+    one.instance_id = Some("first".to_owned());
+    for _ in 0..4 {
+        one.beat(&mut world);
+        two.beat(&mut world);
+    }
+    let before = tasks(&one, Role::Active);
+    world.send(one.leaving(AWAY)).expect("it leaves");
+    let mut again = thread("again", "c");
+    again.instance_id = one.instance_id;
+    again.beat(&mut world);
+    assert_eq!((tasks(&again, Role::Active), before.len()), (before, 2));
+}
+
+#[test]
+fn a_member_that_joins_again_has_nothing_to_give_up() {
+    let mut world = World::of_application(&[4, 1, 4]);
+    let (mut one, mut two) = (thread("one", "a"), thread("two", "b"));
+    one.beat(&mut world);
+    two.beat(&mut world);
+    let before = one.owned.clone();
+    one.beat(&mut world);
+    assert!(one.owned != before, "it is to give up tasks");
+    (one.epoch, one.owned) = (0, Partitions::default());
+    for _ in 0..=10 {
+        one.beat(&mut world);
+        two.beat(&mut world);
+        world.pass(REBALANCE_TIMEOUT_MS / 10);
+    }
+    assert_eq!(world.group.state().members.len(), 2);
+}
+
+/// No task is active twice, and no process has one twice.
+fn check(run: &Run) -> Result<(), TestCaseError> {
+    let mut active = Partitions::default();
+    let mut by_process = BTreeSet::new();
+    for client in &run.clients {
+        for (topic, partition) in client.owned.iter() {
+            let is_first = !active.contains(topic, partition);
+            prop_assert!(!is_active(topic) || is_first, "{:?}", run.clients);
+            active.insert(topic, partition);
+            let task = (&client.process, subtopology(topic), partition);
+            prop_assert!(by_process.insert(task), "{:?}", run.clients);
+        }
+    }
+    Ok(())
+}
+
+proptest! {
+    #[test]
+    fn no_task_has_two_owners_nor_its_standby_beside_it(events in events()) {
+        let clients = [("one", "a"), ("two", "a"), ("three", "b")];
+        let clients = clients.map(|(id, process)| thread(id, process)).to_vec();
+        let world = World::of_application(&[3, 1, 3]);
+        let mut run = Run { world, clients, crashes: 0 };
+        for event in events {
+            run.happen(event);
+            check(&run)?;
+        }
+        for (topic, partitions) in [(0, 4), (1, 2), (2, 4)] {
+            run.happen(Event::Resize(topic, partitions));
+        }
+        for _ in 0..30 {
+            run.settle(check)?;
+        }
+        prop_assert_eq!(run.world.group.phase(), "Stable");
+        let all = run.clients.iter().flat_map(|client| client.owned.iter());
+        let (active, standby): (Vec<_>, Vec<_>) = all.partition(|(topic, _)| is_active(*topic));
+        prop_assert_eq!((active.len(), standby.len()), (6, 4));
+        let epoch = run.world.group.state().epoch;
+        run.happen(Event::ChangeLeader);
+        run.settle(check)?;
+        prop_assert_eq!(run.world.group.state().epoch, epoch, "a needless rebalance");
+    }
+}

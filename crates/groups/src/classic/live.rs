@@ -1,0 +1,66 @@
+//! [`LiveGroup`] for classic groups: stored records and memory.
+
+use kafka_protocol::ResponseError;
+
+use super::{Answer, ClassicGroup, Effect, JoinRefused, OnStored, Phase};
+use crate::live_group::{LiveGroup, Millis};
+
+/// Estimated memory of a member besides [`MemberRecord::bytes`](crate::command::MemberRecord::bytes).
+const MEMBER_BYTES: usize = 512;
+
+impl LiveGroup for ClassicGroup {
+    type Answer = Answer;
+    type OnStored = OnStored;
+
+    fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    fn stored(&mut self, on_stored: OnStored, outcome: Result<(), ResponseError>, now: Millis) {
+        self.stores_in_flight = self.stores_in_flight.saturating_sub(1);
+        match (on_stored, outcome) {
+            (OnStored::Nothing, _) => {}
+            (OnStored::Answer(token, joined), Ok(())) => self.answer_join(token, Ok(joined)),
+            (OnStored::Answer(token, joined), Err(error)) => {
+                self.answer_join(
+                    token,
+                    Err(JoinRefused {
+                        error,
+                        member_id: joined.member_id,
+                    }),
+                );
+            }
+            (OnStored::Assign { generation, .. }, _)
+                if generation != self.generation
+                    || !matches!(self.phase, Phase::Completing { .. }) => {}
+            (OnStored::Assign { assignments, .. }, Ok(())) => {
+                self.members.assign(assignments);
+                self.phase = Phase::Stable;
+                self.answer_syncs(now);
+            }
+            (OnStored::Assign { .. }, Err(error)) => {
+                self.fail_syncs(error);
+                self.prepare_rebalance(now);
+            }
+        }
+        self.complete_join_when_ready(now);
+    }
+
+    fn next_deadline(&self) -> Option<Millis> {
+        self.next_session_end()
+    }
+
+    fn tick(&mut self, now: Millis) {
+        self.expire_sessions(now);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.phase == Phase::Empty && self.pending.is_empty() && self.stores_in_flight == 0
+    }
+
+    fn bytes(&self) -> usize {
+        let pending: usize = self.pending.keys().map(String::len).sum();
+        let count = self.members.len() + self.pending.len();
+        MEMBER_BYTES * count + self.members.bytes() + pending
+    }
+}

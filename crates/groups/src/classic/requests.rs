@@ -1,0 +1,107 @@
+//! Requests of members of a classic group, and the responses.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+
+/// Ids in a member's request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    /// Empty in a new member's first request.
+    pub member_id: String,
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+}
+
+/// JoinGroup request.
+#[derive(Clone, Debug, Default)]
+pub struct Join {
+    pub identity: Identity,
+    /// Id for a new member.
+    pub fresh_id: String,
+    pub client_id: String,
+    pub client_host: String,
+    /// Time without heartbeat after which the member is removed.
+    pub session_timeout_ms: i32,
+    /// Time to join again in a rebalance.
+    pub rebalance_timeout_ms: i32,
+    /// `consumer` for consumers.
+    pub protocol_type: String,
+    /// Supported protocols with their metadata, preferred first.
+    pub protocols: Vec<(String, Bytes)>,
+    /// The client supports MEMBER_ID_REQUIRED (JoinGroup 4).
+    pub knows_member_id_required: bool,
+    /// The client supports `skip_assignment` (JoinGroup 9).
+    pub knows_skip_assignment: bool,
+}
+
+impl Join {
+    /// Bytes of the fields whose length the client chooses.
+    pub fn bytes(&self) -> usize {
+        let protocols = self.protocols.iter();
+        self.fresh_id.len()
+            + self.identity.instance_id.as_ref().map_or(0, String::len)
+            + self.client_id.len()
+            + protocols
+                .map(|(name, metadata)| name.len() + metadata.len())
+                .sum::<usize>()
+    }
+}
+
+/// JoinGroup response.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Joined {
+    pub generation: i32,
+    pub protocol_type: String,
+    pub protocol: String,
+    pub leader: String,
+    pub member_id: String,
+    /// The leader must not make new assignments.
+    pub skip_assignment: bool,
+    /// All members if this one leads, else empty.
+    pub members: Vec<JoinedMember>,
+}
+
+/// A member in the leader's response.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JoinedMember {
+    pub member_id: String,
+    pub instance_id: Option<String>,
+    /// For the chosen protocol.
+    pub metadata: Bytes,
+}
+
+/// JoinGroup response with an error.
+#[derive(Clone, Debug, PartialEq)]
+pub struct JoinRefused {
+    pub error: ResponseError,
+    /// With MEMBER_ID_REQUIRED the new id, else the one in the request.
+    pub member_id: String,
+}
+
+/// SyncGroup request.
+#[derive(Clone, Debug, Default)]
+pub struct Sync {
+    pub identity: Identity,
+    pub generation: i32,
+    pub protocol_type: Option<String>,
+    pub protocol: Option<String>,
+    /// Assignments by member id, from the leader only.
+    pub assignments: BTreeMap<String, Bytes>,
+}
+
+/// SyncGroup response.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Synced {
+    pub protocol_type: String,
+    pub protocol: String,
+    pub assignment: Bytes,
+}
+
+/// Response to a request that may wait.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    Join(Result<Joined, JoinRefused>),
+    Sync(Result<Synced, ResponseError>),
+}

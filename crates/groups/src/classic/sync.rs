@@ -1,0 +1,106 @@
+//! SyncGroup: commits the group leader's assignments to the log, then sends each member its
+//! assignment.
+
+use kafka_protocol::ResponseError;
+
+use super::{ClassicGroup, OnStored, Phase, Sync, Synced};
+use crate::live_group::{Millis, Token};
+
+impl ClassicGroup {
+    /// Handles SyncGroup. The response is an effect, now or when the leader's assignments are stored.
+    pub(crate) fn sync(&mut self, sync: Sync, token: Token, now: Millis) {
+        if let Err(error) = self.try_sync(sync, token, now) {
+            self.answer_sync(token, Err(error));
+        }
+    }
+
+    fn try_sync(&mut self, sync: Sync, token: Token, now: Millis) -> Result<(), ResponseError> {
+        self.check_member(&sync.identity)?;
+        self.check_generation(sync.generation)?;
+        let other_type = sync
+            .protocol_type
+            .is_some_and(|protocol_type| protocol_type != self.protocol_type);
+        let other_protocol = sync.protocol.is_some() && sync.protocol != self.protocol;
+        if other_type || other_protocol {
+            return Err(ResponseError::InconsistentGroupProtocol);
+        }
+        let id = sync.identity.member_id;
+        match self.phase {
+            Phase::Empty => Err(ResponseError::UnknownMemberId),
+            Phase::Preparing { .. } => Err(ResponseError::RebalanceInProgress),
+            Phase::Stable => {
+                self.record_sync(&id, None, now);
+                let synced = self.synced(&id);
+                self.answer_sync(token, Ok(synced));
+                Ok(())
+            }
+            Phase::Completing { storing } => {
+                let leads = self.leader.as_deref() == Some(&id);
+                if leads {
+                    let bytes: usize = sync.assignments.values().map(|bytes| bytes.len()).sum();
+                    if bytes > self.limits.bytes_max {
+                        return Err(ResponseError::UnknownServerError);
+                    }
+                }
+                self.record_sync(&id, Some(token), now);
+                if leads && !storing {
+                    self.phase = Phase::Completing { storing: true };
+                    let mut assignments = sync.assignments;
+                    assignments.retain(|id, _| self.members.contains_key(id));
+                    let generation = self.generation;
+                    self.store(
+                        Some(&assignments.clone()),
+                        OnStored::Assign {
+                            generation,
+                            assignments,
+                        },
+                    );
+                }
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn answer_syncs(&mut self, now: Millis) {
+        let ids: Vec<String> = self.members.keys().cloned().collect();
+        for id in ids {
+            let waiter = self
+                .members
+                .get_mut(&id)
+                .and_then(|member| member.sync_waiter.take());
+            if let Some(token) = waiter {
+                self.extend_session(&id, now);
+                let synced = self.synced(&id);
+                self.answer_sync(token, Ok(synced));
+            }
+        }
+    }
+
+    /// Records a member's SyncGroup. `waiter` waits for the assignment.
+    fn record_sync(&mut self, id: &str, waiter: Option<Token>, now: Millis) {
+        self.extend_session(id, now);
+        let Some(member) = self.members.get_mut(id) else {
+            return;
+        };
+        member.synced = true;
+        let earlier = std::mem::replace(&mut member.sync_waiter, waiter);
+        if let Some(token) = earlier {
+            self.answer_sync(token, Err(ResponseError::RebalanceInProgress));
+        }
+        if self.members.values().all(|member| member.synced) {
+            self.sync_deadline = None;
+        }
+    }
+
+    fn synced(&self, id: &str) -> Synced {
+        let assignment = self
+            .members
+            .get(id)
+            .map(|member| member.record().assignment.clone());
+        Synced {
+            protocol_type: self.protocol_type.clone(),
+            protocol: self.protocol.clone().unwrap_or_default(),
+            assignment: assignment.unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,586 @@
+//! The commands of a coordinator, and their encoding in its log.
+//!
+//! Tags and layouts are persisted. A payload is a [`codec`] record: fields are never moved or
+//! reused, and a changed record gets a new version.
+
+use bytes::Bytes;
+use drave_raft::{Command, FormatError, codec};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::assigned::kind::Kind;
+use super::assigned::stored::Changes;
+use super::assigned::stored_streams::StreamsPart;
+use super::transactions::record::TransactionRecord;
+
+/// Version of all payloads.
+const VERSION: u8 = 1;
+
+/// Persisted: never reuse a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+enum CommandTag {
+    CommitOffsets = 16,
+    StoreGroup = 17,
+    DeleteGroup = 18,
+    DeleteOffsets = 19,
+    ExpireOffsets = 20,
+    DropTopics = 21,
+    CommitPendingOffsets = 23,
+    EndPendingOffsets = 24,
+    StoreTransaction = 22,
+    ChangeMembers = 25,
+    ChangeShareMembers = 26,
+    ChangeStreamsMembers = 27,
+    ExpireUnsubscribed = 28,
+}
+
+/// Command of a coordinator.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum GroupCommand {
+    /// Stores offsets that a group has committed.
+    CommitOffsets(CommitOffsets),
+    /// Stores a group after a rebalance, or after its last member has left.
+    StoreGroup(StoreGroup),
+    /// Deletes a group without members, and its offsets.
+    DeleteGroup(DeleteGroup),
+    /// Deletes a group's offsets of some partitions.
+    DeleteOffsets(DeleteOffsets),
+    /// Deletes expired offsets of groups without members.
+    ExpireOffsets(ExpireOffsets),
+    /// Deletes all groups' offsets of deleted topics.
+    DropTopics(DropTopics),
+    /// Stores offsets that a group has committed in a transaction. From feature level 3 on.
+    CommitPendingOffsets(CommitPendingOffsets),
+    /// Commits or drops them when the transaction has ended. From feature level 3 on.
+    EndPendingOffsets(EndPendingOffsets),
+    /// Stores the state of a transactional id. From feature level 3 on.
+    StoreTransaction(StoreTransaction),
+    /// Stores changes of members that use the consumer protocol, or are in a share group or a streams group. From feature
+    /// level 4 on, or 5.
+    ChangeMembers(ChangeMembers),
+    /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
+    /// level 8 on.
+    ExpireUnsubscribed(ExpireUnsubscribed),
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CommitOffsets {
+    pub group: String,
+    /// -1 from a consumer that is no member of the group.
+    pub generation: i32,
+    pub topics: Vec<TopicCommit>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TopicCommit {
+    /// A topic that is created again has another id.
+    pub id: Uuid,
+    pub name: String,
+    /// Index of the metadata that had the topic. An older image that lacks it does not prove that it was
+    /// deleted.
+    pub metadata_index: u64,
+    pub partitions: Vec<PartitionCommit>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PartitionCommit {
+    pub partition: i32,
+    /// Offset of the next record to read.
+    pub offset: i64,
+    /// Leader epoch of the last record read; -1 if unknown.
+    pub leader_epoch: i32,
+    /// Text from the client.
+    pub metadata: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoreGroup {
+    pub group: String,
+    pub record: GroupRecord,
+}
+
+/// State of a group after its last rebalance, from which a new leader goes on. Joins in progress are not
+/// stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupRecord {
+    /// Grows with every record of the group, so that an older one never replaces a newer one.
+    pub revision: u64,
+    /// Grows with every completed rebalance.
+    pub generation: i32,
+    /// `consumer` for consumers.
+    pub protocol_type: String,
+    /// Chosen assignment protocol; `None` without members.
+    pub protocol: Option<String>,
+    /// Member id; `None` without members.
+    pub leader: Option<String>,
+    pub members: Vec<MemberRecord>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MemberRecord {
+    pub id: String,
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// Client id of its connection.
+    pub client_id: String,
+    /// Host of its connection.
+    pub client_host: String,
+    /// Time without heartbeat after which the member is removed.
+    pub session_timeout_ms: i32,
+    /// Time to join again in a rebalance.
+    pub rebalance_timeout_ms: i32,
+    /// Supported protocols with their metadata, preferred first.
+    pub protocols: Vec<(String, Bytes)>,
+    /// From the group's leader.
+    pub assignment: Bytes,
+}
+
+impl MemberRecord {
+    /// Bytes of the fields whose length the client chooses.
+    pub fn bytes(&self) -> usize {
+        let protocols = self.protocols.iter();
+        self.id.len()
+            + self.instance_id.as_ref().map_or(0, String::len)
+            + self.client_id.len()
+            + protocols
+                .map(|(name, metadata)| name.len() + metadata.len())
+                .sum::<usize>()
+            + self.assignment.len()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DeleteGroup {
+    pub group: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DeleteOffsets {
+    pub group: String,
+    /// Topic ids and partitions.
+    pub topics: Vec<(Uuid, Vec<i32>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ExpireOffsets {
+    /// Offsets expire at this age, relative to the command's timestamp.
+    pub retention_ms: i64,
+    /// Groups in which the leader has found expired offsets.
+    pub groups: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ExpireUnsubscribed {
+    /// Offsets expire at this age, relative to the command's timestamp.
+    pub retention_ms: i64,
+    pub groups: Vec<Unsubscribed>,
+}
+
+/// Topics with expired offsets that no member of a group subscribes to.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Unsubscribed {
+    pub group: String,
+    /// Revision of the members whose subscriptions the leader has checked.
+    pub revision: u64,
+    pub topics: Vec<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DropTopics {
+    pub topics: Vec<Uuid>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct CommitPendingOffsets {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub commit: CommitOffsets,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct EndPendingOffsets {
+    pub group: String,
+    pub producer_id: i64,
+    /// Offsets of a greater epoch belong to a later transaction.
+    pub producer_epoch: i16,
+    /// False: aborted.
+    pub committed: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StoreTransaction {
+    pub transactional_id: String,
+    pub record: TransactionRecord,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ChangeMembers {
+    pub group: String,
+    pub changes: Changes,
+}
+
+impl Command for GroupCommand {
+    fn encode(self) -> (u8, Bytes) {
+        let (tag, payload) = match &self {
+            GroupCommand::CommitOffsets(record) => (CommandTag::CommitOffsets, encode(record)),
+            GroupCommand::StoreGroup(record) => (CommandTag::StoreGroup, encode(record)),
+            GroupCommand::DeleteGroup(record) => (CommandTag::DeleteGroup, encode(record)),
+            GroupCommand::DeleteOffsets(record) => (CommandTag::DeleteOffsets, encode(record)),
+            GroupCommand::ExpireOffsets(record) => (CommandTag::ExpireOffsets, encode(record)),
+            GroupCommand::ExpireUnsubscribed(record) => {
+                (CommandTag::ExpireUnsubscribed, encode(record))
+            }
+            GroupCommand::DropTopics(record) => (CommandTag::DropTopics, encode(record)),
+            GroupCommand::CommitPendingOffsets(record) => {
+                (CommandTag::CommitPendingOffsets, encode(record))
+            }
+            GroupCommand::EndPendingOffsets(record) => {
+                (CommandTag::EndPendingOffsets, encode(record))
+            }
+            GroupCommand::StoreTransaction(record) => {
+                (CommandTag::StoreTransaction, encode(record))
+            }
+            GroupCommand::ChangeMembers(record) if record.changes.kind == Some(Kind::Share) => {
+                (CommandTag::ChangeShareMembers, encode(record))
+            }
+            GroupCommand::ChangeMembers(record) => match StreamsPart::of_changes(&record.changes) {
+                Some(streams) => (CommandTag::ChangeStreamsMembers, encode(&(record, streams))),
+                None => (CommandTag::ChangeMembers, encode(record)),
+            },
+        };
+        (tag as u8, payload)
+    }
+
+    fn decode(tag: u8, payload: &Bytes) -> Result<GroupCommand, FormatError> {
+        Ok(match tag {
+            tag if tag == CommandTag::CommitOffsets as u8 => {
+                GroupCommand::CommitOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::StoreGroup as u8 => {
+                GroupCommand::StoreGroup(decode(payload)?)
+            }
+            tag if tag == CommandTag::DeleteGroup as u8 => {
+                GroupCommand::DeleteGroup(decode(payload)?)
+            }
+            tag if tag == CommandTag::DeleteOffsets as u8 => {
+                GroupCommand::DeleteOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::ExpireOffsets as u8 => {
+                GroupCommand::ExpireOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::ExpireUnsubscribed as u8 => {
+                GroupCommand::ExpireUnsubscribed(decode(payload)?)
+            }
+            tag if tag == CommandTag::DropTopics as u8 => {
+                GroupCommand::DropTopics(decode(payload)?)
+            }
+            tag if tag == CommandTag::CommitPendingOffsets as u8 => {
+                GroupCommand::CommitPendingOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::EndPendingOffsets as u8 => {
+                GroupCommand::EndPendingOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::StoreTransaction as u8 => {
+                GroupCommand::StoreTransaction(decode(payload)?)
+            }
+            tag if tag == CommandTag::ChangeMembers as u8 => {
+                GroupCommand::ChangeMembers(decode(payload)?)
+            }
+            tag if tag == CommandTag::ChangeShareMembers as u8 => {
+                let mut record: ChangeMembers = decode(payload)?;
+                record.changes.kind = Some(Kind::Share);
+                GroupCommand::ChangeMembers(record)
+            }
+            tag if tag == CommandTag::ChangeStreamsMembers as u8 => {
+                let (mut record, streams): (ChangeMembers, StreamsPart) = decode(payload)?;
+                streams.add_to_changes(&mut record.changes);
+                GroupCommand::ChangeMembers(record)
+            }
+            tag => return Err(FormatError::Tag(tag)),
+        })
+    }
+}
+
+fn encode<T: Serialize>(record: &T) -> Bytes {
+    codec::encode(VERSION, record)
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
+    codec::decode(VERSION, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::assigned::partitions::Partitions;
+    use crate::assigned::stored::{ClassicMember, Member, Subscription};
+    use crate::streams::client::{Endpoint, StreamsClient};
+    use crate::streams::topology::{InternalTopic, Subtopology, Topology};
+    use crate::transactions::{Participants, Producer, TransactionState};
+
+    /// Checks tag and bytes of a command, and that they are decoded to the same.
+    fn check(command: GroupCommand, tag: u8, golden: &[u8]) {
+        let (encoded, payload) = command.clone().encode();
+        assert_eq!((encoded, &payload[..]), (tag, golden));
+        assert_eq!(GroupCommand::decode(tag, &payload), Ok(command));
+    }
+
+    #[test]
+    fn a_commit_has_these_bytes_in_a_transaction_and_outside() {
+        let commit = CommitOffsets {
+            group: "g".into(),
+            generation: 3,
+            topics: vec![TopicCommit {
+                id: Uuid::from_u128(0x0102),
+                name: "t".into(),
+                metadata_index: 300,
+                partitions: vec![PartitionCommit {
+                    partition: 1,
+                    offset: 42,
+                    leader_epoch: -1,
+                    metadata: "m".into(),
+                }],
+            }],
+        };
+        let golden: &[u8] = &[
+            1, 1, b'g', 6, 1, 16, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 2, 1, b't', 251, 44,
+            1, 1, 2, 84, 1, 1, b'm',
+        ];
+        check(GroupCommand::CommitOffsets(commit.clone()), 16, golden);
+        let pending = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+            producer_id: 300,
+            producer_epoch: 2,
+            commit,
+        });
+        let golden = [&[1, 251, 88, 2, 4], &golden[1..]].concat();
+        check(pending, 23, &golden);
+    }
+
+    #[test]
+    fn the_end_of_a_transaction_has_these_bytes() {
+        let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
+            group: "g".into(),
+            producer_id: 300,
+            producer_epoch: 2,
+            committed: true,
+        });
+        check(end, 24, &[1, 1, b'g', 251, 88, 2, 4, 1]);
+    }
+
+    #[test]
+    fn a_group_has_these_bytes() {
+        let command = GroupCommand::StoreGroup(StoreGroup {
+            group: "g".into(),
+            record: GroupRecord {
+                revision: 1,
+                generation: 2,
+                protocol_type: "consumer".into(),
+                protocol: Some("range".into()),
+                leader: Some("a".into()),
+                members: vec![MemberRecord {
+                    id: "a".into(),
+                    instance_id: None,
+                    client_id: "c".into(),
+                    client_host: "h".into(),
+                    session_timeout_ms: 10,
+                    rebalance_timeout_ms: 20,
+                    protocols: vec![("range".into(), Bytes::from_static(b"p"))],
+                    assignment: Bytes::from_static(b"x"),
+                }],
+            },
+        });
+        let golden =
+            b"\x01\x01g\x01\x04\x08consumer\x01\x05range\x01\x01a\x01\x01a\x00\x01c\x01h\x14\x28\x01\x05range\x01p\x01x";
+        check(command, 17, golden);
+    }
+
+    #[test]
+    fn a_transaction_has_these_bytes() {
+        let mut participants = Participants::of_group("g");
+        participants.insert_partition("t", 1);
+        let command = GroupCommand::StoreTransaction(StoreTransaction {
+            transactional_id: "x".into(),
+            record: TransactionRecord {
+                revision: 4,
+                state: TransactionState::PrepareCommit,
+                producer: Producer { id: 7, epoch: 3 },
+                previous: Some(Producer { id: 7, epoch: 2 }),
+                next_producer_id: None,
+                timeout_ms: 100,
+                participants,
+                started_at: Some(5),
+                updated_at: 6,
+            },
+        });
+        let (tag, payload) = command.clone().encode();
+        assert_eq!(tag, 22);
+        let golden: &[u8] =
+            b"\x01\x01x\x04\x02\x0e\x06\x01\x0e\x04\0\xc8\x01\x01t\x01\x02\x01\x01g\x01\x0a\x0c";
+        assert_eq!(&payload[..], golden);
+        assert_eq!(GroupCommand::decode(tag, &payload), Ok(command));
+    }
+
+    #[test]
+    fn changes_of_members_have_these_bytes() {
+        let partitions = |partition| [(Uuid::from_u128(0x0102), partition)].into_iter().collect();
+        let member = Member {
+            instance_id: None,
+            rack: Some("r".into()),
+            client_id: "c".into(),
+            client_host: "h".into(),
+            rebalance_timeout_ms: 10,
+            subscription: Subscription {
+                topics: vec!["t".into()],
+                pattern: "p".into(),
+            },
+            assignor: None,
+            epoch: 2,
+            previous_epoch: 1,
+            assigned: partitions(1),
+            revoking: Partitions::default(),
+            target: partitions(2),
+            classic: Some(ClassicMember {
+                session_timeout_ms: 3,
+                protocols: vec!["x".into()],
+            }),
+            streams: None,
+        };
+        let command = GroupCommand::ChangeMembers(ChangeMembers {
+            group: "g".into(),
+            changes: Changes {
+                revision: 3,
+                is_whole: false,
+                epoch: 2,
+                metadata_index: 300,
+                members: [("a".into(), Some(member)), ("b".into(), None)].into(),
+                kind: None,
+            },
+        });
+        let topic: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x01";
+        let golden = [
+            b"\x01\x01g\x03\0\x04\xfb\x2c\x01\x02\x01a\x01\0\x01\x01r\x01c\x01h\x14\x01\x01t\x01p\0\x04\x02",
+            topic,
+            b"\x02\0",
+            topic,
+            b"\x04\x01\x06\x01\x01x\x01b\0",
+        ];
+        check(command.clone(), 25, &golden.concat());
+        let GroupCommand::ChangeMembers(mut change) = command else {
+            panic!("another command");
+        };
+        change.changes.kind = Some(Kind::Share);
+        check(GroupCommand::ChangeMembers(change), 26, &golden.concat());
+    }
+
+    #[test]
+    fn changes_of_a_streams_group_have_these_bytes() {
+        let changelog = InternalTopic {
+            name: "c".into(),
+            partitions: 0,
+            replication_factor: 3,
+            configs: vec![("k".into(), "v".into())],
+        };
+        let subtopology = Subtopology {
+            id: "0".into(),
+            sources: vec!["t".into()],
+            changelogs: vec![changelog],
+            copartitioned: vec![["t".into()].into()],
+            ..Subtopology::default()
+        };
+        let client = StreamsClient {
+            topology_epoch: 1,
+            process_id: "p".into(),
+            endpoint: Some(Endpoint {
+                host: "h".into(),
+                port: 9,
+            }),
+            tags: [("z".into(), "1".into())].into(),
+        };
+        let member = Member {
+            streams: Some(client),
+            ..Member::default()
+        };
+        let command = GroupCommand::ChangeMembers(ChangeMembers {
+            group: "g".into(),
+            changes: Changes {
+                revision: 1,
+                epoch: 1,
+                members: [("a".into(), Some(member))].into(),
+                kind: Some(Kind::Streams(Topology::new(1, vec![subtopology]).into())),
+                ..Changes::default()
+            },
+        });
+        let golden: [&[u8]; 4] = [
+            b"\x01\x01g\x01\0\x02\0\x01\x01a\x01",
+            &[0; 14],
+            b"\x01\x02\x01\x010\x01\x01t\0\0\x01\x01c\0\x06\x01\x01k\x01v\x01\x01\x01t",
+            b"\x01\x01a\x02\x01p\x01\x01h\x09\x01\x01z\x011",
+        ];
+        check(command, 27, &golden.concat());
+    }
+
+    #[test]
+    fn an_expiry_of_unsubscribed_topics_has_these_bytes() {
+        let command = GroupCommand::ExpireUnsubscribed(ExpireUnsubscribed {
+            retention_ms: 5,
+            groups: vec![Unsubscribed {
+                group: "g".into(),
+                revision: 3,
+                topics: vec![Uuid::from_u128(9)],
+            }],
+        });
+        let golden: [&[u8]; 3] = [b"\x01\x0a\x01\x01g\x03\x01\x10", &[0; 15], b"\x09"];
+        check(command, 28, &golden.concat());
+    }
+
+    #[test]
+    fn the_other_commands_round_trip_under_their_own_tags() {
+        let commands = [
+            (
+                18,
+                GroupCommand::DeleteGroup(DeleteGroup { group: "g".into() }),
+            ),
+            (
+                19,
+                GroupCommand::DeleteOffsets(DeleteOffsets {
+                    group: "g".into(),
+                    topics: vec![(Uuid::from_u128(9), vec![0, 1])],
+                }),
+            ),
+            (
+                20,
+                GroupCommand::ExpireOffsets(ExpireOffsets {
+                    retention_ms: 5,
+                    groups: vec!["g".into()],
+                }),
+            ),
+            (
+                21,
+                GroupCommand::DropTopics(DropTopics {
+                    topics: vec![Uuid::from_u128(9)],
+                }),
+            ),
+        ];
+        for (tag, command) in commands {
+            let (encoded, payload) = command.clone().encode();
+            assert_eq!(encoded, tag);
+            assert_eq!(GroupCommand::decode(tag, &payload), Ok(command));
+        }
+    }
+
+    #[test]
+    fn unknown_tags_versions_and_truncated_records_are_refused() {
+        let good = GroupCommand::DeleteGroup(DeleteGroup {
+            group: "group".into(),
+        });
+        let (tag, payload) = good.encode();
+        let judge = |tag, payload: &Bytes| GroupCommand::decode(tag, payload).unwrap_err();
+        assert_eq!(judge(99, &payload), FormatError::Tag(99));
+        let newer = Bytes::from_static(&[200, 0]);
+        assert_eq!(judge(tag, &newer), FormatError::Version(200));
+        let cut = payload.slice(..3);
+        assert!(matches!(judge(tag, &cut), FormatError::Malformed(_)));
+    }
+}

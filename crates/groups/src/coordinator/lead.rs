@@ -1,0 +1,114 @@
+//! The task that tracks a coordinator's leadership, with one timer for the deadlines of all its
+//! groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::ResponseError;
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::Coordinator;
+use super::term::{LiveGroups, Term};
+use crate::assigned::AssignedGroup;
+use crate::classic::ClassicGroup;
+use crate::live_group::LiveGroup;
+
+/// Interval of checks whether a new leader may serve.
+const LOADING_POLL: Duration = Duration::from_millis(10);
+
+impl Coordinator {
+    /// Runs until the Raft group is closed.
+    pub(crate) async fn lead(self: Arc<Self>) {
+        let mut leadership = self.group.watch_leadership();
+        loop {
+            leadership.borrow_and_update();
+            let settled = self.follow_leadership();
+            let serves = self.group.ready_term().is_some();
+            self.serves
+                .send_if_modified(|before| std::mem::replace(before, serves) != serves);
+            let deadline = match self.next_deadline() {
+                _ if !settled => Some(Instant::now() + LOADING_POLL),
+                deadline => deadline,
+            };
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = sleep_until(deadline) => self.tick(),
+                () = self.rescheduled.notified() => {}
+            }
+        }
+    }
+
+    /// Begins a term as a new leader, or drops the state of the last term. False if this replica leads but
+    /// may not serve yet.
+    fn follow_leadership(&self) -> bool {
+        match self.serving() {
+            Ok(_) => true,
+            Err(ResponseError::CoordinatorLoadInProgress) => false,
+            Err(_) => {
+                *self.lock_term() = Term::default();
+                true
+            }
+        }
+    }
+
+    /// Begins a term with the stored groups. Requests that still wait from an earlier term get
+    /// NOT_COORDINATOR.
+    pub(super) fn take_over(&self, term: &mut Term, number: u64) {
+        *term = Term {
+            number: Some(number),
+            ..Term::default()
+        };
+        let now = self.now();
+        for (id, group) in self.state().groups.iter() {
+            if let Some(record) = &group.classic.record
+                && !record.members.is_empty()
+            {
+                let classic = ClassicGroup::restore(id, self.limits, record, now);
+                term.classic.insert(id, classic);
+            }
+            if !group.consumer.members.is_empty() {
+                let consumer = self.restore_consumer(id, &group.consumer);
+                term.consumer.insert(id, consumer);
+            }
+        }
+        let groups = term.classic.ids().count() + term.consumer.ids().count();
+        info!(
+            coordinator = %self.group.id(), term = number, groups,
+            "serving as coordinator"
+        );
+        self.rescheduled.notify_one();
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        let at = self.lock_term().next_deadline()?;
+        Some(self.epoch + Duration::from_millis(at))
+    }
+
+    /// Calls every group whose deadline has passed.
+    fn tick(self: &Arc<Self>) {
+        if let Ok(mut term) = self.serving() {
+            self.tick_kind::<ClassicGroup>(&mut term);
+            self.tick_kind::<AssignedGroup>(&mut term);
+        }
+    }
+
+    fn tick_kind<K: LiveGroup>(self: &Arc<Self>, term: &mut Term)
+    where
+        Term: AsMut<LiveGroups<K>>,
+    {
+        let now = self.now();
+        while let Some(id) = AsMut::<LiveGroups<K>>::as_mut(term).take_due(now) {
+            debug!(coordinator = %self.group.id(), group = id, "a group deadline expired");
+            self.with(term, &id, |group: &mut K, now| group.tick(now));
+        }
+    }
+}
+
+/// Never returns without a deadline.
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

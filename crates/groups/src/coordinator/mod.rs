@@ -1,0 +1,235 @@
+//! A coordinator replica on this broker: handles the requests, leadership, deadlines and proposals
+//! of its groups. It also stores the state of transactional ids for [`drave_broker::transactions`].
+//!
+//! Each group's protocol runs in a [live group](super::live_group), and the durable state is in the
+//! [`super::machine`]. A new leader restores the live groups from that state, so members keep their
+//! generation.
+//!
+//! A coordinator has two tasks. [`lead`] tracks the leadership, owns the single timer for all
+//! deadlines, and never waits for anything else. [`offset_cleanup`] does the work that waits for
+//! the log.
+//!
+//! Invariant: the state of a [`term`] is used only in that term, and its lock is never held across
+//! an await.
+
+mod admin;
+mod assigned;
+mod classic;
+mod classic_members;
+mod lead;
+mod offset_cleanup;
+mod offsets;
+mod pending_offsets;
+mod term;
+mod transactions;
+
+use std::sync::{Arc, Mutex, MutexGuard, RwLockReadGuard};
+use std::time::Duration;
+
+use drave_base::log_message_rate;
+use drave_metadata::state::image::Image;
+use drave_raft::{Clock, Group, ProposeError};
+use drave_storage::Unpoisoned;
+use kafka_protocol::ResponseError;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tracing::warn;
+
+pub use self::admin::Description;
+pub use self::assigned::AssignedDescription;
+use self::pending_offsets::Confirmations;
+use self::term::{LiveGroups, Term};
+use super::assigned::Settings;
+use super::classic::Limits;
+use super::command::GroupCommand;
+use super::live_group::{Effect, LiveGroup, Millis};
+use super::machine::{CoordinatorMachine, Outcome, State, StateView};
+
+/// Time-out of a proposal.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A replica of a coordinator. It refuses requests while it does not lead.
+pub struct Coordinator {
+    group: Group<CoordinatorMachine>,
+    view: StateView,
+    limits: Limits,
+    consumer_settings: Settings,
+    image: watch::Receiver<Arc<Image>>,
+    clock: Arc<Clock>,
+    term: Mutex<Term>,
+    /// Commits in transactions that are being confirmed.
+    confirmations: Confirmations,
+    /// Whether this replica leads and may serve.
+    serves: watch::Sender<bool>,
+    /// Notified when there may be an earlier deadline.
+    rescheduled: Notify,
+    /// Zero of [`Millis`].
+    epoch: Instant,
+}
+
+impl Coordinator {
+    pub(crate) fn new(
+        group: Group<CoordinatorMachine>,
+        view: StateView,
+        limits: Limits,
+        consumer_settings: Settings,
+        image: watch::Receiver<Arc<Image>>,
+        clock: Arc<Clock>,
+    ) -> Arc<Coordinator> {
+        Arc::new(Coordinator {
+            group,
+            view,
+            limits,
+            consumer_settings,
+            image,
+            clock,
+            term: Mutex::default(),
+            confirmations: Confirmations::default(),
+            serves: watch::Sender::new(false),
+            rescheduled: Notify::new(),
+            epoch: Instant::now(),
+        })
+    }
+
+    /// Locks the state of the present term, or returns why this replica does not serve.
+    fn serving(&self) -> Result<MutexGuard<'_, Term>, ResponseError> {
+        let Some(number) = self.group.ready_term() else {
+            return Err(self.not_serving());
+        };
+        let mut term = self.lock_term();
+        if term.number != Some(number) {
+            self.take_over(&mut term, number);
+        }
+        Ok(term)
+    }
+
+    fn not_serving(&self) -> ResponseError {
+        let leadership = *self.group.watch_leadership().borrow();
+        match leadership {
+            Some(leadership) if leadership.leader.broker == self.group.replica().broker => {
+                ResponseError::CoordinatorLoadInProgress
+            }
+            _ => ResponseError::NotCoordinator,
+        }
+    }
+
+    fn lock_term(&self) -> MutexGuard<'_, Term> {
+        self.term.lock().unpoisoned()
+    }
+
+    fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.view.read().unpoisoned()
+    }
+
+    /// Calls a live group, then carries out its effects.
+    fn with<K: LiveGroup, T>(
+        self: &Arc<Self>,
+        term: &mut Term,
+        id: &str,
+        call: impl FnOnce(&mut K, Millis) -> T,
+    ) -> Option<T>
+    where
+        Term: AsMut<LiveGroups<K>>,
+    {
+        let number = term.number;
+        let groups: &mut LiveGroups<K> = term.as_mut();
+        let group = groups.get_mut(id)?;
+        let result = call(group, self.now());
+        for effect in group.take_effects() {
+            match effect {
+                Effect::Answer(token, answer) => groups.answer(token, answer),
+                Effect::Propose(command, on_stored) => {
+                    self.propose_for::<K>(number, id, command, on_stored);
+                }
+            }
+        }
+        if groups.settle(id) {
+            self.rescheduled.notify_one();
+        }
+        Some(result)
+    }
+
+    /// Proposes a command of a group in another task, which then calls [`LiveGroup::stored`].
+    fn propose_for<K: LiveGroup>(
+        self: &Arc<Self>,
+        number: Option<u64>,
+        id: &str,
+        command: GroupCommand,
+        on_stored: K::OnStored,
+    ) where
+        Term: AsMut<LiveGroups<K>>,
+    {
+        let coordinator = self.clone();
+        let id = id.to_owned();
+        tokio::spawn(async move {
+            let stored = match coordinator.propose(command).await {
+                Ok(Outcome::Done) => Ok(()),
+                // An earlier command, whose outcome was unknown, was committed first.
+                Ok(_) => Err(ResponseError::CoordinatorNotAvailable),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = stored {
+                warn!(
+                    coordinator = %coordinator.group.id(),
+                    group = id,
+                    %error,
+                    "cannot store a consumer group"
+                );
+            }
+            if let Ok(mut term) = coordinator.serving()
+                && term.number == number
+            {
+                coordinator.with(&mut term, &id, |group: &mut K, now| {
+                    group.stored(on_stored, stored, now);
+                });
+            }
+        });
+    }
+
+    /// Waits until a quorum has confirmed this replica's leadership. Its stored state is then
+    /// current.
+    pub async fn confirm_leadership(&self) -> Result<(), ResponseError> {
+        drop(self.serving()?);
+        let confirmed = self.group.read_barrier(STORE_TIMEOUT).await;
+        confirmed.map_err(|error| self.refusal(&error))
+    }
+
+    async fn propose(&self, command: GroupCommand) -> Result<Outcome, ResponseError> {
+        let proposed = self
+            .group
+            .propose(command, STORE_TIMEOUT)
+            .await
+            .map_err(|error| self.refusal(&error))?;
+        Ok(proposed.reply)
+    }
+
+    fn refusal(&self, error: &ProposeError) -> ResponseError {
+        match error {
+            ProposeError::NotLeader { .. } | ProposeError::Closed => ResponseError::NotCoordinator,
+            ProposeError::Unknown if self.group.ready_term().is_none() => {
+                ResponseError::NotCoordinator
+            }
+            ProposeError::Unknown => ResponseError::CoordinatorNotAvailable,
+            ProposeError::TooLarge => ResponseError::InvalidCommitOffsetSize,
+        }
+    }
+
+    /// Logs that a coordinator's limit on memory is reached, and returns the error for the client.
+    fn refuse_full(&self, id: &str, error: ResponseError) -> ResponseError {
+        if let Some(withheld) = log_message_rate::pass("coordinator full") {
+            let coordinator = self.group.id();
+            warn!(
+                %coordinator,
+                id,
+                withheld,
+                "rejecting a request for a group or transactional id: its coordinator has reached \
+                 its memory limit"
+            );
+        }
+        error
+    }
+
+    fn now(&self) -> Millis {
+        u64::try_from(self.epoch.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+}

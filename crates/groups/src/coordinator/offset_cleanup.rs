@@ -1,0 +1,261 @@
+//! Deletes expired offsets, and offsets of deleted topics. Each step waits until its proposal is
+//! committed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drave_base::limits::COORDINATOR_BYTES_MAX;
+use drave_metadata::Metadata;
+use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
+use drave_metadata::state::changes::TopicChange;
+use drave_metadata::state::feature_level::UNSUBSCRIBED_EXPIRY;
+use drave_metadata::state::image::Image;
+use tokio::sync::watch;
+use tracing::{debug, info, warn};
+use uuid::Uuid;
+
+use super::Coordinator;
+use super::term::Term;
+use crate::classic::Phase;
+use crate::classic::subscription::subscribes;
+use crate::command::{DropTopics, ExpireOffsets, ExpireUnsubscribed, GroupCommand, Unsubscribed};
+use crate::machine::State;
+use crate::stored_group::GroupState;
+
+/// Offsets to delete because of their age.
+enum Expiry {
+    Groups(ExpireOffsets),
+    Topics(ExpireUnsubscribed),
+}
+
+impl Coordinator {
+    /// Deletes the offsets of deleted topics, until the image's sender is dropped.
+    pub(crate) async fn clean_up_offsets(self: Arc<Self>, mut image: watch::Receiver<Arc<Image>>) {
+        let mut serves = self.serves.subscribe();
+        let mut seen = image.borrow().clone();
+        let mut was_serving = false;
+        loop {
+            let serving = *serves.borrow_and_update();
+            if serving && !was_serving {
+                // Topics may have been deleted while this replica did not lead.
+                let now = image.borrow_and_update().clone();
+                self.drop_deleted_topics(&now).await;
+                seen = now;
+            }
+            was_serving = serving;
+            tokio::select! {
+                changed = serves.changed() => if changed.is_err() { return },
+                changed = image.changed() => {
+                    if changed.is_err() { return }
+                    let now = image.borrow_and_update().clone();
+                    let is_deletion = |change: TopicChange<'_>| change.deleted().is_some();
+                    if serving && now.topics_since(&seen).any(is_deletion) {
+                        self.drop_deleted_topics(&now).await;
+                    }
+                    seen = now;
+                }
+            }
+        }
+    }
+
+    /// Deletes the offsets older than `retention_ms` that no member needs, if this replica leads.
+    pub(crate) async fn expire_offsets(&self, metadata: &Metadata, retention_ms: i64) {
+        let coordinator = self.group.id();
+        for find in [Self::expired_groups, Self::expired_topics] {
+            let now = self.clock.now_ms();
+            let Some(expiry) = find(self, now, retention_ms) else {
+                continue;
+            };
+            let decision = Decision::new(expiry, metadata.image())
+                .given([Premise::leader(&self.group), Premise::Time(now)]);
+            match metadata.confirm(decision).await {
+                Ok(expiry) => self.expire(expiry).await,
+                Err(error) => debug!(%coordinator, %error, "postponed offset expiration"),
+            }
+        }
+    }
+
+    async fn expire(&self, expiry: Confirmed<Expiry>) {
+        let (count, kind, command) = match expiry.into_action() {
+            Expiry::Groups(it) => (it.groups.len(), "empty", GroupCommand::ExpireOffsets(it)),
+            Expiry::Topics(it) => (
+                it.groups.len(),
+                "unsubscribed",
+                GroupCommand::ExpireUnsubscribed(it),
+            ),
+        };
+        let coordinator = self.group.id();
+        match self.propose(command).await {
+            Ok(_) => info!(%coordinator, count, kind, "deleted expired offsets"),
+            Err(error) => warn!(%coordinator, count, kind, %error, "cannot delete expired offsets"),
+        }
+    }
+
+    /// Finds groups without members that have offsets older than `retention_ms`.
+    fn expired_groups(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
+        let mut term = self.serving().ok()?;
+        term.classic.drop_idle();
+        term.consumer.drop_idle();
+        let groups = due_groups(&self.state(), &term, now, retention_ms);
+        (!groups.is_empty()).then_some(Expiry::Groups(ExpireOffsets {
+            retention_ms,
+            groups,
+        }))
+    }
+
+    /// Finds offsets older than `retention_ms` of topics that their group no longer subscribes to.
+    fn expired_topics(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
+        if self.image.borrow().feature_level < UNSUBSCRIBED_EXPIRY {
+            return None;
+        }
+        let term = self.serving().ok()?;
+        let state = self.state();
+        let groups = state.groups.iter().filter_map(|(id, group)| {
+            let old = group.topics_with_old_offsets(now, retention_ms);
+            let unused = old.filter(|(_, topic)| is_unsubscribed(&term, id, topic));
+            let topics: Vec<Uuid> = unused.map(|(topic, _)| *topic).collect();
+            (!topics.is_empty()).then(|| Unsubscribed {
+                group: id.clone(),
+                revision: group.members_revision(),
+                topics,
+            })
+        });
+        let groups = one_command(groups, |it: &Unsubscribed| {
+            it.group.len() + size_of_val(it.topics.as_slice())
+        });
+        (!groups.is_empty()).then_some(Expiry::Topics(ExpireUnsubscribed {
+            retention_ms,
+            groups,
+        }))
+    }
+
+    /// Deletes offsets of topics that the image lacks.
+    async fn drop_deleted_topics(&self, image: &Image) {
+        let deleted: BTreeSet<Uuid> = {
+            let Ok(_term) = self.serving() else {
+                return;
+            };
+            let state = self.state();
+            let topics = state.groups.values().flat_map(GroupState::topics);
+            topics
+                .filter(|(id, metadata_index)| {
+                    *metadata_index <= image.applied_index && image.topic_by_id(id).is_none()
+                })
+                .map(|(id, _)| *id)
+                .collect()
+        };
+        if !deleted.is_empty() {
+            let topics: Vec<_> = deleted.into_iter().collect();
+            let count = topics.len();
+            let drop = GroupCommand::DropTopics(DropTopics { topics });
+            let coordinator = self.group.id();
+            match self.propose(drop).await {
+                Ok(_) => info!(%coordinator, count, "deleted offsets of deleted topics"),
+                Err(error) => {
+                    warn!(%coordinator, count, %error, "cannot delete offsets of deleted topics");
+                }
+            }
+        }
+    }
+}
+
+/// Ids of the groups for the next [`ExpireOffsets`] command.
+fn due_groups(state: &State, term: &Term, now: i64, retention_ms: i64) -> Vec<String> {
+    let expired = state.groups.iter().filter(|(id, group)| {
+        let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
+        group.needs_expiry(now, retention_ms) && !is_live
+    });
+    one_command(expired.map(|(id, _)| id.clone()), String::len)
+}
+
+/// Takes the items for one expiry command, at least one. The next pass finds the rest.
+///
+/// A coordinator's state can be larger than the largest command that Raft accepts.
+fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize) -> Vec<T> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    for item in items {
+        bytes += bytes_of(&item);
+        if bytes > COORDINATOR_BYTES_MAX / 8 && !taken.is_empty() {
+            break;
+        }
+        taken.push(item);
+    }
+    taken
+}
+
+/// Whether a group has members, and none of them subscribes to the topic. As in Kafka, that is known
+/// of a classic group only if it is a stable group of consumers.
+fn is_unsubscribed(term: &Term, group: &str, topic: &str) -> bool {
+    let assigned = term.consumer.get(group);
+    if let Some(assigned) = assigned.filter(|it| !it.state().members.is_empty()) {
+        return !assigned.is_subscribed(&[topic]);
+    }
+    term.classic.get(group).is_some_and(|classic| {
+        classic.phase() == Phase::Stable
+            && classic.protocol_type() == "consumer"
+            && !subscribes(classic.members(), topic)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::classic::{ClassicGroup, Limits};
+    use crate::command::{GroupRecord, MemberRecord};
+
+    const ORDERS: &[u8] = b"\0\0\0\0\0\x01\0\x06orders\xff\xff\xff\xff";
+
+    /// A term with the classic group `g`, which has a member for each subscription.
+    fn term(protocol_type: &str, subscriptions: &[&'static [u8]]) -> Term {
+        let members = subscriptions.iter().enumerate();
+        let members = members.map(|(id, subscription)| MemberRecord {
+            id: id.to_string(),
+            protocols: vec![("range".to_owned(), Bytes::from_static(subscription))],
+            ..MemberRecord::default()
+        });
+        let record = GroupRecord {
+            protocol_type: protocol_type.to_owned(),
+            members: members.collect(),
+            ..GroupRecord::default()
+        };
+        let limits = Limits {
+            initial_rebalance_delay_ms: 0,
+            members_max: 10,
+            bytes_max: 1 << 20,
+            coordinator_bytes_max: 1 << 20,
+        };
+        let mut term = Term::default();
+        (term.classic).insert("g", ClassicGroup::restore("g", limits, &record, 0));
+        term
+    }
+
+    #[test]
+    fn an_expiry_command_has_a_limited_size() {
+        let mut state = State::default();
+        for number in 0..600 {
+            let id = format!("{number}{}", "g".repeat(32_000));
+            state.groups.get_or_default(id);
+        }
+        let due = due_groups(&state, &Term::default(), 1_000, 1);
+        let bytes: usize = due.iter().map(String::len).sum();
+        assert!((15 << 20..=16 << 20).contains(&bytes), "{bytes}");
+    }
+
+    #[test]
+    fn a_topic_is_unsubscribed_only_if_every_subscription_is_known_to_lack_it() {
+        let consumers = term("consumer", &[ORDERS]);
+        assert!(is_unsubscribed(&consumers, "g", "payments"));
+        assert!(!is_unsubscribed(&consumers, "g", "orders"));
+        assert!(!is_unsubscribed(&consumers, "not live", "payments"));
+        let unknown = [
+            term("consumer", &[]),
+            term("consumer", &[ORDERS, b"\0"]),
+            term("connect", &[ORDERS]),
+        ];
+        for term in &unknown {
+            assert!(!is_unsubscribed(term, "g", "payments"));
+        }
+    }
+}

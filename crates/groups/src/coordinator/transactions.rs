@@ -1,0 +1,59 @@
+//! Reads and stores the state of transactional ids for [`drave_broker::transactions`].
+
+use drave_base::limits::TRANSACTION_BYTES_MAX;
+use kafka_protocol::ResponseError;
+
+use super::Coordinator;
+use crate::command::{GroupCommand, StoreTransaction};
+use crate::machine::Outcome;
+use crate::transactions::TransactionRecord;
+use crate::transactions::stored::StoredTransactions;
+
+impl Coordinator {
+    /// Reads the records of all transactional ids. They may be outdated unless [`Coordinator::confirm_leadership`] has
+    /// succeeded before.
+    pub fn read_transactions<T>(
+        &self,
+        read: impl FnOnce(&StoredTransactions) -> T,
+    ) -> Result<T, ResponseError> {
+        drop(self.serving()?);
+        Ok(read(&self.state().transactions))
+    }
+
+    /// Stores a record that was made from the stored one. CONCURRENT_TRANSACTIONS if that is another one by now.
+    pub async fn store_transaction(
+        &self,
+        id: &str,
+        record: TransactionRecord,
+    ) -> Result<(), ResponseError> {
+        if !self.has_room_for(id, &record) {
+            return Err(self.refuse_full(id, ResponseError::PolicyViolation));
+        }
+        let store = StoreTransaction {
+            transactional_id: id.to_owned(),
+            record,
+        };
+        match self.propose(GroupCommand::StoreTransaction(store)).await? {
+            Outcome::Done => Ok(()),
+            _ => Err(ResponseError::ConcurrentTransactions),
+        }
+    }
+
+    fn has_room_for(&self, id: &str, record: &TransactionRecord) -> bool {
+        let state = self.state();
+        let bytes_max = self.limits.coordinator_bytes_max;
+        id.len() + record.participants.bytes() <= TRANSACTION_BYTES_MAX
+            && (state.transactions).has_room(id, record, state.bytes(), bytes_max)
+    }
+
+    /// The coordinator's Raft replica.
+    pub fn replica(&self) -> &drave_raft::Replica {
+        &self.group
+    }
+
+    /// Kafka's coordinator epoch: it grows with each leader.
+    pub fn epoch(&self) -> Result<i32, ResponseError> {
+        let term = self.group.ready_term().ok_or_else(|| self.not_serving())?;
+        Ok(i32::try_from(term).unwrap_or(i32::MAX))
+    }
+}

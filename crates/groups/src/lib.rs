@@ -1,0 +1,347 @@
+//! Consumer groups, transactional ids, and this broker's replicas of their coordinators.
+//!
+//! A group or transactional id belongs to the coordinator at position `crc32c(id) mod count` of
+//! `Image::coordinators`, whose Raft group is `COORDINATOR_GROUP_MIN + position`. Persisted data
+//! depends on this mapping, so neither the hash nor a cluster's coordinator count may change.
+//!
+//! The broker owns [`Groups`]. Each [`coordinator`] runs [`classic`] groups and groups with
+//! [broker-side assignment](assigned). It stores committed [`offsets`], the offsets of open
+//! transactions ([`pending_offsets`]), and the records of [`transactions`].
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+pub mod assigned;
+mod checkpoint;
+pub mod classic;
+pub mod command;
+pub mod coordinator;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+#[cfg(test)]
+mod fuzz_tests;
+pub mod group_type;
+mod live_group;
+pub(crate) mod machine;
+#[cfg(test)]
+mod machine_tests;
+pub mod offset_expiry;
+pub mod offsets;
+mod opening;
+mod part_key;
+pub(crate) mod pending_offsets;
+#[cfg(test)]
+mod pending_offsets_tests;
+pub mod stored_group;
+pub mod streams;
+mod tracked_map;
+pub mod transactions;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+
+use drave_base::limits::{
+    COORDINATOR_BYTES_MAX, GROUP_BYTES_MAX, GROUP_MEMBERS_MAX, OFFSET_METADATA_LENGTH_MAX,
+};
+use drave_config::protocol::ClientListener;
+use drave_config::{Config, MigrationPolicy};
+use drave_metadata::broker::freshness::has_caught_up;
+use drave_metadata::state::feature_level::TRANSACTIONS;
+use drave_metadata::state::group_configs::{
+    Bounds, HEARTBEAT_INTERVAL_MS, SHARE_HEARTBEAT_INTERVAL_MS, STREAMS_HEARTBEAT_INTERVAL_MS,
+    STREAMS_OFFSET_INTERVAL_MS,
+};
+use drave_metadata::state::image::{COORDINATOR_GROUP_MIN, Image};
+use drave_metadata::state::names::kafka_uuid;
+use drave_raft::{GroupId, RaftNode};
+use drave_storage::Unpoisoned;
+use kafka_protocol::ResponseError;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+
+use self::coordinator::Coordinator;
+use self::group_type::GroupType;
+
+/// A request waits this long for metadata that this broker has not applied yet.
+const IMAGE_WAIT: Duration = Duration::from_secs(5);
+
+/// Settings common to all groups. [`Bounds`] has those that a group can override.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupsConfig {
+    /// `group.initial.rebalance.delay.ms`
+    pub initial_rebalance_delay_ms: u64,
+    /// `group.min.session.timeout.ms`
+    pub session_timeout_ms_min: i32,
+    /// `group.max.session.timeout.ms`
+    pub session_timeout_ms_max: i32,
+    /// `group.consumer.migration.policy`
+    pub migration_policy: MigrationPolicy,
+    /// `group.max.size`
+    pub members_max: usize,
+    /// `group.share.max.size`
+    pub share_members_max: usize,
+    /// `group.streams.max.size`
+    pub streams_members_max: usize,
+    pub bounds: Bounds,
+    /// Protocol metadata of all members of a group; and, counted apart, their assignments.
+    pub group_bytes_max: usize,
+    /// Members of all groups of one coordinator; and, counted apart, what it has stored.
+    pub coordinator_bytes_max: usize,
+    /// `offset.metadata.max.bytes`
+    pub offset_metadata_length_max: usize,
+    /// `offsets.retention.minutes`
+    pub offsets_retention: Duration,
+}
+
+impl GroupsConfig {
+    pub fn of(config: &Config) -> GroupsConfig {
+        GroupsConfig {
+            initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms.into(),
+            session_timeout_ms_min: config.group_min_session_timeout_ms as i32,
+            session_timeout_ms_max: config.group_max_session_timeout_ms as i32,
+            migration_policy: config.group_consumer_migration_policy,
+            members_max: GROUP_MEMBERS_MAX,
+            share_members_max: config.group_share_max_size as usize,
+            streams_members_max: config.group_streams_max_size as usize,
+            bounds: Bounds::of(config),
+            group_bytes_max: GROUP_BYTES_MAX,
+            coordinator_bytes_max: COORDINATOR_BYTES_MAX,
+            offset_metadata_length_max: OFFSET_METADATA_LENGTH_MAX,
+            offsets_retention: Duration::from_secs(
+                u64::from(config.offsets_retention_minutes) * 60,
+            ),
+        }
+    }
+}
+
+/// Response to FindCoordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoordinatorAddress {
+    pub broker: u32,
+    pub host: String,
+    pub port: u16,
+}
+
+/// Consumer groups, as this broker sees and coordinates them.
+pub struct Groups {
+    raft: Arc<RaftNode>,
+    image: watch::Receiver<Arc<Image>>,
+    config: GroupsConfig,
+    coordinators: RwLock<BTreeMap<usize, Opened>>,
+    /// Every broker of the cluster can read checkpoints in parts, one for each group.
+    may_store_parts: Arc<AtomicBool>,
+}
+
+struct Opened {
+    coordinator: Arc<Coordinator>,
+    /// Aborted on drop.
+    _tasks: JoinSet<()>,
+}
+
+impl Groups {
+    /// Spawns a task that opens the coordinators placed on this broker. The task exits when the
+    /// image's sender is dropped.
+    pub fn start(
+        raft: Arc<RaftNode>,
+        image: watch::Receiver<Arc<Image>>,
+        config: GroupsConfig,
+    ) -> (Arc<Groups>, JoinHandle<()>) {
+        let groups = Arc::new(Groups {
+            raft,
+            image,
+            config,
+            coordinators: RwLock::default(),
+            may_store_parts: Arc::default(),
+        });
+        let task = tokio::spawn(opening::follow_placement(groups.clone()));
+        (groups, task)
+    }
+
+    pub fn config(&self) -> &GroupsConfig {
+        &self.config
+    }
+
+    /// The newest metadata image on this broker.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.borrow().clone()
+    }
+
+    /// Whether the cluster supports transactions; `None` if that is unknown until this broker has
+    /// caught up with the metadata.
+    pub fn has_transactions(&self) -> Option<bool> {
+        let image = self.image();
+        if image.feature_level >= TRANSACTIONS {
+            Some(true)
+        } else {
+            has_caught_up(&image, &self.raft).then_some(false)
+        }
+    }
+
+    /// Whether the cluster supports groups of this type; `None` if that is unknown until this
+    /// broker has caught up with the metadata. A joining member must wait for the catch-up in any
+    /// case, because topics may be missing.
+    pub fn has(&self, group_type: GroupType, joins: bool) -> Option<bool> {
+        let image = self.image();
+        let has_it = image.feature_level >= group_type.feature_level();
+        let is_known = (has_it && !joins) || has_caught_up(&image, &self.raft);
+        is_known.then_some(has_it)
+    }
+
+    /// How often the members of a group of this type send heartbeats.
+    pub fn heartbeat_interval_ms(&self, group_type: GroupType, group: &str) -> i32 {
+        let name = match group_type {
+            GroupType::Classic | GroupType::Consumer => HEARTBEAT_INTERVAL_MS,
+            GroupType::Share => SHARE_HEARTBEAT_INTERVAL_MS,
+            GroupType::Streams => STREAMS_HEARTBEAT_INTERVAL_MS,
+        };
+        self.interval_ms(group, name)
+    }
+
+    /// The interval at which the members of a streams group report their task offsets.
+    pub fn task_offset_interval_ms(&self, group: &str) -> i32 {
+        self.interval_ms(group, STREAMS_OFFSET_INTERVAL_MS)
+    }
+
+    fn interval_ms(&self, group: &str, name: &str) -> i32 {
+        let interval_ms = self.config.bounds.value(&self.image(), group, name);
+        i32::try_from(interval_ms).unwrap_or(i32::MAX)
+    }
+
+    /// Error for a partition that the image lacks. It may exist until this broker has caught up with the
+    /// metadata.
+    pub fn missing_partition(&self) -> ResponseError {
+        if has_caught_up(&self.image(), &self.raft) {
+            ResponseError::UnknownTopicOrPartition
+        } else {
+            ResponseError::CoordinatorLoadInProgress
+        }
+    }
+
+    /// Waits until this broker's image has the metadata entry at `index`.
+    pub async fn wait_for_image(&self, index: u64) -> Result<(), ResponseError> {
+        let mut image = self.image.clone();
+        let applied = image.wait_for(|image| image.applied_index >= index);
+        match tokio::time::timeout(IMAGE_WAIT, applied).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(ResponseError::CoordinatorLoadInProgress),
+        }
+    }
+
+    /// The coordinator of a group or transactional id, if this broker has a replica of it. It refuses requests while
+    /// it does not lead.
+    pub fn coordinator(&self, id: &str) -> Result<Arc<Coordinator>, ResponseError> {
+        let count = self.image.borrow().coordinators.len();
+        let position = position(id, count).ok_or(ResponseError::CoordinatorNotAvailable)?;
+        let coordinators = self.coordinators.read().unpoisoned();
+        let opened = coordinators
+            .get(&position)
+            .ok_or(ResponseError::NotCoordinator)?;
+        Ok(opened.coordinator.clone())
+    }
+
+    /// All coordinators that this broker has a replica of.
+    pub fn coordinators(&self) -> Vec<Arc<Coordinator>> {
+        let coordinators = self.coordinators.read().unpoisoned();
+        coordinators
+            .values()
+            .map(|opened| opened.coordinator.clone())
+            .collect()
+    }
+
+    /// Broker that leads the coordinator of a group or transactional id.
+    pub fn leader(&self, id: &str) -> Result<u32, ResponseError> {
+        let position = position(id, self.image.borrow().coordinators.len());
+        let leadership = position.and_then(|position| self.raft.leadership(raft_group(position)));
+        let leadership = leadership.ok_or(ResponseError::CoordinatorNotAvailable)?;
+        Ok(leadership.leader.broker)
+    }
+
+    /// Address of that broker.
+    pub fn find(
+        &self,
+        id: &str,
+        listener: &ClientListener,
+    ) -> Result<CoordinatorAddress, ResponseError> {
+        self.address_of(self.leader(id)?, listener)
+    }
+
+    /// Address of the share coordinator for a partition, which is the partition's leader. `key` is
+    /// the group, topic id and partition, separated by colons.
+    pub fn find_share(
+        &self,
+        key: &str,
+        listener: &ClientListener,
+    ) -> Result<CoordinatorAddress, ResponseError> {
+        let mut parts = key.rsplitn(3, ':');
+        let (index, id, group) = (parts.next(), parts.next(), parts.next());
+        let index = index.and_then(|index| index.parse::<usize>().ok());
+        let (Some(index), Some(id), Some(_)) = (index, id, group) else {
+            return Err(ResponseError::InvalidRequest);
+        };
+        let image = self.image();
+        let mut topics = image.topics.values();
+        let topic = topics.find(|topic| kafka_uuid(topic.id) == id);
+        let placement = topic.and_then(|topic| topic.partitions.get(index));
+        let placement = placement.ok_or(ResponseError::CoordinatorNotAvailable)?;
+        let leadership = self.raft.leadership(GroupId(placement.group));
+        let leadership = leadership.ok_or(ResponseError::CoordinatorNotAvailable)?;
+        self.address_of(leadership.leader.broker, listener)
+    }
+
+    fn address_of(
+        &self,
+        leader: u32,
+        listener: &ClientListener,
+    ) -> Result<CoordinatorAddress, ResponseError> {
+        let image = self.image();
+        let broker = image.broker_here(leader);
+        let endpoint = broker.and_then(|broker| broker.endpoint(listener));
+        let (host, port) = endpoint.ok_or(ResponseError::CoordinatorNotAvailable)?;
+        Ok(CoordinatorAddress {
+            broker: leader,
+            host: host.to_owned(),
+            port,
+        })
+    }
+}
+
+/// Position of the coordinator of a group or transactional id. Persisted: see the module's documentation.
+pub fn position(id: &str, count: usize) -> Option<usize> {
+    usize::try_from(crc32c::crc32c(id.as_bytes()))
+        .ok()?
+        .checked_rem(count)
+}
+
+fn raft_group(position: usize) -> GroupId {
+    GroupId(COORDINATOR_GROUP_MIN + position as u64)
+}
+
+/// For tests, which don't wait for more members.
+impl Default for GroupsConfig {
+    fn default() -> GroupsConfig {
+        GroupsConfig::of(&Config {
+            group_initial_rebalance_delay_ms: 0,
+            group_streams_initial_rebalance_delay_ms: 0,
+            ..Config::default()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_never_changes_its_coordinator() {
+        assert_eq!(position("123456789", 1 << 32), Some(0xe306_9283));
+        assert_eq!(
+            position("orders-readers", 16),
+            position("orders-readers", 16)
+        );
+        assert_eq!(position("any", 0), None);
+    }
+}

@@ -1,0 +1,377 @@
+//! The state machine of one coordinator: groups as of their last rebalance, committed offsets, and
+//! transactional ids.
+//!
+//! Pure and deterministic: it has no access to a clock, clients or brokers. The state machine is
+//! the only writer of its state. Readers on the leader access the state through a [`StateView`].
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use bytes::Bytes;
+use drave_base::planted_bugs;
+use drave_raft::{Applied, FormatError, Parts, StateMachine};
+use drave_storage::Unpoisoned;
+
+use super::assigned::stored::StoredAssignedGroup;
+use super::checkpoint;
+use super::classic::stored::StoredGroup;
+use super::command::{
+    ChangeMembers, CommitOffsets, CommitPendingOffsets, DeleteOffsets, DropTopics,
+    EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, StoreGroup,
+    StoreTransaction,
+};
+use super::stored_group::{self, GroupState};
+use super::tracked_map::TrackedMap;
+use super::transactions::stored::{self as stored_transactions, StoredTransactions};
+
+/// Estimated memory of a group besides its id, members and offsets.
+const GROUP_BYTES: usize = 64;
+
+#[derive(Debug, Default)]
+pub(crate) struct State {
+    /// Groups by id: those with members or offsets, and those whose last member has left recently.
+    pub groups: TrackedMap<GroupState>,
+    pub transactions: StoredTransactions,
+    /// Estimated memory of `groups`.
+    bytes: usize,
+}
+
+/// Reply to a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The command took effect, or there was nothing to do.
+    Done,
+    /// The group has completed another rebalance.
+    StaleGeneration,
+    /// The stored record is newer.
+    StaleRecord,
+    /// The group has members or open transactions.
+    NotEmpty,
+    UnknownGroup,
+}
+
+/// The state, shared by the machine with readers on this broker.
+pub(crate) type StateView = Arc<RwLock<State>>;
+
+#[derive(Default)]
+pub(crate) struct CoordinatorMachine {
+    state: StateView,
+    /// Every broker of the cluster can read checkpoints in parts, one for each group.
+    may_store_parts: Arc<AtomicBool>,
+    /// Checkpoints are in parts, from the first one for which it was allowed.
+    stores_parts: bool,
+}
+
+impl CoordinatorMachine {
+    /// Creates a machine without groups, and the view of its state. Once `may_store_parts` is set,
+    /// checkpoints are in parts.
+    pub(crate) fn new(may_store_parts: Arc<AtomicBool>) -> (CoordinatorMachine, StateView) {
+        let machine = CoordinatorMachine {
+            may_store_parts,
+            ..CoordinatorMachine::default()
+        };
+        let view = machine.state.clone();
+        (machine, view)
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().unpoisoned()
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        self.state.write().unpoisoned()
+    }
+}
+
+impl StateMachine for CoordinatorMachine {
+    type Command = GroupCommand;
+    type Reply = Outcome;
+
+    fn apply(&mut self, entry: Applied, command: GroupCommand) -> Outcome {
+        self.write().apply(command, entry.stamp)
+    }
+
+    fn pass(&mut self, _entry: Applied) {}
+
+    fn checkpoint(&self) -> Bytes {
+        let state = self.read();
+        checkpoint::encode(&state.groups, &state.transactions)
+    }
+
+    fn restore(&mut self, _index: u64, bytes: &[u8]) -> Result<(), FormatError> {
+        let restored = checkpoint::decode(bytes)?;
+        let mut state = self.write();
+        state.groups.replace(restored.groups);
+        state.transactions.restore(restored.transactions, false);
+        state.count_bytes();
+        Ok(())
+    }
+
+    fn take_parts(&mut self) -> Option<Parts> {
+        let is_first = !self.stores_parts;
+        self.stores_parts |= self.may_store_parts.load(Ordering::Relaxed);
+        let (mut groups, mut transactions) = {
+            let mut state = self.write();
+            let groups = state.groups.take_changed();
+            (groups, state.transactions.take_changed())
+        };
+        if !self.stores_parts {
+            return None;
+        }
+        let state = self.read();
+        if is_first {
+            groups = state.groups.keys().cloned().collect();
+            transactions = state
+                .transactions
+                .iter()
+                .map(|(id, _)| id.clone())
+                .collect();
+        }
+        let groups = groups.iter();
+        let groups = groups.map(|id| stored_group::encode_part(id, state.groups.get(id)));
+        let transactions = transactions.iter();
+        let transactions =
+            transactions.map(|id| stored_transactions::encode_part(id, state.transactions.get(id)));
+        Some(groups.chain(transactions).collect())
+    }
+
+    fn restore_parts(
+        &mut self,
+        _index: u64,
+        parts: Vec<(Bytes, Bytes)>,
+    ) -> Result<(), FormatError> {
+        let restored = checkpoint::decode_parts(&parts)?;
+        self.stores_parts = true;
+        let mut state = self.write();
+        state.groups = restored.groups;
+        state.transactions.restore(restored.transactions, true);
+        state.count_bytes();
+        Ok(())
+    }
+}
+
+impl State {
+    /// Estimated memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.transactions.bytes()
+    }
+
+    /// Whether there is room for a commit. One that needs no more memory than the offsets that it replaces
+    /// always has room.
+    pub(crate) fn has_room(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
+        let known = self.groups.get(&commit.group);
+        self.bytes() < bytes_max
+            || known.is_some_and(|group| group.offsets.fits_in_place(&commit.topics))
+    }
+
+    /// As [`State::has_room`], for offsets in a transaction. They are stored beside the offsets that they
+    /// replace one day, so those that are there may use twice as much.
+    pub(crate) fn has_room_for_pending(&self, commit: &CommitOffsets, bytes_max: usize) -> bool {
+        self.bytes < bytes_max * 2 && self.has_room(commit, bytes_max)
+    }
+
+    fn count_bytes(&mut self) {
+        let groups = self.groups.iter();
+        self.bytes = groups
+            .map(|(id, group)| GROUP_BYTES + id.len() + group.bytes())
+            .sum();
+    }
+
+    fn apply(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
+        let counts_itself = matches!(
+            command,
+            GroupCommand::CommitOffsets(_)
+                | GroupCommand::StoreGroup(_)
+                | GroupCommand::CommitPendingOffsets(_)
+                | GroupCommand::EndPendingOffsets(_)
+                | GroupCommand::StoreTransaction(_)
+                | GroupCommand::ChangeMembers(_)
+        );
+        let outcome = self.change(command, stamp);
+        if !counts_itself {
+            self.count_bytes();
+        }
+        outcome
+    }
+
+    /// Counts bytes that were added to the groups, and bytes that were removed.
+    fn resize(&mut self, added: usize, removed: usize) {
+        assert!(
+            self.bytes + added >= removed,
+            "a coordinator's byte count underflowed"
+        );
+        self.bytes = self.bytes + added - removed;
+    }
+
+    /// Returns the group, which is created if it does not exist.
+    fn get_or_create(&mut self, id: String) -> &mut GroupState {
+        if !self.groups.contains_key(&id) {
+            self.bytes += GROUP_BYTES + id.len();
+        }
+        self.groups.get_or_default(id)
+    }
+
+    fn change(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
+        match command {
+            GroupCommand::CommitOffsets(commit) => self.commit(commit, stamp),
+            GroupCommand::StoreGroup(store) => self.store(store, stamp),
+            GroupCommand::DeleteGroup(delete) => self.delete(&delete.group),
+            GroupCommand::DeleteOffsets(delete) => self.delete_offsets(&delete),
+            GroupCommand::ExpireOffsets(expire) => self.expire(&expire, stamp),
+            GroupCommand::ExpireUnsubscribed(expire) => self.expire_unsubscribed(&expire, stamp),
+            GroupCommand::DropTopics(drop) => self.drop_topics(&drop),
+            GroupCommand::CommitPendingOffsets(commit)
+                if planted_bugs::SHOW_PENDING_OFFSETS.is_planted() =>
+            {
+                self.commit(commit.commit, stamp)
+            }
+            GroupCommand::CommitPendingOffsets(commit) => self.commit_pending(commit),
+            GroupCommand::EndPendingOffsets(end) => self.end_pending(&end, stamp),
+            GroupCommand::StoreTransaction(StoreTransaction {
+                transactional_id,
+                record,
+            }) => {
+                if self.transactions.store(transactional_id, record) {
+                    Outcome::Done
+                } else {
+                    Outcome::StaleRecord
+                }
+            }
+            GroupCommand::ChangeMembers(change) => self.change_members(change, stamp),
+        }
+    }
+
+    fn commit(&mut self, commit: CommitOffsets, stamp: i64) -> Outcome {
+        let group = self.get_or_create(commit.group);
+        // The coordinator has checked the member before it proposed, but a rebalance may have been stored in
+        // between.
+        if commit.generation >= 0 && commit.generation < group.generation() {
+            return Outcome::StaleGeneration;
+        }
+        let (added, replaced) = group.commit(commit.topics, stamp);
+        self.resize(added, replaced);
+        Outcome::Done
+    }
+
+    fn commit_pending(&mut self, pending: CommitPendingOffsets) -> Outcome {
+        let commit = pending.commit;
+        let group = self.get_or_create(commit.group);
+        if commit.generation >= 0 && commit.generation < group.generation() {
+            return Outcome::StaleGeneration;
+        }
+        let before = group.pending.bytes();
+        (group.pending).commit(pending.producer_id, pending.producer_epoch, commit.topics);
+        let after = group.pending.bytes();
+        self.resize(after, before);
+        Outcome::Done
+    }
+
+    fn end_pending(&mut self, end: &EndPendingOffsets, stamp: i64) -> Outcome {
+        // It may have ended before: whoever ends it repeats that until there is an answer.
+        if let Some(group) = self.groups.get_mut(&end.group) {
+            let (added, removed) = group.end_transaction(end, stamp);
+            self.resize(added, removed);
+        }
+        Outcome::Done
+    }
+
+    fn store(&mut self, store: StoreGroup, stamp: i64) -> Outcome {
+        let group = self.get_or_create(store.group);
+        if !group.consumer.members.is_empty() {
+            return Outcome::NotEmpty;
+        }
+        let before = group.bytes();
+        if !group.classic.store(store.record, stamp) {
+            return Outcome::StaleRecord;
+        }
+        // A group has one protocol at a time.
+        group.consumer = StoredAssignedGroup::default();
+        let after = group.bytes();
+        self.resize(after, before);
+        Outcome::Done
+    }
+
+    fn change_members(&mut self, change: ChangeMembers, stamp: i64) -> Outcome {
+        let group = self.get_or_create(change.group);
+        // Only all members together replace those with the classic protocol.
+        if !group.classic.is_empty() && !change.changes.is_whole {
+            return Outcome::NotEmpty;
+        }
+        let before = group.bytes();
+        if !group.consumer.apply(change.changes, stamp) {
+            return Outcome::StaleRecord;
+        }
+        group.classic = StoredGroup::default();
+        let after = group.bytes();
+        self.resize(after, before);
+        Outcome::Done
+    }
+
+    fn delete(&mut self, id: &str) -> Outcome {
+        match self.groups.get(id) {
+            None => Outcome::UnknownGroup,
+            Some(group) if !group.is_idle() => Outcome::NotEmpty,
+            Some(_) => {
+                self.groups.remove(id);
+                Outcome::Done
+            }
+        }
+    }
+
+    fn delete_offsets(&mut self, delete: &DeleteOffsets) -> Outcome {
+        let Some(group) = self.groups.get_mut(&delete.group) else {
+            return Outcome::UnknownGroup;
+        };
+        group.delete_offsets(&delete.topics);
+        Outcome::Done
+    }
+
+    fn expire(&mut self, expire: &ExpireOffsets, now: i64) -> Outcome {
+        let retention_ms = expire.retention_ms;
+        for id in &expire.groups {
+            let Some(group) = self.groups.get_mut(id) else {
+                continue;
+            };
+            if !group.is_idle() {
+                continue;
+            }
+            group.expire_offsets(now, retention_ms);
+            if group.is_expired(now, retention_ms) {
+                self.groups.remove(id);
+            }
+        }
+        Outcome::Done
+    }
+
+    fn expire_unsubscribed(&mut self, expire: &ExpireUnsubscribed, now: i64) -> Outcome {
+        for unsubscribed in &expire.groups {
+            // Members that have changed since the leader's check may subscribe to the topics.
+            if let Some(group) = self.groups.get_mut(&unsubscribed.group)
+                && group.members_revision() == unsubscribed.revision
+            {
+                group.expire_topics(&unsubscribed.topics, now, expire.retention_ms);
+            }
+        }
+        Outcome::Done
+    }
+
+    fn drop_topics(&mut self, drop: &DropTopics) -> Outcome {
+        let has_any = |group: &GroupState| {
+            let mut topics = drop.topics.iter();
+            topics.any(|topic| group.has_offsets_of(topic))
+        };
+        let affected = self.groups.iter();
+        let affected = affected.filter(|(_, group)| has_any(group) || group.is_unused());
+        let affected: Vec<String> = affected.map(|(id, _)| id.clone()).collect();
+        for id in &affected {
+            let Some(group) = self.groups.get_mut(id) else {
+                continue;
+            };
+            group.drop_topics(&drop.topics);
+            if group.is_unused() {
+                self.groups.remove(id);
+            }
+        }
+        Outcome::Done
+    }
+}

@@ -1,0 +1,110 @@
+//! The committed offsets of a group. This is persisted state only, with no pending requests and no
+//! per-term state.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::command::TopicCommit;
+
+/// Estimated memory of an offset besides its metadata.
+const OFFSET_BYTES: usize = 64;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupOffsets {
+    /// By topic id. A topic that is created again has another id.
+    pub topics: BTreeMap<Uuid, TopicOffsets>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicOffsets {
+    /// At the last commit.
+    pub name: String,
+    /// Newest metadata index at which a commit has found the topic.
+    pub metadata_index: u64,
+    pub partitions: BTreeMap<i32, CommittedOffset>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CommittedOffset {
+    /// Offset of the next record to read.
+    pub offset: i64,
+    /// Leader epoch of the last record read; -1 if unknown.
+    pub leader_epoch: i32,
+    /// Text from the client.
+    pub metadata: String,
+    /// Time of the commit, ms since 1970.
+    pub stamp: i64,
+}
+
+impl CommittedOffset {
+    fn bytes(&self) -> usize {
+        OFFSET_BYTES + self.metadata.len()
+    }
+}
+
+impl GroupOffsets {
+    pub fn all(&self) -> impl Iterator<Item = &CommittedOffset> {
+        let topics = self.topics.values();
+        topics.flat_map(|topic| topic.partitions.values())
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.all().map(CommittedOffset::bytes).sum()
+    }
+
+    /// Whether a commit only replaces offsets, with metadata that is not longer.
+    pub(crate) fn fits_in_place(&self, topics: &[TopicCommit]) -> bool {
+        topics.iter().all(|topic| {
+            let known = self.topics.get(&topic.id);
+            topic.partitions.iter().all(|partition| {
+                let before = known.and_then(|known| known.partitions.get(&partition.partition));
+                before.is_some_and(|before| partition.metadata.len() <= before.metadata.len())
+            })
+        })
+    }
+
+    /// Stores offsets; returns the bytes of the new ones and of those that they replace.
+    pub fn commit(&mut self, topics: Vec<TopicCommit>, stamp: i64) -> (usize, usize) {
+        let (mut added, mut replaced) = (0, 0);
+        for topic in topics {
+            let known = self.topics.entry(topic.id).or_default();
+            known.name = topic.name;
+            known.metadata_index = known.metadata_index.max(topic.metadata_index);
+            for partition in topic.partitions {
+                let committed = CommittedOffset {
+                    offset: partition.offset,
+                    leader_epoch: partition.leader_epoch,
+                    metadata: partition.metadata,
+                    stamp,
+                };
+                added += committed.bytes();
+                let before = known.partitions.insert(partition.partition, committed);
+                replaced += before.as_ref().map_or(0, CommittedOffset::bytes);
+            }
+        }
+        (added, replaced)
+    }
+
+    /// Deletes the offsets of some partitions, by topic id.
+    pub fn delete(&mut self, topics: &[(Uuid, Vec<i32>)]) {
+        for (id, partitions) in topics {
+            if let Some(topic) = self.topics.get_mut(id) {
+                topic
+                    .partitions
+                    .retain(|partition, _| !partitions.contains(partition));
+            }
+        }
+        self.topics.retain(|_, topic| !topic.partitions.is_empty());
+    }
+
+    /// Deletes the expired offsets.
+    pub fn expire(&mut self, is_expired: impl Fn(&Uuid, &CommittedOffset) -> bool) {
+        for (id, topic) in &mut self.topics {
+            topic.partitions.retain(|_, offset| !is_expired(id, offset));
+        }
+        self.topics.retain(|_, topic| !topic.partitions.is_empty());
+    }
+}

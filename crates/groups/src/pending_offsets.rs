@@ -1,0 +1,143 @@
+//! Offsets that a group has committed in open transactions. They become the group's committed
+//! offsets if the transaction commits, and are dropped if it aborts.
+//!
+//! The latest offset commit for a partition wins, whether it is transactional or not: the end of a
+//! transaction never restores an older commit. A pending offset is therefore dropped as soon as a
+//! later commit for its partition takes effect.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::command::{PartitionCommit, TopicCommit};
+
+/// Estimated memory of an offset besides its metadata.
+const OFFSET_BYTES: usize = 96;
+
+/// Has no topic without partitions, and no partition without offsets.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PendingOffsets {
+    /// By topic id.
+    topics: BTreeMap<Uuid, PendingTopic>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct PendingTopic {
+    /// At the last commit.
+    name: String,
+    /// Newest metadata index at which a commit has found the topic.
+    metadata_index: u64,
+    /// In the order of their commits, at most one of each producer.
+    partitions: BTreeMap<i32, Vec<PendingOffset>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct PendingOffset {
+    producer_id: i64,
+    producer_epoch: i16,
+    commit: PartitionCommit,
+}
+
+impl PendingOffsets {
+    pub fn is_empty(&self) -> bool {
+        self.topics.is_empty()
+    }
+
+    pub fn contains(&self, topic: &Uuid, partition: i32) -> bool {
+        let topic = self.topics.get(topic);
+        topic.is_some_and(|topic| topic.partitions.contains_key(&partition))
+    }
+
+    pub(crate) fn has_offsets_of(&self, topic: &Uuid) -> bool {
+        self.topics.contains_key(topic)
+    }
+
+    /// Topic ids, each with the newest metadata index at which a commit has found the topic.
+    pub fn topics(&self) -> impl Iterator<Item = (&Uuid, u64)> {
+        let topics = self.topics.iter();
+        topics.map(|(id, topic)| (id, topic.metadata_index))
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        let topics = self.topics.values();
+        let offsets = topics.flat_map(|topic| topic.partitions.values().flatten());
+        offsets
+            .map(|offset| OFFSET_BYTES + offset.commit.metadata.len())
+            .sum()
+    }
+
+    /// Adds offsets that a producer has committed in its transaction.
+    pub fn commit(
+        &mut self,
+        producer_id: i64,
+        producer_epoch: i16,
+        topics: Vec<TopicCommit>,
+    ) {
+        for topic in topics {
+            let known = self.topics.entry(topic.id).or_default();
+            known.name = topic.name;
+            known.metadata_index = known.metadata_index.max(topic.metadata_index);
+            for commit in topic.partitions {
+                let pending = known.partitions.entry(commit.partition).or_default();
+                pending.retain(|offset| offset.producer_id != producer_id);
+                pending.push(PendingOffset {
+                    producer_id,
+                    producer_epoch,
+                    commit,
+                });
+            }
+        }
+    }
+
+    /// Removes and returns the offsets of a producer's transaction. If it is committed, also drops those that
+    /// others have committed before them. Offsets of a greater epoch belong to a later transaction.
+    pub fn end(
+        &mut self,
+        producer_id: i64,
+        producer_epoch: i16,
+        committed: bool,
+    ) -> Vec<TopicCommit> {
+        let is_ended = |offset: &PendingOffset| {
+            offset.producer_id == producer_id && offset.producer_epoch <= producer_epoch
+        };
+        let mut ended = Vec::new();
+        for (id, topic) in &mut self.topics {
+            let mut partitions = Vec::new();
+            for pending in topic.partitions.values_mut() {
+                if let Some(at) = pending.iter().position(is_ended) {
+                    let from = if committed { 0 } else { at };
+                    let last = pending.drain(from..=at).next_back();
+                    partitions.extend(last.map(|offset| offset.commit));
+                }
+            }
+            if !partitions.is_empty() {
+                topic.partitions.retain(|_, pending| !pending.is_empty());
+                ended.push(TopicCommit {
+                    id: *id,
+                    name: topic.name.clone(),
+                    metadata_index: topic.metadata_index,
+                    partitions,
+                });
+            }
+        }
+        self.topics.retain(|_, topic| !topic.partitions.is_empty());
+        ended
+    }
+
+    /// Drops the offsets of a partition.
+    pub(crate) fn forget(&mut self, topic: &Uuid, partition: i32) {
+        if let Some(known) = self.topics.get_mut(topic) {
+            known.partitions.remove(&partition);
+            if known.partitions.is_empty() {
+                self.topics.remove(topic);
+            }
+        }
+    }
+
+    /// Drops the offsets of deleted topics.
+    pub(crate) fn drop_topics(&mut self, deleted: &[Uuid]) {
+        self.topics.retain(|topic, _| !deleted.contains(topic));
+    }
+}

@@ -1,0 +1,74 @@
+//! Represents Streams tasks as partitions, so that streams groups can share the assignment code.
+//!
+//! A subtopology corresponds to a topic, and its tasks to partitions. The task's role (active,
+//! standby or warm-up) is encoded in the topic id.
+
+use uuid::Uuid;
+
+use super::topology::Topology;
+use crate::assigned::partitions::Partitions;
+
+/// What a member does with a task. Persisted: never reuse a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    /// It processes records. One member does.
+    Active = 1,
+    /// It keeps a copy of the state.
+    Standby = 2,
+    /// It prepares to take over.
+    Warmup = 3,
+}
+
+pub(crate) const ROLES: [Role; 3] = [Role::Active, Role::Standby, Role::Warmup];
+
+/// Position of the subtopology, and number of the partitions that it reads.
+pub(crate) type Task = (usize, i32);
+
+/// Tasks as Kafka names them: ids of subtopologies and numbers.
+pub type NamedTasks = Vec<(String, Vec<i32>)>;
+
+/// The id that stands for a subtopology in [`Partitions`]. Persisted.
+pub(crate) fn id(role: Role, subtopology: usize) -> Uuid {
+    Uuid::from_u64_pair(role as u64, subtopology as u64)
+}
+
+/// Position of the subtopology that an id stands for.
+pub(crate) fn subtopology(id: Uuid) -> usize {
+    usize::try_from(id.as_u64_pair().1).unwrap_or(usize::MAX)
+}
+
+pub(crate) fn is_active(id: Uuid) -> bool {
+    id.as_u64_pair().0 == Role::Active as u64
+}
+
+/// Whether a member has the task, whatever it does with it.
+pub(crate) fn has(tasks: &Partitions, (subtopology, partition): Task) -> bool {
+    let mut roles = ROLES.iter();
+    roles.any(|role| tasks.contains(id(*role, subtopology), partition))
+}
+
+/// Reads the tasks of a member. Fails with the id of an unknown subtopology.
+pub(crate) fn read(
+    topology: &Topology,
+    tasks: &[(Role, NamedTasks)],
+) -> Result<Partitions, String> {
+    let mut read = Partitions::default();
+    for (role, named) in tasks {
+        for (name, partitions) in named {
+            let position = topology.position(name).ok_or_else(|| name.clone())?;
+            let partitions = partitions.iter();
+            read.extend(partitions.map(|partition| (id(*role, position), *partition)));
+        }
+    }
+    Ok(read)
+}
+
+/// Names the tasks that a member has in this role.
+pub fn named(topology: &Topology, tasks: &Partitions, role: Role) -> NamedTasks {
+    let subtopologies = topology.subtopologies.iter().enumerate();
+    let named = subtopologies.filter_map(|(position, subtopology)| {
+        let partitions = tasks.of(id(role, position))?;
+        Some((subtopology.id.clone(), partitions.iter().copied().collect()))
+    });
+    named.collect()
+}

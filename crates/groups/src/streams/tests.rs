@@ -1,0 +1,279 @@
+//! Tests of internal topic planning and task assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_metadata::state::image::{Image, Placement, Topic};
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use super::assignor::{Offsets, Work, Worker, assign};
+use super::client::StreamsClient;
+use super::plan::{check, plan};
+use super::status::StatusCode;
+use super::tasks::{Role, Task, id, is_active, subtopology};
+use super::topology::{InternalTopic, Subtopology, Topology};
+use crate::assigned::partitions::Partitions;
+
+fn image(topics: &[(&str, usize)]) -> Image {
+    let mut image = Image::default();
+    for (number, (name, partitions)) in topics.iter().enumerate() {
+        let topic = Topic {
+            id: Uuid::from_u128(number as u128 + 1),
+            name: (*name).to_owned(),
+            partitions: vec![Placement::new(1024, Vec::new()); *partitions],
+            configs: BTreeMap::new(),
+        };
+        image.topics.insert((*name).to_owned(), Arc::new(topic));
+    }
+    image
+}
+
+fn internal(name: &str, partitions: i32) -> InternalTopic {
+    InternalTopic {
+        name: name.to_owned(),
+        partitions,
+        ..InternalTopic::default()
+    }
+}
+
+/// Words of lines are written to another topic, and counted by a second subtopology.
+fn word_count(repartition: i32) -> Topology {
+    let split = Subtopology {
+        id: "0".to_owned(),
+        sources: vec!["lines".to_owned()],
+        repartition_sinks: vec!["words".to_owned()],
+        ..Subtopology::default()
+    };
+    let count = Subtopology {
+        id: "1".to_owned(),
+        repartition_sources: vec![internal("words", repartition)],
+        changelogs: vec![internal("counts", 0)],
+        ..Subtopology::default()
+    };
+    Topology::new(0, vec![count, split])
+}
+
+fn fault(topology: &Topology, topics: &[(&str, usize)]) -> Option<StatusCode> {
+    plan(topology, &image(topics)).fault.map(|it| it.code)
+}
+
+#[test]
+fn internal_topics_get_the_partitions_of_what_their_writers_read() {
+    let missing = |topology: &Topology| plan(topology, &image(&[("lines", 3)])).missing;
+    let follows = missing(&word_count(0));
+    assert_eq!(follows, [internal("counts", 3), internal("words", 3)]);
+    let chosen = missing(&word_count(5));
+    assert_eq!(chosen, [internal("counts", 5), internal("words", 5)]);
+    let all = [("lines", 3), ("words", 5), ("counts", 5)];
+    let planned = plan(&word_count(5), &image(&all));
+    assert_eq!((planned.tasks, planned.fault), (Some(vec![3, 5]), None));
+}
+
+#[test]
+fn members_are_told_which_topics_are_missing_or_wrong() {
+    let topology = word_count(0);
+    let missing = Some(StatusCode::MissingSourceTopics);
+    assert_eq!(fault(&topology, &[("words", 3)]), missing);
+    let missing = Some(StatusCode::MissingInternalTopics);
+    assert_eq!(fault(&topology, &[("lines", 3), ("words", 3)]), missing);
+    let incorrect = Some(StatusCode::IncorrectlyPartitionedTopics);
+    let wrong = [("lines", 3), ("words", 3), ("counts", 2)];
+    assert_eq!(fault(&topology, &wrong), incorrect);
+}
+
+#[test]
+fn there_is_a_limit_to_tasks() {
+    let copy = |number: usize| Subtopology {
+        id: number.to_string(),
+        sources: vec!["lines".to_owned()],
+        ..Subtopology::default()
+    };
+    let topology = |count| Topology::new(0, (0..count).map(copy).collect());
+    let tasks = |count| plan(&topology(count), &image(&[("lines", 1_000)])).tasks;
+    assert_eq!(tasks(100), Some(vec![1_000; 100]));
+    assert_eq!(tasks(101), None);
+}
+
+#[test]
+fn topics_that_are_joined_need_the_same_number_of_partitions() {
+    let joined = |names: &[&str], between: Vec<InternalTopic>| {
+        let all: BTreeSet<String> = ["a", "b", "words"].map(str::to_owned).into();
+        let join = Subtopology {
+            id: "1".to_owned(),
+            sources: names.iter().map(|name| (*name).to_owned()).collect(),
+            copartitioned: vec![
+                (all.into_iter())
+                    .filter(|it| {
+                        names.contains(&it.as_str()) || between.iter().any(|b| b.name == *it)
+                    })
+                    .collect(),
+            ],
+            repartition_sources: between,
+            ..Subtopology::default()
+        };
+        let write = word_count(0).subtopologies.remove(0);
+        Topology::new(0, vec![write, join])
+    };
+    let topics = [("lines", 7), ("a", 3), ("b", 2)];
+    let incorrect = Some(StatusCode::IncorrectlyPartitionedTopics);
+    assert_eq!(fault(&joined(&["a", "b"], Vec::new()), &topics), incorrect);
+    let fixed = joined(&["a"], vec![internal("words", 4)]);
+    assert_eq!(fault(&fixed, &topics), incorrect);
+    let open = joined(&["a"], vec![internal("words", 0)]);
+    let planned = plan(&open, &image(&topics));
+    assert_eq!(planned.missing, [internal("words", 3)]);
+}
+
+#[test]
+fn a_topology_without_a_beginning_is_refused() {
+    assert_eq!(check(&word_count(0)), Ok(()));
+    let mut circle = word_count(0);
+    circle.subtopologies.remove(0);
+    assert!(check(&circle).is_err_and(|why| why.contains("words")));
+    circle.subtopologies[0].repartition_sources.clear();
+    assert!(check(&circle).is_err_and(|why| why.contains("has no source topic")));
+}
+
+#[derive(Clone, Debug)]
+struct Group {
+    subtopologies: Vec<(i32, bool)>,
+    standbys: usize,
+    /// Their processes. Those with even numbers are in one zone, the others in another.
+    members: Vec<u8>,
+}
+
+fn groups() -> impl Strategy<Value = Group> {
+    let subtopologies = proptest::collection::vec((0..6i32, any::<bool>()), 1..4);
+    let members = proptest::collection::vec(0..4u8, 1..7);
+    let group = (subtopologies, 0..3usize, members);
+    group.prop_map(|(subtopologies, standbys, members)| Group {
+        subtopologies,
+        standbys,
+        members,
+    })
+}
+
+impl Group {
+    fn assign(&self, before: &[Partitions], offsets: &Offsets) -> Vec<Partitions> {
+        let clients = self.members.iter().map(|process| StreamsClient {
+            process_id: process.to_string(),
+            tags: [("zone".to_owned(), (process % 2).to_string())].into(),
+            ..StreamsClient::default()
+        });
+        let clients: Vec<StreamsClient> = clients.collect();
+        let none = Partitions::default();
+        let members = clients.iter().enumerate().map(|(at, client)| Worker {
+            client,
+            before: before.get(at).unwrap_or(&none),
+            offsets: (at == 0).then_some(offsets),
+        });
+        assign(&Work {
+            subtopologies: self.subtopologies.clone(),
+            standbys: self.standbys,
+            tags: vec!["zone"],
+            members: members.collect(),
+        })
+    }
+
+    fn processes(&self) -> BTreeSet<u8> {
+        self.members.iter().copied().collect()
+    }
+
+    /// Processes with a copy of each task's state, and the numbers of active tasks of each member.
+    fn check(&self, assigned: &[Partitions]) -> Result<(), TestCaseError> {
+        let mut active = BTreeSet::new();
+        let mut holders: BTreeMap<Task, Vec<u8>> = BTreeMap::new();
+        for (tasks, process) in assigned.iter().zip(&self.members) {
+            for (topic, partition) in tasks.iter() {
+                let task = (subtopology(topic), partition);
+                holders.entry(task).or_default().push(*process);
+                prop_assert!(
+                    !is_active(topic) || active.insert(task),
+                    "two have {task:?}"
+                );
+            }
+        }
+        let all = self.subtopologies.iter().map(|(count, _)| *count as usize);
+        prop_assert_eq!(active.len(), all.sum::<usize>());
+        for ((subtopology, _), processes) in &holders {
+            let distinct: BTreeSet<&u8> = processes.iter().collect();
+            prop_assert_eq!(distinct.len(), processes.len(), "two copies in one process");
+            let standbys = if self.subtopologies[*subtopology].1 {
+                self.standbys.min(self.processes().len() - 1)
+            } else {
+                0
+            };
+            prop_assert_eq!(processes.len(), 1 + standbys);
+        }
+        let count = |tasks: &Partitions| tasks.iter().filter(|(it, _)| is_active(*it)).count();
+        let most = assigned.iter().map(count).max();
+        let fewest = assigned.iter().map(count).min();
+        prop_assert!(most <= fewest.map(|fewest| fewest + 1), "{assigned:?}");
+        Ok(())
+    }
+}
+
+proptest! {
+    #[test]
+    fn each_task_is_active_once_and_copied_elsewhere(
+        group in groups(), joined in proptest::option::of(0..4u8), left in any::<bool>()
+    ) {
+        let none = Offsets::new();
+        let first = group.assign(&[], &none);
+        group.check(&first)?;
+        prop_assert_eq!(&group.assign(&first, &none), &first, "it is not stable");
+        let mut changed = group.clone();
+        let mut before = first;
+        changed.members.extend(joined);
+        if left && changed.members.len() > 1 {
+            changed.members.remove(0);
+            before.remove(0);
+        }
+        let second = changed.assign(&before, &none);
+        changed.check(&second)?;
+        prop_assert_eq!(&changed.assign(&second, &none), &second, "it is not stable");
+    }
+
+    #[test]
+    fn who_stays_keeps_its_tasks_when_another_leaves(count in 0..20i32, members in 2..6u8) {
+        let mut group = Group {
+            subtopologies: vec![(count, true)],
+            standbys: 1,
+            members: (0..members).collect(),
+        };
+        let mut before = group.assign(&[], &Offsets::new());
+        group.members.remove(0);
+        before.remove(0);
+        let after = group.assign(&before, &Offsets::new());
+        for (before, after) in before.iter().zip(&after) {
+            let active = before.iter().filter(|(topic, _)| is_active(*topic));
+            prop_assert!(active.collect::<Partitions>().is_within(after));
+        }
+    }
+}
+
+#[test]
+fn a_restarted_member_gets_the_tasks_whose_state_it_has() {
+    let group = Group {
+        subtopologies: vec![(4, true)],
+        standbys: 0,
+        members: vec![0, 1],
+    };
+    let offsets: Offsets = [((0, 1), 10), ((0, 3), 20)].into();
+    let assigned = group.assign(&[], &offsets);
+    let expected = [1, 3].map(|partition| (id(Role::Active, 0), partition));
+    assert_eq!(assigned[0], expected.into_iter().collect());
+}
+
+#[test]
+fn copies_are_in_another_zone_if_there_is_one() {
+    let group = Group {
+        subtopologies: vec![(6, true)],
+        standbys: 1,
+        members: vec![0, 2, 1],
+    };
+    let assigned = group.assign(&[], &Offsets::new());
+    let copied = |member: usize| assigned[member].of(id(Role::Standby, 0)).map(BTreeSet::len);
+    assert_eq!(copied(2), Some(4), "those of the two others");
+}

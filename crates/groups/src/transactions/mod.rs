@@ -1,0 +1,284 @@
+//! The state transitions of a transactional id: validates producer requests and ends transactions.
+//!
+//! Pure functions. Each takes the stored [`TransactionRecord`], a request and the time, and returns
+//! the next [`Step`]. [`drave_broker::transactions`] stores the records and writes the markers. A
+//! transaction has these states:
+//!
+//! ```text
+//! Empty, Complete… ── add ──> Ongoing ── end, fence ──> Prepare… ── complete ──> Complete…
+//! ```
+//!
+//! Invariant: the outcome of a prepared transaction is final. Its transactional id does not change
+//! again until every participant has the marker.
+
+pub(crate) mod record;
+pub(crate) mod stored;
+#[cfg(test)]
+mod tests;
+
+use drave_base::planted_bugs;
+use kafka_protocol::ResponseError;
+
+pub use self::record::{Participants, Producer, TransactionRecord, TransactionState};
+
+/// What a request leads to.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// Store the record, which has the answer.
+    Store(TransactionRecord),
+    /// The stored record has the answer.
+    Known,
+    /// Ask again with a new producer id.
+    NeedsProducerId,
+}
+
+/// InitProducerId request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InitProducer {
+    pub timeout_ms: i32,
+    /// The producer that asks, if it goes on after an error; `None` if it starts.
+    pub expected: Option<Producer>,
+}
+
+/// EndTxn request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EndTransaction {
+    pub producer: Producer,
+    /// False to abort.
+    pub committed: bool,
+    /// The producer gets another epoch with each transaction (transaction version 2).
+    pub bumps_epoch: bool,
+}
+
+/// Gives the transactional id's producer another epoch, which fences the present one. If a transaction is open,
+/// the record aborts it, and the request is to be made again after that.
+pub fn init_producer(
+    stored: Option<&TransactionRecord>,
+    request: InitProducer,
+    new_producer_id: Option<i64>,
+    now: i64,
+) -> Result<Step, ResponseError> {
+    let InitProducer {
+        timeout_ms,
+        expected,
+    } = request;
+    let known = stored.map(|stored| stored.producer);
+    if let Some(stored) = stored {
+        check_ended(stored)?;
+        let is_open = stored.state == TransactionState::Ongoing;
+        let repeats = !is_open && expected.is_some() && expected == stored.previous;
+        if expected.is_some() && expected != known && !repeats {
+            return Err(ResponseError::ProducerFenced);
+        }
+        if is_open {
+            return Ok(Step::Store(fence(stored, expected, now)));
+        }
+        if repeats && stored.producer.is_usable() {
+            return Ok(Step::Known);
+        }
+    }
+    let new_producer = new_producer_id.map(|id| Producer { id, epoch: 0 });
+    let Some(producer) = known.and_then(Producer::next_epoch).or(new_producer) else {
+        return Ok(Step::NeedsProducerId);
+    };
+    Ok(Step::Store(TransactionRecord {
+        revision: stored.map_or(0, |stored| stored.revision) + 1,
+        producer,
+        previous: expected,
+        timeout_ms,
+        updated_at: now,
+        ..TransactionRecord::default()
+    }))
+}
+
+/// Adds participants to the open transaction; the first ones begin it.
+pub fn add(
+    stored: Option<&TransactionRecord>,
+    producer: Producer,
+    added: &Participants,
+    now: i64,
+) -> Result<Step, ResponseError> {
+    let stored = of_producer(stored, producer)?;
+    check_ended(stored)?;
+    let is_open = stored.state == TransactionState::Ongoing;
+    if added.is_empty() || (is_open && stored.participants.contains(added)) {
+        return Ok(Step::Known);
+    }
+    let mut record = following(stored, now);
+    if !is_open {
+        record.state = TransactionState::Ongoing;
+        record.started_at = Some(now);
+        // Whoever begins a transaction has got its epoch.
+        record.previous = None;
+    }
+    record.participants.extend(added);
+    Ok(Step::Store(record))
+}
+
+/// Checks that the open transaction of the producer has all these participants.
+pub fn verify(
+    stored: Option<&TransactionRecord>,
+    producer: Producer,
+    participants: &Participants,
+) -> Result<(), ResponseError> {
+    let stored = of_producer(stored, producer)?;
+    check_ended(stored)?;
+    if planted_bugs::ACCEPT_ZOMBIES.is_planted() && stored.producer != producer {
+        return Ok(());
+    }
+    let is_open = stored.state == TransactionState::Ongoing;
+    if is_open && stored.participants.contains(participants) {
+        Ok(())
+    } else {
+        Err(ResponseError::TransactionAbortable)
+    }
+}
+
+/// Commits or aborts the open transaction. The producer of the next one is [`TransactionRecord::next_producer`].
+pub fn end(
+    stored: Option<&TransactionRecord>,
+    request: EndTransaction,
+    new_producer_id: Option<i64>,
+    now: i64,
+) -> Result<Step, ResponseError> {
+    let EndTransaction {
+        producer,
+        committed,
+        bumps_epoch,
+    } = request;
+    let stored = stored.ok_or(ResponseError::InvalidProducerIdMapping)?;
+    check_ended(stored)?;
+    let has_ended = matches!(
+        stored.state,
+        TransactionState::CompleteCommit | TransactionState::CompleteAbort
+    );
+    let ended_by = if bumps_epoch {
+        stored.previous
+    } else {
+        Some(stored.producer)
+    };
+    if has_ended && ended_by == Some(producer) {
+        return if stored.is_committed() == committed {
+            Ok(Step::Known)
+        } else {
+            Err(ResponseError::InvalidTxnState)
+        };
+    }
+    of_producer(Some(stored), producer)?;
+    // With version 2 the partitions' leaders begin the transaction. A producer whose records they have refused can't
+    // know whether it is open, and aborts it in any case.
+    let aborts_anyway = bumps_epoch && !committed;
+    if stored.state != TransactionState::Ongoing && !aborts_anyway {
+        return Err(ResponseError::InvalidTxnState);
+    }
+    let mut record = following(stored, now);
+    record.state = if committed {
+        TransactionState::PrepareCommit
+    } else {
+        TransactionState::PrepareAbort
+    };
+    if bumps_epoch {
+        record.producer = producer.fencing_epoch();
+        record.previous = Some(producer);
+        if producer.next_epoch().is_none() {
+            if new_producer_id.is_none() {
+                return Ok(Step::NeedsProducerId);
+            }
+            record.next_producer_id = new_producer_id;
+        }
+    }
+    Ok(Step::Store(if record.participants.is_empty() {
+        ended(record)
+    } else {
+        record
+    }))
+}
+
+/// The record of a prepared transaction after every participant has the marker.
+pub fn complete(prepared: &TransactionRecord, now: i64) -> TransactionRecord {
+    ended(following(prepared, now))
+}
+
+/// What becomes of a transactional id that its producer leaves alone: an open transaction is aborted after its
+/// timeout, an id without one is deleted after `expiration_ms`. `None` if neither is due.
+pub fn expire(
+    stored: &TransactionRecord,
+    expiration_ms: i64,
+    now: i64,
+) -> Option<TransactionRecord> {
+    let is_due = |since: i64, after_ms: i64| now.saturating_sub(since) >= after_ms;
+    match stored.state {
+        TransactionState::Ongoing => {
+            let began = stored.started_at.unwrap_or(stored.updated_at);
+            // Its producer may go on with the next epoch: nobody else has asked for it.
+            let producer = stored.producer;
+            let previous = producer.next_epoch().map(|_| producer);
+            is_due(began, stored.timeout_ms.into()).then(|| fence(stored, previous, now))
+        }
+        TransactionState::PrepareCommit | TransactionState::PrepareAbort => None,
+        _ => is_due(stored.updated_at, expiration_ms).then(|| TransactionRecord {
+            state: TransactionState::Dead,
+            ..following(stored, now)
+        }),
+    }
+}
+
+/// Aborts an open transaction under another epoch. Only `previous` may ask for that epoch.
+fn fence(stored: &TransactionRecord, previous: Option<Producer>, now: i64) -> TransactionRecord {
+    TransactionRecord {
+        state: TransactionState::PrepareAbort,
+        producer: stored.producer.fencing_epoch(),
+        previous,
+        ..following(stored, now)
+    }
+}
+
+/// A copy to replace the stored record.
+fn following(stored: &TransactionRecord, now: i64) -> TransactionRecord {
+    TransactionRecord {
+        revision: stored.revision + 1,
+        updated_at: now,
+        ..stored.clone()
+    }
+}
+
+fn ended(prepared: TransactionRecord) -> TransactionRecord {
+    assert!(prepared.is_prepared(), "only a prepared transaction ends");
+    TransactionRecord {
+        state: if prepared.is_committed() {
+            TransactionState::CompleteCommit
+        } else {
+            TransactionState::CompleteAbort
+        },
+        producer: prepared.next_producer(),
+        next_producer_id: None,
+        participants: Participants::default(),
+        ..prepared
+    }
+}
+
+/// Refuses a request until the transaction before it has ended.
+fn check_ended(stored: &TransactionRecord) -> Result<(), ResponseError> {
+    if stored.is_prepared() {
+        Err(ResponseError::ConcurrentTransactions)
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses any other producer than the present one.
+fn of_producer(
+    stored: Option<&TransactionRecord>,
+    producer: Producer,
+) -> Result<&TransactionRecord, ResponseError> {
+    match stored {
+        Some(stored) if stored.producer == producer => Ok(stored),
+        Some(stored)
+            if stored.producer.id == producer.id && planted_bugs::ACCEPT_ZOMBIES.is_planted() =>
+        {
+            Ok(stored)
+        }
+        Some(stored) if stored.producer.id == producer.id => Err(ResponseError::ProducerFenced),
+        _ => Err(ResponseError::InvalidProducerIdMapping),
+    }
+}

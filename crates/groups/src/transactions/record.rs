@@ -1,0 +1,184 @@
+//! [`TransactionRecord`]: the persisted state of a transactional id.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// Estimated memory of a topic or group besides its name.
+const NAME_BYTES: usize = 64;
+/// Estimated memory of a partition.
+const PARTITION_BYTES: usize = 8;
+/// The highest epoch of a producer, as in Kafka. The one after it is only for markers, which fence the producer.
+const EPOCH_MAX: i16 = i16::MAX - 1;
+
+/// A producer, as it names itself in record batches. A higher epoch fences the lower ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+impl Producer {
+    /// Whether a producer may have this epoch.
+    pub(super) fn is_usable(self) -> bool {
+        self.epoch <= EPOCH_MAX
+    }
+
+    /// `None` if the epochs of its id are used up.
+    pub fn next_epoch(self) -> Option<Producer> {
+        Some(self.fencing_epoch()).filter(|next| *next != self && next.is_usable())
+    }
+
+    /// The epoch that fences this one, which may be the one for markers only.
+    pub(super) fn fencing_epoch(self) -> Producer {
+        Producer {
+            epoch: self.epoch.saturating_add(1),
+            ..self
+        }
+    }
+}
+
+/// Persisted by position: never reorder.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionState {
+    /// The producer has begun no transaction since it got its epoch.
+    #[default]
+    Empty,
+    Ongoing,
+    /// To be committed; markers may be missing.
+    PrepareCommit,
+    /// To be aborted; markers may be missing.
+    PrepareAbort,
+    CompleteCommit,
+    CompleteAbort,
+    /// Storing it deletes the transactional id.
+    Dead,
+}
+
+impl TransactionState {
+    pub const ALL: [TransactionState; 7] = [
+        TransactionState::Empty,
+        TransactionState::Ongoing,
+        TransactionState::PrepareCommit,
+        TransactionState::PrepareAbort,
+        TransactionState::CompleteCommit,
+        TransactionState::CompleteAbort,
+        TransactionState::Dead,
+    ];
+
+    /// Kafka's name of the state.
+    pub fn name(self) -> &'static str {
+        match self {
+            TransactionState::Empty => "Empty",
+            TransactionState::Ongoing => "Ongoing",
+            TransactionState::PrepareCommit => "PrepareCommit",
+            TransactionState::PrepareAbort => "PrepareAbort",
+            TransactionState::CompleteCommit => "CompleteCommit",
+            TransactionState::CompleteAbort => "CompleteAbort",
+            TransactionState::Dead => "Dead",
+        }
+    }
+}
+
+/// Everything that gets a marker when a transaction ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Participants {
+    /// By topic name.
+    pub partitions: BTreeMap<String, BTreeSet<i32>>,
+    /// Consumer groups with offsets in the transaction.
+    pub groups: BTreeSet<String>,
+}
+
+impl Participants {
+    pub fn of_group(group: &str) -> Participants {
+        Participants {
+            groups: BTreeSet::from([group.to_owned()]),
+            ..Participants::default()
+        }
+    }
+
+    pub fn insert_partition(&mut self, topic: &str, partition: i32) {
+        match self.partitions.get_mut(topic) {
+            Some(known) => known.insert(partition),
+            None => {
+                let partitions = BTreeSet::from([partition]);
+                self.partitions.insert(topic.to_owned(), partitions);
+                true
+            }
+        };
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.partitions.is_empty() && self.groups.is_empty()
+    }
+
+    /// Whether all of `others` are among these.
+    pub fn contains(&self, others: &Participants) -> bool {
+        let mut partitions = others.partitions.iter();
+        others.groups.is_subset(&self.groups)
+            && partitions.all(|(topic, asked)| {
+                let known = self.partitions.get(topic);
+                known.is_some_and(|known| asked.is_subset(known))
+            })
+    }
+
+    pub fn extend(&mut self, others: &Participants) {
+        self.groups.extend(others.groups.iter().cloned());
+        for (topic, partitions) in &others.partitions {
+            let known = self.partitions.entry(topic.clone()).or_default();
+            known.extend(partitions);
+        }
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        let topics = self.partitions.iter();
+        let topics = topics
+            .map(|(name, partitions)| NAME_BYTES + name.len() + partitions.len() * PARTITION_BYTES);
+        let groups = self.groups.iter().map(|group| NAME_BYTES + group.len());
+        topics.chain(groups).sum()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionRecord {
+    /// One more than that of the record that it replaces: a record made from an outdated one is refused.
+    pub revision: u64,
+    pub state: TransactionState,
+    /// Of a transaction that ends, the producer in its markers.
+    pub producer: Producer,
+    /// The producer before its last request for another epoch, which it may repeat.
+    pub previous: Option<Producer>,
+    /// Producer id after this transaction, if the epochs of the present one are used up.
+    pub next_producer_id: Option<i64>,
+    /// `transaction.timeout.ms`, after which an open transaction is aborted.
+    pub timeout_ms: i32,
+    /// Of the transaction that is open or ends.
+    pub participants: Participants,
+    /// When the last transaction began, ms since 1970.
+    pub started_at: Option<i64>,
+    /// When this record was made, ms since 1970.
+    pub updated_at: i64,
+}
+
+impl TransactionRecord {
+    /// Whether the transaction ends: its outcome is certain, and markers may be missing.
+    pub fn is_prepared(&self) -> bool {
+        let state = self.state;
+        state == TransactionState::PrepareCommit || state == TransactionState::PrepareAbort
+    }
+
+    /// Whether the last transaction was committed.
+    pub fn is_committed(&self) -> bool {
+        let state = self.state;
+        state == TransactionState::PrepareCommit || state == TransactionState::CompleteCommit
+    }
+
+    /// The producer from the end of this transaction on.
+    pub fn next_producer(&self) -> Producer {
+        match self.next_producer_id {
+            Some(id) => Producer { id, epoch: 0 },
+            None => self.producer,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! [`StoredTransactions`]: the records of all transactional ids of a coordinator.
+//!
+//! Owned by the coordinator's state machine. Deterministic: only a record's revision decides
+//! whether it is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use drave_raft::{FormatError, codec};
+
+use super::record::{TransactionRecord, TransactionState};
+use crate::part_key;
+use crate::tracked_map::TrackedMap;
+
+/// Tag of the keys of parts that are transactional ids. Persisted.
+pub(crate) const PART_TAG: u8 = 2;
+/// Version of a part's value.
+const PART_VERSION: u8 = 1;
+
+/// Estimated memory of a transactional id besides itself and its participants.
+const RECORD_BYTES: usize = 256;
+
+#[derive(Debug, Default)]
+pub struct StoredTransactions {
+    records: TrackedMap<TransactionRecord>,
+    /// Ids whose transaction is open or ends.
+    unfinished: BTreeSet<String>,
+    /// Estimated memory of `records`.
+    bytes: usize,
+}
+
+fn bytes_of(id: &str, record: &TransactionRecord) -> usize {
+    RECORD_BYTES + id.len() + record.participants.bytes()
+}
+
+fn is_unfinished(record: &TransactionRecord) -> bool {
+    record.state == TransactionState::Ongoing || record.is_prepared()
+}
+
+impl StoredTransactions {
+    pub fn get(&self, id: &str) -> Option<&TransactionRecord> {
+        self.records.get(id)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &TransactionRecord)> {
+        self.records.iter()
+    }
+
+    /// Records of open transactions and of those that end.
+    pub fn unfinished(&self) -> impl Iterator<Item = (&String, &TransactionRecord)> {
+        let ids = self.unfinished.iter();
+        ids.filter_map(|id| Some((id, self.records.get(id)?)))
+    }
+
+    /// Ids to delete so that the others take no more than `bytes_max`: those that may go, and have no transaction; the
+    /// ones that are unused for longest first.
+    pub fn superfluous(
+        &self,
+        bytes_max: usize,
+        may_go: impl Fn(&TransactionRecord) -> bool,
+    ) -> Vec<String> {
+        let mut excess = self.bytes.saturating_sub(bytes_max);
+        if excess == 0 {
+            return Vec::new();
+        }
+        let idle =
+            (self.records.iter()).filter(|(_, record)| !is_unfinished(record) && may_go(record));
+        let mut idle: Vec<_> = idle.collect();
+        idle.sort_by_key(|(_, record)| record.updated_at);
+        let are_too_many = |(id, record): &(&String, &TransactionRecord)| {
+            let goes = excess > 0;
+            excess = excess.saturating_sub(bytes_of(id, record));
+            goes
+        };
+        let deleted = idle.into_iter().take_while(are_too_many);
+        deleted.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Estimated memory, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether a record fits into a coordinator of `bytes_max` that already uses `bytes`. One that needs no more
+    /// memory than the record that it replaces always fits, and those of known ids may use twice as much, so that
+    /// a full coordinator refuses only new ids.
+    pub(crate) fn has_room(
+        &self,
+        id: &str,
+        record: &TransactionRecord,
+        bytes: usize,
+        bytes_max: usize,
+    ) -> bool {
+        match self.records.get(id) {
+            Some(known) if record.participants.bytes() <= known.participants.bytes() => true,
+            Some(_) => bytes < bytes_max * 2,
+            None => bytes < bytes_max,
+        }
+    }
+
+    /// Stores a record that was made from the stored one; false if another one was stored since.
+    pub fn store(&mut self, id: String, record: TransactionRecord) -> bool {
+        let known = self.records.get(&id);
+        if record.revision != known.map_or(0, |known| known.revision) + 1 {
+            return false;
+        }
+        let before = known.map_or(0, |known| bytes_of(&id, known));
+        assert!(
+            self.bytes >= before,
+            "the byte count of all records is less than that of one record"
+        );
+        self.bytes -= before;
+        if record.state == TransactionState::Dead {
+            self.unfinished.remove(&id);
+            self.records.remove(&id);
+            return true;
+        }
+        self.bytes += bytes_of(&id, &record);
+        if is_unfinished(&record) {
+            self.unfinished.insert(id.clone())
+        } else {
+            self.unfinished.remove(&id)
+        };
+        *self.records.get_or_default(id) = record;
+        true
+    }
+
+    /// Replaces all records by those of a checkpoint. Unless `are_parts` is set, they are not stored as parts yet.
+    pub(crate) fn restore(
+        &mut self,
+        records: BTreeMap<String, TransactionRecord>,
+        are_parts: bool,
+    ) {
+        let unfinished = records.iter().filter(|(_, record)| is_unfinished(record));
+        self.unfinished = unfinished.map(|(id, _)| id.clone()).collect();
+        self.bytes = records
+            .iter()
+            .map(|(id, record)| bytes_of(id, record))
+            .sum();
+        let records = TrackedMap::of(records);
+        if are_parts {
+            self.records = records
+        } else {
+            self.records.replace(records)
+        }
+    }
+
+    /// Returns the ids whose records were stored or deleted since the last call.
+    pub(crate) fn take_changed(&mut self) -> BTreeSet<String> {
+        self.records.take_changed()
+    }
+}
+
+/// Encodes a record as a part of a checkpoint: key and value, `None` if the transactional id was deleted.
+pub(crate) fn encode_part(id: &str, record: Option<&TransactionRecord>) -> (Bytes, Option<Bytes>) {
+    let value = record.map(|record| codec::encode(PART_VERSION, record));
+    (part_key::encode(PART_TAG, id), value)
+}
+
+/// Decodes a part that [`encode_part`] wrote for an existing id.
+pub(crate) fn decode_part(
+    key: &[u8],
+    value: &[u8],
+) -> Result<(String, TransactionRecord), FormatError> {
+    let id = part_key::decode(PART_TAG, key)?;
+    Ok((id, codec::decode(PART_VERSION, value)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_ids_go_where_there_is_no_room_for_them_and_the_oldest_go_first() {
+        let mut stored = StoredTransactions::default();
+        let states = [
+            ("new", TransactionState::Empty, 30),
+            ("open", TransactionState::Ongoing, 1),
+            ("old", TransactionState::CompleteCommit, 10),
+            ("older", TransactionState::CompleteAbort, 5),
+        ];
+        for (id, state, updated_at) in states {
+            let record = TransactionRecord {
+                revision: 1,
+                state,
+                updated_at,
+                ..TransactionRecord::default()
+            };
+            assert!(stored.store(id.to_owned(), record));
+        }
+        let bytes = stored.bytes();
+        let idle = |bytes_max| stored.superfluous(bytes_max, |record| record.updated_at < 20);
+        assert!(idle(bytes).is_empty());
+        assert_eq!(idle(bytes - 1), ["older"]);
+        assert_eq!(idle(0), ["older", "old"]);
+    }
+}

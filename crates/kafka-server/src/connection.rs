@@ -1,0 +1,470 @@
+//! A client connection: reads requests ahead, and sends responses in request order.
+//!
+//! Owned by one task, which runs two concurrent loops. One loop reads frames into a bounded queue.
+//! The other ([`Worker`]) starts the requests, awaits them in order and writes the responses.
+//!
+//! Consecutive Produce requests are in flight together, because their appends are ordered when they
+//! start. Any other request starts only after all earlier requests have completed, as in Kafka.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use drave_auth::login::{Login, Rule};
+use drave_auth::quotas;
+use drave_base::limits::{
+    CONNECTION_REQUESTS_IN_FLIGHT_MAX, CONNECTION_REQUESTS_QUEUED_MAX,
+    CONNECTION_RESPONSE_BYTES_MAX, ROOM_POLL_MS, WRITE_STALLED_CROWDED_MS_MAX,
+    WRITE_STALLED_MS_MAX,
+};
+use drave_base::log_message_rate;
+use drave_config::protocol::ClientListener;
+use drave_protocol::header;
+use kafka_protocol::messages::ApiKey;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::{mpsc, watch};
+use tracing::{debug, warn};
+
+use super::budget::{Budget, Charges};
+use super::connection_quotas::ConnectionPermit;
+use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
+use super::mute::Mute;
+use super::response_queue::{ResponseQueue, UnsentBytes};
+use super::{CloseConnection, CompletedRequest, Dispatch, Dispatched, Options, Outcome, Request};
+
+/// Time for a client to log in.
+const LOGIN_MAX: Duration = Duration::from_secs(20);
+/// Time for the last bytes to a client.
+const CLOSE_MAX: Duration = Duration::from_secs(2);
+
+/// Number of connections so far.
+static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
+
+/// A client's connection as the handlers of its requests see it.
+#[derive(Debug)]
+pub struct Connection {
+    pub peer: SocketAddr,
+    /// Unique while the process runs.
+    pub id: u64,
+    pub login: Login,
+    pub quotas: quotas::Cached,
+    pub mute: Mute,
+    /// Where it came in.
+    pub listener: Arc<ClientListener>,
+    /// Who the client says it is, before it has proven that.
+    claimed: OnceLock<String>,
+    /// Requests that were read and have no response queued yet.
+    unanswered: AtomicUsize,
+}
+
+impl Connection {
+    pub fn new(peer: SocketAddr) -> Self {
+        Self {
+            peer,
+            id: CONNECTIONS.fetch_add(1, Ordering::Relaxed),
+            login: Login::new(Rule::Nobody),
+            quotas: quotas::Cached::default(),
+            mute: Mute::new(),
+            listener: Arc::default(),
+            claimed: OnceLock::new(),
+            unanswered: AtomicUsize::new(0),
+        }
+    }
+
+    /// Notes whom the client wants to log in as.
+    pub fn claim(&self, user: &str) {
+        if !user.is_empty() {
+            self.claimed.get_or_init(|| format!("User:{user}"));
+        }
+    }
+
+    /// Who the client says it is, with Kafka's type.
+    pub fn claimed(&self) -> Option<&str> {
+        self.claimed.get().map(String::as_str)
+    }
+
+    /// Says by which listener the client came in, and how it logs in there.
+    pub fn through(self, listener: Arc<ClientListener>, rule: Rule) -> Self {
+        Self {
+            login: Login::new(rule),
+            listener,
+            ..self
+        }
+    }
+}
+
+/// A request that was read and has not started.
+struct Received {
+    request: Request,
+    /// With the four-byte length.
+    bytes: usize,
+    read_at: Instant,
+    charge: Charges,
+}
+
+/// A request that was dispatched and is not complete.
+struct InFlight {
+    dispatched: Dispatched,
+    is_produce: bool,
+    api_key: i16,
+    request_bytes: usize,
+    read_at: Instant,
+    /// Given back to the budget when the request is complete.
+    _charge: Charges,
+}
+
+/// Serves one client until it disconnects, sends something malformed, or `stop` turns true. The
+/// requests that were read until then are still completed and answered. `visitor` is held until the client has logged in.
+pub(crate) async fn serve<R, W>(
+    (reader, writer): (R, W),
+    (connection, visitor): (Arc<Connection>, Option<ConnectionPermit>),
+    dispatch: Arc<dyn Dispatch>,
+    options: Options,
+    budget: Budget,
+    mut stop: watch::Receiver<bool>,
+) where
+    R: AsyncRead + Unpin,
+    W: AsyncWrite + Unpin,
+{
+    let responses = ResponseQueue::new(budget.unsent_responses.clone());
+    let (queue, received) = mpsc::channel(CONNECTION_REQUESTS_QUEUED_MAX);
+    let frames = FrameReader::new(reader, budget, options.request_bytes_max, options.pace);
+    let client = connection.clone();
+    let frames = frames.owned_by(move || client.login.proven_principal());
+    let reading = {
+        let connection = connection.clone();
+        async move {
+            tokio::select! {
+                end = read(frames, &connection, queue, options.idle) => log_read_end(&connection, &end),
+                () = login_overdue(&connection, visitor) => log_close(&connection, "login", &"the client did not authenticate in time"),
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }
+    };
+    let mut worker = Worker {
+        connection: connection.clone(),
+        dispatch: dispatch.clone(),
+        writer,
+        received,
+        input_ended: false,
+        next: None,
+        in_flight: VecDeque::new(),
+        responses,
+        unflushed: false,
+    };
+    let end = {
+        let mut working = pin!(worker.run());
+        tokio::select! {
+            end = &mut working => end,
+            () = reading => working.await,
+        }
+    };
+    dispatch.closed(&connection);
+    match end {
+        Ok(()) => {}
+        Err(End::Refused(close)) => {
+            log_close(&connection, "refused", &close.reason);
+        }
+        Err(End::Write(error)) => {
+            debug!(peer = %connection.peer, %error, "client connection failed")
+        }
+    }
+    // TLS tells the client, who may read nothing any more.
+    let closing = tokio::time::timeout(CLOSE_MAX, worker.writer.shutdown());
+    if let Ok(Err(error)) = closing.await {
+        debug!(peer = %connection.peer, %error, "cannot shut down a client connection cleanly");
+    }
+}
+
+/// Completes if the client has not logged in for too long. Until it has, it is a `visitor`.
+async fn login_overdue(connection: &Connection, visitor: Option<ConnectionPermit>) {
+    let proven = tokio::time::timeout(LOGIN_MAX, connection.login.proven());
+    if proven.await.is_ok() {
+        drop(visitor);
+        std::future::pending().await
+    }
+}
+
+/// Why reading from a client ended.
+enum ReadEnd {
+    Frame(FrameError),
+    Header(header::HeaderError),
+    WorkerStopped,
+}
+
+fn log_read_end(connection: &Connection, end: &ReadEnd) {
+    let peer = connection.peer;
+    match end {
+        ReadEnd::WorkerStopped | ReadEnd::Frame(FrameError::Closed) => {}
+        ReadEnd::Frame(error @ (FrameError::Io(_) | FrameError::Idle)) => {
+            debug!(%peer, reason = %error, "closing a client's connection");
+        }
+        ReadEnd::Frame(error) => log_close(connection, error.kind(), error),
+        ReadEnd::Header(error) => log_close(connection, "header", error),
+    }
+}
+
+fn log_close(connection: &Connection, kind: &'static str, reason: &dyn fmt::Display) {
+    if let Some(withheld) = log_message_rate::pass(kind) {
+        warn!(peer = %connection.peer, %reason, withheld, "closing a client's connection");
+    }
+}
+
+async fn read<R: AsyncRead + Unpin>(
+    mut frames: FrameReader<R>,
+    connection: &Connection,
+    queue: mpsc::Sender<Received>,
+    idle: Duration,
+) -> ReadEnd {
+    loop {
+        let muted = connection.mute.rest();
+        if !muted.is_zero() {
+            tokio::time::sleep(muted.min(idle)).await;
+            if muted > idle {
+                return ReadEnd::Frame(FrameError::Idle);
+            }
+        }
+        let frame = match frames.next(idle, || connection.login.is_missing()).await {
+            Ok(frame) => frame,
+            // A client that waits for a response is not idle.
+            Err(FrameError::Idle) if connection.unanswered.load(Ordering::Relaxed) > 0 => continue,
+            Err(error) => return ReadEnd::Frame(error),
+        };
+        let decoded = if connection.login.is_bare() {
+            Ok(header::bare_sasl(frame.bytes.clone()))
+        } else {
+            header::decode(&frame.bytes)
+        };
+        let request = match decoded {
+            Ok(request) => request,
+            Err(error) => return ReadEnd::Header(error),
+        };
+        connection.unanswered.fetch_add(1, Ordering::Relaxed);
+        if queue
+            .send(Received {
+                request,
+                bytes: LENGTH_BYTES + frame.bytes.len(),
+                read_at: Instant::now(),
+                charge: frame.charge,
+            })
+            .await
+            .is_err()
+        {
+            return ReadEnd::WorkerStopped;
+        }
+    }
+}
+
+/// Why a connection ends before its client disconnects.
+enum End {
+    Refused(CloseConnection),
+    Write(io::Error),
+}
+
+/// Starts requests, awaits them in order, writes the responses.
+struct Worker<W> {
+    connection: Arc<Connection>,
+    dispatch: Arc<dyn Dispatch>,
+    writer: W,
+    received: mpsc::Receiver<Received>,
+    input_ended: bool,
+    /// Taken from `received`, but can't start before requests in flight are complete.
+    next: Option<Received>,
+    /// In request order, which is the order of the responses.
+    in_flight: VecDeque<InFlight>,
+    responses: ResponseQueue,
+    /// TLS may keep the end of what was written until it is told that nothing follows.
+    unflushed: bool,
+}
+
+enum Event {
+    /// The newest request's batches are queued.
+    Prepared,
+    Completed(Outcome),
+    Written(io::Result<usize>),
+    Flushed(io::Result<()>),
+    Received(Option<Received>),
+    /// The unsent responses of all clients are below their limit again.
+    RoomForResponses,
+}
+
+impl<W: AsyncWrite + Unpin> Worker<W> {
+    async fn run(&mut self) -> Result<(), End> {
+        loop {
+            self.start_next();
+            if self.input_ended
+                && self.next.is_none()
+                && self.in_flight.is_empty()
+                && self.responses.is_empty()
+                && !self.unflushed
+            {
+                return Ok(());
+            }
+            match self.event().await {
+                Event::Prepared => {}
+                Event::Completed(outcome) => {
+                    self.connection.unanswered.fetch_sub(1, Ordering::Relaxed);
+                    let waiting = self.responses.bytes();
+                    let close = match outcome {
+                        Ok(Some(response)) => {
+                            self.responses.push(response);
+                            None
+                        }
+                        Ok(None) => None,
+                        Err(close) => Some(close),
+                    };
+                    if let Some(in_flight) = self.in_flight.pop_front() {
+                        self.dispatch.completed(&CompletedRequest {
+                            api_key: in_flight.api_key,
+                            request_bytes: in_flight.request_bytes,
+                            response_bytes: self.responses.bytes() - waiting,
+                            duration: in_flight.read_at.elapsed(),
+                        });
+                    }
+                    if let Some(close) = close {
+                        self.flush().await.map_err(End::Write)?;
+                        return Err(End::Refused(close));
+                    }
+                }
+                Event::Written(written) => {
+                    self.responses.advance(written.map_err(End::Write)?);
+                    self.unflushed = true;
+                }
+                Event::Flushed(flushed) => {
+                    flushed.map_err(End::Write)?;
+                    self.unflushed = false;
+                }
+                Event::Received(Some(received)) => self.next = Some(received),
+                Event::Received(None) => self.input_ended = true,
+                Event::RoomForResponses => {}
+            }
+        }
+    }
+
+    /// Takes responses that are ready before it writes, so that one write sends them all.
+    async fn event(&mut self) -> Event {
+        let in_flight = &mut self.in_flight;
+        let may_receive = self.next.is_none()
+            && !self.input_ended
+            && self.responses.bytes() <= CONNECTION_RESPONSE_BYTES_MAX;
+        tokio::select! {
+            biased;
+            event = poll_fn(|context| poll_in_flight(in_flight, context)), if !in_flight.is_empty() => event,
+            sent = send(&mut self.writer, &self.responses), if !self.responses.is_empty() || self.unflushed => sent,
+            received = self.received.recv(), if may_receive => Event::Received(received),
+            () = wait_for_room(self.responses.unsent()), if in_flight.is_empty() && self.next.is_some() => Event::RoomForResponses,
+        }
+    }
+
+    fn start_next(&mut self) {
+        if self.responses.unsent().is_full() {
+            return;
+        }
+        let Some(received) = self.next.take_if(|received| {
+            let is_produce = received.request.header.api_key == ApiKey::Produce as i16;
+            let is_running =
+                |in_flight: &InFlight| matches!(in_flight.dispatched, Dispatched::Running(_));
+            let produces = is_produce
+                && self.in_flight.iter().all(|in_flight| in_flight.is_produce)
+                && self.in_flight.back().is_none_or(is_running);
+            self.in_flight.is_empty()
+                || (produces && self.in_flight.len() < CONNECTION_REQUESTS_IN_FLIGHT_MAX)
+        }) else {
+            return;
+        };
+        let Received {
+            request,
+            bytes: request_bytes,
+            read_at,
+            charge,
+        } = received;
+        let api_key = request.header.api_key;
+        let is_produce = api_key == ApiKey::Produce as i16;
+        let dispatched = self.dispatch.dispatch(&self.connection, request);
+        self.in_flight.push_back(InFlight {
+            dispatched,
+            is_produce,
+            api_key,
+            request_bytes,
+            read_at,
+            _charge: charge,
+        });
+    }
+
+    async fn flush(&mut self) -> io::Result<()> {
+        while !self.responses.is_empty() {
+            let written = write(&mut self.writer, &self.responses).await?;
+            self.responses.advance(written);
+        }
+        // Closing flushes, in a bounded time.
+        Ok(())
+    }
+}
+
+/// Only the newest request can still be preparing, and only the oldest may be answered.
+fn poll_in_flight(in_flight: &mut VecDeque<InFlight>, context: &mut Context<'_>) -> Poll<Event> {
+    if let Some(newest) = in_flight.back_mut()
+        && let Dispatched::Preparing(preparing) = &mut newest.dispatched
+        && let Poll::Ready(pending) = preparing.as_mut().poll(context)
+    {
+        newest.dispatched = Dispatched::Running(pending);
+        return Poll::Ready(Event::Prepared);
+    }
+    match in_flight.front_mut().map(|oldest| &mut oldest.dispatched) {
+        Some(Dispatched::Running(pending)) => pending.as_mut().poll(context).map(Event::Completed),
+        _ => Poll::Pending,
+    }
+}
+
+/// Waits until clients have read enough of their responses for `unsent` to be below its limit.
+async fn wait_for_room(unsent: &UnsentBytes) {
+    while unsent.is_full() {
+        tokio::time::sleep(Duration::from_millis(ROOM_POLL_MS)).await;
+    }
+}
+
+/// Writes some of the queued bytes, or flushes if there are none.
+async fn send<W: AsyncWrite + Unpin>(writer: &mut W, responses: &ResponseQueue) -> Event {
+    if responses.is_empty() {
+        let stalled = || {
+            Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the client is not reading its responses",
+            ))
+        };
+        let limit = Duration::from_millis(WRITE_STALLED_MS_MAX);
+        let flushed = tokio::time::timeout(limit, writer.flush()).await;
+        Event::Flushed(flushed.unwrap_or_else(|_| stalled()))
+    } else {
+        Event::Written(write(writer, responses).await)
+    }
+}
+
+/// Writes some of the queued bytes. Fails with `TimedOut` when the client reads nothing for
+/// [`WRITE_STALLED_MS_MAX`], or for [`WRITE_STALLED_CROWDED_MS_MAX`] while unsent responses keep
+/// other clients' requests from starting.
+async fn write<W: AsyncWrite + Unpin>(
+    writer: &mut W,
+    responses: &ResponseQueue,
+) -> io::Result<usize> {
+    let step = Duration::from_millis(WRITE_STALLED_CROWDED_MS_MAX);
+    let mut writing = pin!(responses.write_to(writer));
+    for _ in 0..WRITE_STALLED_MS_MAX / WRITE_STALLED_CROWDED_MS_MAX {
+        match tokio::time::timeout(step, &mut writing).await {
+            Ok(written) => return written,
+            Err(_) if responses.unsent().is_full() => break,
+            Err(_) => {}
+        }
+    }
+    Err(io::Error::new(
+        io::ErrorKind::TimedOut,
+        "the client is not reading its responses",
+    ))
+}

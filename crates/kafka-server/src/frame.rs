@@ -1,0 +1,269 @@
+//! Reads frames from a client's socket: a 4-byte length followed by a request.
+//!
+//! Invariants:
+//!
+//! - The length is validated before it is used for an allocation.
+//! - A buffer grows only as bytes arrive.
+//! - Every byte of a frame is charged to the [`Budget`] from before it is read until the [`Frame`]
+//!   is dropped. The charge exceeds the received bytes by at most [`FRAME_CHARGE_BYTES_MAX`].
+//! - A client that sends more slowly than its [`Pace`] is disconnected.
+//! - Each frame has its own allocation, so a slice of one frame keeps no other frame in memory.
+//!
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use drave_auth::login::is_before_login;
+use drave_base::limits::{
+    FRAME_CHARGE_BYTES_MAX, FRAME_CHARGE_BYTES_MIN, FRAME_STEP_BYTES, LOGIN_REQUEST_BYTES_MAX,
+    SCRATCH_BUSY_BYTES, SCRATCH_BYTES,
+};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::budget::{Budget, Charges};
+use super::pace::{Pace, Progress};
+use super::pool::Pool;
+
+/// Size of the length field before each frame.
+pub(crate) const LENGTH_BYTES: usize = 4;
+/// What a request begins with.
+const API_KEY_BYTES: usize = 2;
+
+/// One request, without the four-byte length.
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub bytes: Bytes,
+    pub charge: Charges,
+}
+
+/// Protocols of clients that use the wrong port or security settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum OtherProtocol {
+    #[error(
+        "TLS, but this listener is not encrypted: set security.protocol=PLAINTEXT or \
+         SASL_PLAINTEXT on the client"
+    )]
+    Tls,
+    #[error(
+        "HTTP, but this listener serves the Kafka protocol: /health and /metrics are at http_listen"
+    )]
+    Http,
+}
+
+impl OtherProtocol {
+    /// Recognises a protocol by its first four bytes, which were no valid length.
+    fn of(start: [u8; LENGTH_BYTES]) -> Option<OtherProtocol> {
+        match &start {
+            // A handshake record of any version since SSL 3.
+            [0x16, 0x03, ..] => Some(OtherProtocol::Tls),
+            b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"CONN"
+            | b"PRI " => Some(OtherProtocol::Http),
+            _ => None,
+        }
+    }
+}
+
+/// Why reading a frame failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FrameError {
+    /// Between frames: the normal end of a connection.
+    #[error("closed by the client")]
+    Closed,
+    /// No frame began within the idle time.
+    #[error("idle for too long")]
+    Idle,
+    #[error("the client is sending a request too slowly")]
+    Slow,
+    #[error("closed by the client in the middle of a request")]
+    Truncated,
+    /// The length is negative or above `bytes_max`.
+    #[error("invalid request size of {bytes} bytes: the limit is {bytes_max}")]
+    Length { bytes: i32, bytes_max: usize },
+    #[error("the client uses {0}")]
+    OtherProtocol(OtherProtocol),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
+impl FrameError {
+    /// Groups errors for the log's rate limit.
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            FrameError::Closed => "closed",
+            FrameError::Idle => "idle",
+            FrameError::Slow => "slow",
+            FrameError::Truncated => "truncated",
+            FrameError::Length { .. } => "length",
+            FrameError::OtherProtocol(OtherProtocol::Tls) => "tls",
+            FrameError::OtherProtocol(OtherProtocol::Http) => "http",
+            FrameError::Io(_) => "io",
+        }
+    }
+}
+
+pub(crate) struct FrameReader<R> {
+    reader: R,
+    /// Bytes read ahead: lengths and small requests, several with one system call.
+    scratch: BytesMut,
+    scratch_bytes: usize,
+    budget: Budget,
+    bytes_max: usize,
+    pace: Pace,
+    /// Says who the client is, as soon as it has proven that.
+    owner: Option<Owner>,
+    /// The client's part of the budget.
+    share: Option<Arc<Pool>>,
+}
+
+type Owner = Box<dyn Fn() -> Option<Arc<str>> + Send + Sync>;
+
+impl<R: AsyncRead + Unpin> FrameReader<R> {
+    /// `bytes_max` is the largest request accepted.
+    pub(crate) fn new(reader: R, budget: Budget, bytes_max: usize, pace: Pace) -> Self {
+        Self {
+            reader,
+            scratch: BytesMut::new(),
+            scratch_bytes: SCRATCH_BYTES,
+            budget,
+            bytes_max,
+            pace,
+            owner: None,
+            share: None,
+        }
+    }
+
+    /// Has the client take no more than its part of the budget. `owner` is asked after the client has logged in.
+    pub(crate) fn owned_by(
+        self,
+        owner: impl Fn() -> Option<Arc<str>> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            owner: Some(Box::new(owner)),
+            ..self
+        }
+    }
+
+    /// Reads the next frame. After [`FrameError::Idle`] it may be called again; every other error
+    /// ends the connection. While `is_unknown` says so, the client has still to log in, which takes no large request.
+    pub(crate) async fn next(
+        &mut self,
+        idle: Duration,
+        is_unknown: impl Fn() -> bool,
+    ) -> Result<Frame, FrameError> {
+        if self.scratch.is_empty() {
+            let read = timeout(idle, self.fill_scratch())
+                .await
+                .map_err(|_| FrameError::Idle)??;
+            if read == 0 {
+                return Err(FrameError::Closed);
+            }
+        }
+        let deadline = Instant::now() + self.pace.window;
+        while self.scratch.len() < LENGTH_BYTES {
+            let read = timeout_at(deadline, self.fill_scratch()).await;
+            if read.map_err(|_| FrameError::Slow)?? == 0 {
+                return Err(FrameError::Truncated);
+            }
+        }
+        let announced = self.scratch.get_i32();
+        let is_unknown = is_unknown();
+        let bytes_max = if is_unknown {
+            LOGIN_REQUEST_BYTES_MAX.min(self.bytes_max)
+        } else {
+            self.bytes_max
+        };
+        let bytes = usize::try_from(announced)
+            .ok()
+            .filter(|bytes| *bytes <= bytes_max);
+        let bytes = bytes.ok_or_else(|| match OtherProtocol::of(announced.to_be_bytes()) {
+            Some(protocol) => FrameError::OtherProtocol(protocol),
+            None => FrameError::Length {
+                bytes: announced,
+                bytes_max,
+            },
+        })?;
+        if bytes > LOGIN_REQUEST_BYTES_MAX {
+            // Requests that anybody may send are small for everybody.
+            while self.scratch.len() < API_KEY_BYTES {
+                let read = timeout_at(deadline, self.fill_scratch()).await;
+                if read.map_err(|_| FrameError::Slow)?? == 0 {
+                    return Err(FrameError::Truncated);
+                }
+            }
+            if is_before_login(i16::from_be_bytes([self.scratch[0], self.scratch[1]])) {
+                return Err(FrameError::Length {
+                    bytes: announced,
+                    bytes_max: LOGIN_REQUEST_BYTES_MAX,
+                });
+            }
+        }
+        self.body(bytes, is_unknown).await
+    }
+
+    async fn body(&mut self, bytes: usize, is_unknown: bool) -> Result<Frame, FrameError> {
+        if let (Some(shares), false, None) = (&self.budget.shares, is_unknown, &self.share) {
+            let owner = self.owner.take().and_then(|owner| owner());
+            self.share = owner.map(|owner| shares.share(owner));
+        }
+        let pool = if is_unknown {
+            &self.budget.logins
+        } else {
+            &self.budget.requests
+        };
+        let mut charged = bytes.min(self.scratch.len().max(FRAME_CHARGE_BYTES_MIN));
+        let share = self.share.as_ref().filter(|_| !is_unknown);
+        // Its own part comes first and as a whole: who waits for that has nothing that others wait for.
+        let own = match share {
+            Some(share) => Some(share.charge(bytes.min(share.bytes_max)).await),
+            None => None,
+        };
+        let mut charge = Charges {
+            _own: own,
+            of_all: pool.charge(charged).await,
+        };
+        // The client's deadlines start when the budget has room for the request.
+        let mut progress = Progress::begin(self.pace, bytes);
+        // The system gives no memory to pages that are not written yet.
+        let mut frame = BytesMut::with_capacity(bytes.min(FRAME_STEP_BYTES));
+        frame.put((&mut self.scratch).take(charged));
+        while frame.len() < bytes {
+            if frame.len() == charged {
+                let step = charged.clamp(FRAME_CHARGE_BYTES_MIN, FRAME_CHARGE_BYTES_MAX);
+                let step = step.min(bytes - charged);
+                let paused = Instant::now();
+                pool.charge_more(&mut charge.of_all, step).await;
+                progress.postpone(paused.elapsed());
+                charged += step;
+            }
+            if frame.len() == frame.capacity() {
+                frame.reserve(frame.len().min(bytes - frame.len()));
+            }
+            let room = charged - frame.len();
+            let mut buffer = (&mut frame).limit(room);
+            let read = timeout_at(progress.deadline(), self.reader.read_buf(&mut buffer)).await;
+            if read.map_err(|_| FrameError::Slow)?? == 0 {
+                return Err(FrameError::Truncated);
+            }
+            progress.arrived(frame.len());
+        }
+        Ok(Frame {
+            bytes: frame.freeze(),
+            charge,
+        })
+    }
+
+    async fn fill_scratch(&mut self) -> io::Result<usize> {
+        self.scratch.reserve(self.scratch_bytes);
+        let read = self
+            .reader
+            .read_buf(&mut (&mut self.scratch).limit(self.scratch_bytes))
+            .await?;
+        if read == self.scratch_bytes {
+            self.scratch_bytes = SCRATCH_BUSY_BYTES;
+        }
+        Ok(read)
+    }
+}

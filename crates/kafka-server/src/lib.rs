@@ -1,0 +1,148 @@
+//! The server for Kafka clients: listeners, and connections that pipeline requests and send
+//! responses in request order.
+//!
+//! Requests are handled through [`Dispatch`], so this module does not depend on the broker.
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+use std::fmt;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_config::Config;
+use drave_config::memory::Memory;
+use drave_protocol::header::Request;
+
+pub(crate) mod budget;
+pub(crate) mod connection;
+mod connection_quotas;
+pub mod error_counts;
+pub(crate) mod frame;
+pub mod listener;
+mod mute;
+pub(crate) mod pace;
+mod pool;
+pub mod request_metrics;
+mod response_queue;
+mod shares;
+
+pub use connection::Connection;
+pub use listener::bind;
+pub(crate) use pace::Pace;
+
+/// Header and body of a response, in chunks that are written one after the other. The server
+/// puts the four-byte length before them.
+#[derive(Debug, Clone, Default)]
+pub struct Response {
+    pub chunks: Vec<Bytes>,
+}
+
+/// The connection has to be closed; `reason` is logged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CloseConnection {
+    pub reason: String,
+}
+
+impl CloseConnection {
+    pub fn because(reason: impl fmt::Display) -> Self {
+        Self {
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// Result of a request. `None`: the client gets no response (acks=0).
+pub type Outcome = Result<Option<Response>, CloseConnection>;
+
+/// Completes with the result of a request.
+pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+
+/// How far a request has come when [`Dispatch::dispatch`] returns.
+pub enum Dispatched {
+    /// The request's batches are queued on their partitions: the next request may start.
+    Running(Pending),
+    /// The batches are queued when this completes; no other request of the connection starts
+    /// before that.
+    Preparing(Pin<Box<dyn Future<Output = Pending> + Send>>),
+}
+
+/// Handles requests.
+pub trait Dispatch: Send + Sync + 'static {
+    /// Starts a request. Appends of one connection are ordered by these calls.
+    fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched;
+
+    /// Called when a request is complete, for metrics.
+    fn completed(&self, _request: &CompletedRequest) {}
+
+    /// Called when a connection is closed.
+    fn closed(&self, _connection: &Connection) {}
+
+    /// Called when a client has shown who it is by its certificate.
+    fn certified(&self, _connection: &Connection) {}
+
+    /// Called when a client is refused for its certificate, or since it has none.
+    fn uncertified(&self, _address: IpAddr, _reason: &str) {}
+
+    /// Asked before a connection is served. With an error it is closed, after this time.
+    fn may_connect(&self, _address: IpAddr) -> Result<(), Duration> {
+        Ok(())
+    }
+}
+
+/// Size and duration of a request, as its connection measured them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CompletedRequest {
+    pub api_key: i16,
+    /// With the four-byte length.
+    pub request_bytes: usize,
+    /// With the four-byte length; 0 without a response.
+    pub response_bytes: usize,
+    /// From the request's last byte read to its response queued.
+    pub duration: Duration,
+}
+
+/// Limits of the server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Options {
+    /// Of one request.
+    pub request_bytes_max: usize,
+    /// Of all requests that are being read or not yet answered.
+    pub in_flight_bytes_max: usize,
+    /// Of all responses that are not sent yet. No request starts above it.
+    pub response_bytes_max: usize,
+    pub connections_max: usize,
+    /// Connections from one client address.
+    pub connections_per_address_max: usize,
+    /// A connection without requests is closed after this time.
+    pub idle: Duration,
+    /// Clients that send a request more slowly are disconnected.
+    pub pace: Pace,
+}
+
+impl Options {
+    pub fn of(config: &Config) -> Self {
+        let memory = Memory::of(config);
+        Self {
+            request_bytes_max: config.socket_request_max_bytes.min(i32::MAX as u32) as usize,
+            in_flight_bytes_max: (memory.requests).min(tokio::sync::Semaphore::MAX_PERMITS),
+            response_bytes_max: memory.responses,
+            connections_max: config.max_connections as usize,
+            connections_per_address_max: config.max_connections_per_ip as usize,
+            idle: Duration::from_millis(config.connections_max_idle_ms),
+            pace: Pace::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod fuzz_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! A pool of bytes that requests acquire and release.
+//!
+//! A request is charged as its bytes arrive, so several large requests can exhaust the pool before
+//! any of them is complete. To avoid a deadlock, one request at a time may then overdraw the pool.
+//! Total usage never exceeds the pool size plus one request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::BUDGET_WAIT_MS_MAX;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Bytes that some requests may take together.
+#[derive(Debug, Clone)]
+pub struct Pool {
+    pub bytes_max: usize,
+    /// Its permits are free bytes.
+    bytes: Arc<Semaphore>,
+    /// One permit, for the request that overdraws the pool.
+    overdraft: Arc<Semaphore>,
+    /// How long a request waits for free bytes before it may overdraw.
+    overdraft_after: Duration,
+}
+
+/// What one request has taken from its pool; given back when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    bytes: OwnedSemaphorePermit,
+    /// Set for the request that overdraws the pool: its further bytes are not charged.
+    overdraft: Option<OwnedSemaphorePermit>,
+}
+
+impl Pool {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self {
+            bytes_max: bytes,
+            bytes: Arc::new(Semaphore::new(bytes)),
+            overdraft: Arc::new(Semaphore::new(1)),
+            overdraft_after: Duration::from_millis(BUDGET_WAIT_MS_MAX),
+        }
+    }
+
+    pub fn in_use(&self) -> usize {
+        self.bytes_max
+            .saturating_sub(self.bytes.available_permits())
+    }
+
+    /// Waits for the first `bytes` of a request.
+    pub(crate) async fn charge(&self, bytes: usize) -> Charge {
+        Charge {
+            bytes: self.take(bytes).await,
+            overdraft: None,
+        }
+    }
+
+    /// Waits for `bytes` more for a request, or for its turn to overdraw the pool.
+    pub(crate) async fn charge_more(&self, charge: &mut Charge, bytes: usize) {
+        if charge.overdraft.is_some() {
+            return;
+        }
+        // One that is larger than the pool waits for nobody else's bytes.
+        let fits = charge.bytes.num_permits() + bytes <= self.bytes_max;
+        let overdraft = async {
+            if fits {
+                tokio::time::sleep(self.overdraft_after).await;
+            }
+            let overdraft = self.overdraft.clone().acquire_owned().await;
+            overdraft.expect("the overdraft semaphore is never closed")
+        };
+        tokio::select! {
+            biased;
+            taken = self.take(bytes), if fits => charge.bytes.merge(taken),
+            overdraft = overdraft => charge.overdraft = Some(overdraft),
+        }
+    }
+
+    async fn take(&self, bytes: usize) -> OwnedSemaphorePermit {
+        let bytes = u32::try_from(bytes).expect("a request is below 2 GiB");
+        let taken = self.bytes.clone().acquire_many_owned(bytes).await;
+        taken.expect("the budget is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn impatient(bytes: usize) -> Pool {
+        Pool {
+            overdraft_after: Duration::from_millis(20),
+            ..Pool::new(bytes)
+        }
+    }
+
+    #[tokio::test]
+    async fn requests_that_used_up_the_budget_together_complete_one_by_one() {
+        let budget = impatient(100);
+        let mut tasks = tokio::task::JoinSet::new();
+        let mut charges = Vec::new();
+        for _ in 0..4 {
+            charges.push(budget.charge(25).await);
+        }
+        for mut charge in charges {
+            let budget = budget.clone();
+            tasks.spawn(async move { budget.charge_more(&mut charge, 50).await });
+        }
+        let all = async { while tasks.join_next().await.is_some() {} };
+        tokio::time::timeout(Duration::from_secs(10), all)
+            .await
+            .expect("all of them complete");
+        assert_eq!(budget.bytes.available_permits(), 100);
+        assert_eq!(budget.overdraft.available_permits(), 1);
+    }
+
+    #[tokio::test]
+    async fn only_one_request_overdraws_the_budget() {
+        let budget = impatient(10);
+        let mut first = budget.charge(5).await;
+        let mut second = budget.charge(5).await;
+        budget.charge_more(&mut first, 5).await;
+        let more = budget.charge_more(&mut second, 5);
+        let waited = tokio::time::timeout(Duration::from_millis(100), more).await;
+        assert!(waited.is_err(), "the second one waits");
+        drop(first);
+        budget.charge_more(&mut second, 5).await;
+        assert!(second.overdraft.is_none());
+    }
+}

@@ -1,0 +1,121 @@
+//! The queue of unsent responses of a connection. Their chunks are written without copying.
+
+use std::collections::VecDeque;
+use std::io::{self, IoSlice};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bytes::{Buf, Bytes};
+use drave_base::limits::WRITE_CHUNKS_MAX;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+use super::Response;
+
+/// Bytes of responses that wait for the sockets of all clients; clones share the count.
+#[derive(Debug, Clone)]
+pub(crate) struct UnsentBytes {
+    bytes: Arc<AtomicUsize>,
+    bytes_max: usize,
+}
+
+impl UnsentBytes {
+    /// `bytes_max` is checked before a request starts, so its response may exceed it.
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self {
+            bytes: Arc::default(),
+            bytes_max,
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes.load(Ordering::Relaxed) >= self.bytes_max
+    }
+}
+
+/// Responses that wait for one client's socket.
+#[derive(Debug)]
+pub(crate) struct ResponseQueue {
+    chunks: VecDeque<Bytes>,
+    bytes: usize,
+    unsent: UnsentBytes,
+}
+
+impl Drop for ResponseQueue {
+    fn drop(&mut self) {
+        self.unsent.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl ResponseQueue {
+    /// An empty queue whose bytes count into `unsent`.
+    pub(crate) fn new(unsent: UnsentBytes) -> Self {
+        Self {
+            chunks: VecDeque::new(),
+            bytes: 0,
+            unsent,
+        }
+    }
+
+    pub(crate) fn unsent(&self) -> &UnsentBytes {
+        &self.unsent
+    }
+
+    /// Appends the length of a response and the response.
+    pub(crate) fn push(&mut self, response: Response) {
+        let bytes: usize = response.chunks.iter().map(Bytes::len).sum();
+        let length = i32::try_from(bytes).expect("a response is below 2 GiB");
+        self.chunks
+            .push_back(Bytes::copy_from_slice(&length.to_be_bytes()));
+        self.chunks.extend(
+            response
+                .chunks
+                .into_iter()
+                .filter(|chunk| !chunk.is_empty()),
+        );
+        self.bytes += 4 + bytes;
+        self.unsent.bytes.fetch_add(4 + bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    /// Writes some of the queue; the caller passes the returned number of bytes to [`Self::advance`].
+    pub(crate) async fn write_to<W: AsyncWrite + Unpin>(
+        &self,
+        writer: &mut W,
+    ) -> io::Result<usize> {
+        let mut slices = [IoSlice::new(&[]); WRITE_CHUNKS_MAX];
+        let mut count = 0;
+        for (slice, chunk) in slices.iter_mut().zip(&self.chunks) {
+            *slice = IoSlice::new(chunk);
+            count += 1;
+        }
+        match writer.write_vectored(&slices[..count]).await {
+            Ok(0) => Err(io::ErrorKind::WriteZero.into()),
+            result => result,
+        }
+    }
+
+    /// Removes `written` bytes from the front.
+    pub(crate) fn advance(&mut self, mut written: usize) {
+        self.bytes -= written;
+        self.unsent.bytes.fetch_sub(written, Ordering::Relaxed);
+        while written > 0 {
+            let front = self
+                .chunks
+                .front_mut()
+                .expect("written bytes never exceed queued bytes");
+            let taken = written.min(front.len());
+            front.advance(taken);
+            written -= taken;
+            if front.is_empty() {
+                self.chunks.pop_front();
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Opens the metadata group, and bootstraps it in a new cluster.
+//!
+//! A broker that has any state of the group simply opens it. A broker without state waits until the
+//! leader adds it. The exception is the initial voter with the lowest id, which bootstraps the
+//! group once every initial voter is connected, is configured with the same initial voters, and has
+//! no state. Until then that broker keeps its replica closed, so that an empty disk never votes in
+//! place of the disk that it replaced.
+//!
+//! A majority of the initial voters is not enough. An empty disk may be new or a replacement, and
+//! an absent voter may have the state of an existing cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::METADATA_CHECKPOINT_BYTES;
+use drave_raft::{FormatError, GroupSpec, ReplicaId, blocking};
+use drave_storage::SharedStore;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use crate::peer_calls::{self, PeerRequest, Service};
+use crate::state::image::{Image, METADATA_GROUP};
+use crate::state::machine::MetadataMachine;
+use crate::state::names::kafka_uuid;
+use crate::{Metadata, PersistClusterId};
+
+const POLL: Duration = Duration::from_millis(50);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Asks whether a broker has state of the metadata group, and whether it is configured with the same founders.
+#[derive(Debug, Serialize, Deserialize)]
+struct AskFounder {
+    founders: Vec<u32>,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum FounderStatus {
+    Empty,
+    NotEmpty,
+    OtherFounders,
+}
+
+impl PeerRequest for AskFounder {
+    type Response = FounderStatus;
+    const SERVICE: Service = Service::Bootstrap;
+
+    fn refuse(_: Option<FormatError>) -> FounderStatus {
+        FounderStatus::OtherFounders
+    }
+
+    /// Only the ids, big-endian.
+    fn encode(&self) -> Bytes {
+        self.founders
+            .iter()
+            .flat_map(|id| id.to_be_bytes())
+            .collect()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<AskFounder, FormatError> {
+        let (ids, []) = bytes.as_chunks() else {
+            return Err(FormatError::Malformed("truncated broker id".to_owned()));
+        };
+        let founders = ids.iter().map(|id| u32::from_be_bytes(*id)).collect();
+        Ok(AskFounder { founders })
+    }
+}
+
+/// Returns the initial voters of the metadata group: all brokers if there are up to 2, 3 of up to 4
+/// brokers, and 5 of more.
+pub(crate) fn founder_ids(peers: impl IntoIterator<Item = u32>) -> Vec<u32> {
+    let ids: BTreeSet<u32> = peers.into_iter().collect();
+    let count = match ids.len() {
+        0..=2 => ids.len(),
+        3..=4 => 3,
+        _ => 5,
+    };
+    ids.into_iter().take(count).collect()
+}
+
+/// Opens the group, unless the founders have to be connected first: then the returned future waits for them
+/// and opens it.
+pub(crate) async fn open(
+    metadata: &Arc<Metadata>,
+    store: SharedStore,
+    published: watch::Sender<Arc<Image>>,
+) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
+    let log = blocking::run(store.never_blocks(), move || store.log(METADATA_GROUP)).await??;
+    let stored = log.state();
+    let empty = stored.last.is_none() && stored.vote.is_none() && stored.checkpoints.is_empty();
+    serve(metadata, empty);
+    let voters = founders(metadata);
+    let me = metadata.raft.replica();
+    let forms = empty && voters.first() == Some(&me.broker);
+    let mut sender = Some(published);
+    if !forms || voters.len() == 1 {
+        let first_voters = if forms { vec![me] } else { Vec::new() };
+        if let Some(published) = sender.take() {
+            open_with(metadata, first_voters, published).await?;
+        }
+    }
+    let metadata = metadata.clone();
+    Ok(async move {
+        if let Some(published) = sender {
+            let first_voters = wait_for_founders(&metadata, &voters).await;
+            if let Err(error) = open_with(&metadata, first_voters, published).await {
+                error!(%error, "cannot open the metadata group");
+            }
+        }
+    })
+}
+
+/// The founders according to this broker's configuration.
+pub(crate) fn founders(metadata: &Metadata) -> Vec<u32> {
+    founder_ids(metadata.settings.peers.iter().map(|(id, _)| *id))
+}
+
+async fn open_with(
+    metadata: &Metadata,
+    voters: Vec<ReplicaId>,
+    published: watch::Sender<Arc<Image>>,
+) -> anyhow::Result<()> {
+    let spec = GroupSpec {
+        group: METADATA_GROUP,
+        // Its members never lose their logs: it is never moved.
+        replica: metadata.raft.replica(),
+        voters,
+        checkpoint_bytes: METADATA_CHECKPOINT_BYTES,
+        purge_behind_checkpoints: Some(1),
+        // Followers serve reads from their own image, so they have to learn of each commit at once.
+        commit_notice_wait: Duration::ZERO,
+    };
+    let raft = Arc::downgrade(&metadata.raft);
+    let own = metadata.settings.peer_address.clone();
+    let machine = MetadataMachine::new(published).leaving_behind(move |address| {
+        let raft = raft.upgrade();
+        // This broker may have come back to where it was. The others are not left any more once they are met.
+        *address != own && raft.is_some_and(|raft| raft.is_left_behind(address))
+    });
+    metadata.raft.open_group(spec, machine).await?;
+    Ok(())
+}
+
+/// Registers the service that tells whether this broker has state of the metadata group.
+fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
+    let answer = move |metadata: Arc<Metadata>, _, asked: AskFounder| async move {
+        let status = metadata.quorum();
+        let is_untouched = status.last_index.is_none() && status.leadership.is_none();
+        if !(empty_at_start && is_untouched) {
+            FounderStatus::NotEmpty
+        } else if founders(&metadata) == asked.founders {
+            FounderStatus::Empty
+        } else {
+            FounderStatus::OtherFounders
+        }
+    };
+    peer_calls::serve(&metadata.raft, metadata, answer);
+}
+
+/// Returns the initial voters: all founders once they are connected, without state and configured alike; none
+/// as soon as any broker has state, which means that the cluster exists.
+async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<ReplicaId> {
+    let me = metadata.raft.replica();
+    let asked = AskFounder {
+        founders: founders.to_vec(),
+    };
+    let mut warned = Vec::new();
+    loop {
+        let mut replicas = vec![me];
+        let mut disagreeing = Vec::new();
+        let peers = metadata.raft.peers().into_iter();
+        for peer in peers.filter(|peer| peer.alive && peer.broker != me.broker) {
+            let broker = peer.broker;
+            match peer_calls::call(&metadata.raft, broker, &asked, CALL_TIMEOUT).await {
+                Ok(FounderStatus::NotEmpty) => {
+                    info!(
+                        broker,
+                        "the cluster already exists; waiting for the controller to add this broker"
+                    );
+                    return Vec::new();
+                }
+                Ok(FounderStatus::Empty) if founders.contains(&broker) => {
+                    replicas.extend(peer.replica)
+                }
+                Ok(FounderStatus::OtherFounders) if founders.contains(&broker) => {
+                    disagreeing.push(broker)
+                }
+                _ => {}
+            }
+        }
+        if replicas.len() == founders.len() {
+            info!(
+                ?founders,
+                "all initial voters are connected; bootstrapping the cluster"
+            );
+            return replicas;
+        }
+        if !disagreeing.is_empty() && disagreeing != warned {
+            warn!(
+                brokers = ?disagreeing,
+                ?founders,
+                "these brokers have different initial voters in their peers setting; the cluster \
+                 cannot bootstrap until all agree"
+            );
+            warned = disagreeing;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Passes the cluster id to the transport and persists it, once the image has it.
+pub(crate) async fn announce_cluster(
+    metadata: Arc<Metadata>,
+    persist: PersistClusterId,
+    never_blocks: bool,
+) {
+    let mut image = metadata.watch();
+    let known = image.wait_for(|image| !image.cluster_id.is_nil()).await;
+    let Ok(cluster_id) = known.map(|image| image.cluster_id) else {
+        return;
+    };
+    if metadata.raft.cluster_id().is_none() {
+        info!(cluster_id = kafka_uuid(cluster_id), "the cluster is formed");
+    }
+    metadata.raft.set_cluster_id(cluster_id.as_u128());
+    match blocking::run(never_blocks, move || persist(cluster_id)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => error!(%error, "cannot store the cluster id"),
+        Err(error) => error!(%error, "the task that stores the cluster id failed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::founder_ids;
+
+    #[test]
+    fn three_of_four_and_five_of_many_vote() {
+        assert_eq!(founder_ids([1]), [1]);
+        assert_eq!(founder_ids([2, 1]), [1, 2]);
+        assert_eq!(founder_ids([3, 1, 2]), [1, 2, 3]);
+        assert_eq!(founder_ids([4, 3, 1, 2]), [1, 2, 3]);
+        assert_eq!(founder_ids(1..=7), [1, 2, 3, 4, 5]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Sends requests to the controller, which may be this broker, and retries until a deadline.
+
+use std::time::Duration;
+
+use drave_raft::CallError;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep};
+
+use crate::broker::propagation::propagate;
+use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
+use crate::controller::service::handle;
+use crate::peer_calls;
+use crate::state::command::Reply;
+use crate::state::image::METADATA_GROUP;
+use crate::{Metadata, SubmitError};
+
+/// Pause between attempts.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
+
+/// Calls the controller, or its successor, until `timeout` has passed. On success this broker's image has the
+/// change; if a client asked for it, so have the images of all live brokers.
+pub(crate) async fn call(
+    metadata: &Metadata,
+    request: Request,
+    timeout: Duration,
+) -> Result<Reply, SubmitError> {
+    let deadline = Instant::now() + timeout;
+    let mut uncertain = false;
+    loop {
+        let attempt = ATTEMPT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+        match attempt_once(metadata, &request, attempt).await {
+            Response::Reply { index, reply } => {
+                let applied = metadata.wait_applied(index, deadline).await;
+                // A change is committed even if this broker's image lags; a read would be stale.
+                if !applied && matches!(request, Request::CatchUp) {
+                    return Err(SubmitError::NoController);
+                }
+                if request.is_from_client() {
+                    propagate(metadata, index, deadline).await;
+                }
+                return Ok(if uncertain {
+                    resolve_retry(metadata, &request, reply)
+                } else {
+                    reply
+                });
+            }
+            Response::Unknown => uncertain = true,
+            Response::NotLeader => {}
+        }
+        if Instant::now() + ATTEMPT_PAUSE >= deadline {
+            return Err(if uncertain {
+                SubmitError::Unknown
+            } else {
+                SubmitError::NoController
+            });
+        }
+        sleep(ATTEMPT_PAUSE).await;
+    }
+}
+
+async fn attempt_once(metadata: &Metadata, request: &Request, timeout: Duration) -> Response {
+    let Some(leadership) = metadata.raft.leadership(METADATA_GROUP) else {
+        return Response::NotLeader;
+    };
+    if leadership.leader == metadata.raft.replica() {
+        return handle(metadata, request.clone(), timeout).await;
+    }
+    let broker = leadership.leader.broker;
+    match peer_calls::call(&metadata.raft, broker, request, timeout).await {
+        Ok(response) => response,
+        Err(CallError::TimedOut(_) | CallError::Lost(_)) => Response::Unknown,
+        Err(_) => Response::NotLeader,
+    }
+}
+
+/// Turns a refusal into success if it only says that an earlier attempt, whose outcome was unknown,
+/// succeeded.
+fn resolve_retry(metadata: &Metadata, request: &Request, reply: Reply) -> Reply {
+    let done_before = match (request, &reply) {
+        (Request::CreatePartitions { partitions, .. }, Reply::Refused(refusal)) => {
+            let image = metadata.image();
+            let name = image.topic_names.get(&partitions.topic);
+            let topic = name.and_then(|name| image.topics.get(name));
+            refusal.code == ResponseError::InvalidPartitions.code()
+                && topic.is_some_and(|t| t.partitions.len() == partitions.total as usize)
+        }
+        (Request::ChangeMembers(change), Reply::Refused(refusal)) => change.is_done(refusal),
+        _ => false,
+    };
+    if done_before { Reply::Done } else { reply }
+}

@@ -1,0 +1,328 @@
+//! Finds the followers of the groups led by this broker that are not in sync.
+//!
+//! A follower *lags* as `replica.lag.time.max.ms` defines it: it has not reached, within that time,
+//! the end that the log had when the time began. A follower that was down or has restarted lags
+//! until it has caught up.
+//!
+//! A new leader knows nothing about its followers, so each is also out of sync until it has reached
+//! the end that the log had at the election. That alone refuses no producer, or every failover
+//! would: `min.insync.replicas` still delays each acknowledgement until enough replicas have it.
+//!
+//! One task checks the groups, and [`crate::broker::in_sync`] publishes the result.
+//! Followers that have all of a log that does not grow stay in sync, so most checks skip those.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_raft::{GroupId, PeerStatus, ReplicaId, Selection};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, sleep_until};
+
+use crate::Metadata;
+use crate::broker::in_sync::{Findings, Teller};
+use crate::broker::stalls::{Follower, StallDetector};
+use crate::state::image::{Image, METADATA_GROUP};
+
+/// Checks per `replica.lag.time.max.ms`, so that a lag is noticed at most a tenth of it too late.
+const CHECKS: u32 = 10;
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// While live replicas catch up, so that whoever waits for them does not wait for the check.
+const CATCH_UP_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// A group is checked this long after this broker has become its leader: elections come in bursts.
+const ELECTION_DELAY: Duration = Duration::from_millis(50);
+/// Groups at rest are checked at this interval, and when brokers or placements have changed.
+const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A follower that lacks entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Behind {
+    /// End of the log at `since`, which the follower has to reach.
+    end: u64,
+    since: Instant,
+    out_of_sync: bool,
+}
+
+/// State of a follower's broker between two checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Presence {
+    /// It is down, or has restarted between the checks.
+    Down,
+    /// It was down at the last check.
+    Returned,
+    Up,
+}
+
+impl Presence {
+    /// The arguments are the incarnations of the live process at the two checks.
+    fn of(before: Option<u64>, now: Option<u64>) -> Presence {
+        match (before, now) {
+            (None, Some(_)) => Presence::Returned,
+            (Some(before), Some(now)) if before == now => Presence::Up,
+            _ => Presence::Down,
+        }
+    }
+}
+
+/// Returns a follower's new lag; `None` if it has all entries.
+fn check(
+    known: Option<Behind>,
+    (stored_end, log_end): (u64, u64),
+    presence: Presence,
+    now: Instant,
+    lag_max: Duration,
+) -> Option<Behind> {
+    let alive = presence != Presence::Down;
+    if alive && stored_end >= log_end {
+        return None;
+    }
+    // A follower that returns may have had the end of the last check before it went down.
+    let reached = |behind: &Behind| presence == Presence::Up && stored_end >= behind.end;
+    Some(match known.filter(|behind| !reached(behind)) {
+        Some(behind) => {
+            let late = now.duration_since(behind.since) >= lag_max;
+            let out_of_sync = behind.out_of_sync || !alive || late;
+            // To be in sync again it has to reach the present end.
+            let end = if out_of_sync { log_end } else { behind.end };
+            Behind {
+                end,
+                out_of_sync,
+                ..behind
+            }
+        }
+        None => Behind {
+            end: log_end,
+            since: now,
+            out_of_sync: !alive,
+        },
+    })
+}
+
+/// Checks the followers at intervals, after elections, and whenever a broker comes or goes, until
+/// the task is aborted.
+pub async fn run(metadata: Arc<Metadata>, lag_max: Duration) {
+    let pause = (lag_max / CHECKS).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
+    let (mut peer_changes, mut images) = (metadata.raft.watch_peers(), metadata.watch());
+    let mut groups_won = metadata.raft.groups_won();
+    let mut followers = Followers::default();
+    let mut stalls = StallDetector::new(lag_max);
+    let mut teller = Teller::default();
+    let mut next = Instant::now();
+    let mut checked_all: Option<(Instant, Arc<Image>)> = None;
+    loop {
+        let mut won = Vec::new();
+        let (image, peers, nodes) = loop {
+            let is_due = tokio::select! {
+                biased;
+                () = sleep_until(next) => true,
+                Ok(()) = peer_changes.changed() => false,
+                Ok(()) = images.changed() => false,
+                group = groups_won.recv() => {
+                    match group {
+                        Ok(group) => won.push(group),
+                        Err(RecvError::Lagged(_)) => checked_all = None,
+                        Err(RecvError::Closed) => return,
+                    }
+                    next = next.min(Instant::now() + ELECTION_DELAY);
+                    continue;
+                }
+            };
+            let (image, peers) = (metadata.image(), metadata.raft.peers());
+            let nodes = live_nodes(&peers, &image);
+            if nodes != followers.nodes {
+                checked_all = None;
+            } else if !is_due {
+                continue;
+            }
+            break (image, peers, nodes);
+        };
+        let is_recent = |(at, image_then): &(Instant, Arc<Image>)| {
+            at.elapsed() < AT_REST_INTERVAL && Arc::ptr_eq(image_then, &image)
+        };
+        let mut groups = if checked_all.as_ref().is_some_and(is_recent) {
+            metadata.raft.active_groups()
+        } else {
+            checked_all = Some((Instant::now(), image.clone()));
+            Selection::All
+        };
+        groups.add(won);
+        let checked = followers.check(&metadata, &image, nodes, groups, lag_max);
+        stalls.check(&metadata, checked.incomplete);
+        let nodes = &followers.nodes;
+        let is_catching_up = |(_, replica): &(u64, ReplicaId)| process_of(nodes, replica).is_some();
+        next = Instant::now()
+            + if checked.out_of_sync.iter().any(is_catching_up) {
+                pause.min(CATCH_UP_INTERVAL_MAX)
+            } else {
+                pause
+            };
+        metadata.in_sync.set_lagging(checked.lagging);
+        let findings = Findings {
+            nodes: nodes.values().map(|(node, _)| *node).collect(),
+            out_of_sync: checked.out_of_sync,
+        };
+        teller.publish(&metadata, findings, &peers).await;
+    }
+}
+
+/// The directory and the incarnation of each live, registered broker, by broker id.
+type Nodes = BTreeMap<u32, (ReplicaId, u64)>;
+
+fn live_nodes(peers: &[PeerStatus], image: &Image) -> Nodes {
+    let live = peers.iter().filter(|peer| peer.alive);
+    live.filter_map(|peer| {
+        let node = image.brokers.get(&peer.broker)?.replica;
+        (peer.replica == Some(node)).then_some((peer.broker, (node, peer.incarnation)))
+    })
+    .collect()
+}
+
+/// Incarnation of the live process that has the replica.
+fn process_of(nodes: &Nodes, replica: &ReplicaId) -> Option<u64> {
+    let (node, incarnation) = nodes.get(&replica.broker)?;
+    replica.is_on(*node).then_some(*incarnation)
+}
+
+/// Result of a check. Groups are given by number, as [`Findings`] sends them.
+#[derive(Default)]
+struct Checked {
+    /// Replicas that lag, or are not voters yet.
+    lagging: BTreeSet<(u64, ReplicaId)>,
+    /// Those, and the followers that have not reached the end of their new leader.
+    out_of_sync: BTreeSet<(u64, ReplicaId)>,
+    /// Live followers that lack entries, with the ends of their logs.
+    incomplete: Vec<(Follower, u64)>,
+}
+
+/// Followers of the groups that this broker leads, as of the last check.
+#[derive(Default)]
+struct Followers {
+    nodes: Nodes,
+    led: HashSet<GroupId>,
+    behind: HashMap<Follower, Behind>,
+    /// Groups with a replica that is out of sync.
+    unsettled: HashSet<GroupId>,
+}
+
+impl Followers {
+    /// Checks `groups`, and the groups in which a replica was behind.
+    fn check(
+        &mut self,
+        metadata: &Metadata,
+        image: &Image,
+        nodes: Nodes,
+        mut groups: Selection,
+        lag_max: Duration,
+    ) -> Checked {
+        let now = Instant::now();
+        groups.add(self.behind.keys().map(|(group, _)| *group));
+        groups.add(self.unsettled.iter().copied());
+        let mut led = self.led.clone();
+        led.retain(|group| !groups.contains(*group));
+        let mut behind = HashMap::new();
+        let mut checked = Checked::default();
+        let placed = image.placements().map(|it| (GroupId(it.group), Some(it)));
+        let all = placed.chain([(METADATA_GROUP, None)]);
+        for (id, placement) in all.filter(|(id, _)| groups.contains(*id)) {
+            let group = metadata.raft.group(id);
+            let Some(group) = group.filter(|group| group.ready_term().is_some()) else {
+                continue;
+            };
+            led.insert(id);
+            let status = group.status();
+            let holders = placement.into_iter().flat_map(|it| it.holders());
+            let new_voters = holders.filter(|it| !status.voters.contains(it));
+            checked.lagging.extend(new_voters.map(|it| (id.0, *it)));
+            let unproven = group.followers_behind_election().into_iter();
+            checked.out_of_sync.extend(unproven.map(|it| (id.0, it)));
+            let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
+            let followers = (status.matched.iter()).filter(|(it, _)| *it != group.replica());
+            for (replica, stored) in followers {
+                let follower = (id, *replica);
+                let ends @ (stored_end, log_end) = (end(*stored), end(status.last_index));
+                let known = self.behind.get(&follower).copied().or_else(|| {
+                    // What the former leader knew still holds.
+                    let is_inherited =
+                        !self.led.contains(&id) && metadata.in_sync.was_behind(id, *replica);
+                    is_inherited.then_some(Behind {
+                        end: log_end,
+                        since: now,
+                        out_of_sync: true,
+                    })
+                });
+                let presence = Presence::of(
+                    process_of(&self.nodes, replica),
+                    process_of(&nodes, replica),
+                );
+                if presence != Presence::Down && stored_end < log_end {
+                    checked.incomplete.push((follower, stored_end));
+                }
+                if let Some(lag) = check(known, ends, presence, now, lag_max) {
+                    behind.insert(follower, lag);
+                    (checked.lagging).extend(lag.out_of_sync.then_some((id.0, *replica)));
+                }
+            }
+        }
+        checked.out_of_sync.extend(&checked.lagging);
+        let unsettled = checked.out_of_sync.iter().map(|(group, _)| GroupId(*group));
+        *self = Followers {
+            nodes,
+            led,
+            behind,
+            unsettled: unsettled.collect(),
+        };
+        checked
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Presence::{Down, Returned, Up};
+    use super::*;
+
+    const MAX: Duration = Duration::from_secs(30);
+
+    #[test]
+    fn a_follower_that_keeps_some_way_behind_is_in_sync_and_one_that_stands_is_not() {
+        let start = Instant::now();
+        let (mut keeps, mut stands) = (None, None);
+        for second in 0..40 {
+            let now = start + Duration::from_secs(second);
+            let end = 1_000 * (second + 2);
+            keeps = check(keeps, (end - 1_000, end), Up, now, MAX);
+            stands = check(stands, (500, end), Up, now, MAX);
+            assert!(keeps.is_some_and(|behind| !behind.out_of_sync));
+            let out = stands.is_some_and(|behind| behind.out_of_sync);
+            assert_eq!(out, second >= 30, "after {second} s");
+        }
+        // It comes back: in sync once it has reached the end that the log had at the last check.
+        let now = start + Duration::from_secs(41);
+        stands = check(stands, (30_000, 42_000), Up, now, MAX);
+        assert!(stands.is_some_and(|behind| behind.out_of_sync));
+        stands = check(stands, (42_000, 43_000), Up, now, MAX);
+        assert!(stands.is_some_and(|behind| !behind.out_of_sync));
+        assert_eq!(check(stands, (43_000, 43_000), Up, now, MAX), None);
+    }
+
+    #[test]
+    fn a_dead_follower_is_out_of_sync_until_it_has_caught_up() {
+        let now = Instant::now();
+        let dead = check(None, (10, 10), Down, now, MAX);
+        assert!(dead.is_some_and(|behind| behind.out_of_sync));
+        let back = check(dead, (5, 20), Up, now, MAX);
+        assert!(back.is_some_and(|behind| behind.out_of_sync));
+        assert_eq!(check(back, (20, 20), Up, now, MAX), None);
+    }
+
+    #[test]
+    fn a_follower_that_returns_needs_the_entries_since_the_last_check() {
+        let now = Instant::now();
+        let dead = check(None, (10, 10), Down, now, MAX);
+        let back = check(dead, (10, 20), Returned, now, MAX);
+        assert!(back.is_some_and(|behind| behind.out_of_sync));
+        let later = check(back, (10, 20), Up, now, MAX);
+        assert!(later.is_some_and(|behind| behind.out_of_sync));
+        assert_eq!(check(dead, (20, 20), Returned, now, MAX), None);
+    }
+}

@@ -1,0 +1,85 @@
+//! Tracks whether this broker's metadata image is current.
+//!
+//! A broker that has just started, or that can't reach a controller, must not report a topic as
+//! unknown only because its image lacks the topic. [`crate::broker::outage`] records when
+//! a controller was last known.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use drave_protocol::metadata_state::MetadataState;
+use drave_raft::RaftNode;
+use drave_storage::Unpoisoned;
+use tokio::time::{Instant, timeout};
+
+use crate::Metadata;
+use crate::state::image::Image;
+
+/// When a controller was last known; `None` before the first one.
+#[derive(Default)]
+pub(crate) struct LastContact(Mutex<Option<Instant>>);
+
+impl LastContact {
+    pub(crate) fn note(&self) {
+        *self.0.lock().unpoisoned() = Some(Instant::now());
+    }
+
+    fn age(&self) -> Option<Duration> {
+        let last = *self.0.lock().unpoisoned();
+        last.map(|last| last.elapsed())
+    }
+}
+
+/// Whether the image has everything that was committed before this process started, which is so once it has
+/// the registration of this very process.
+pub fn has_caught_up(image: &Image, raft: &RaftNode) -> bool {
+    let here = raft.replica();
+    let Some(registered) = image.brokers.get(&here.broker) else {
+        return false;
+    };
+    let peers = raft.peers();
+    let process = peers.iter().find(|peer| peer.broker == here.broker);
+    registered.replica == here
+        && process.is_some_and(|process| process.incarnation == registered.incarnation)
+}
+
+impl Metadata {
+    /// Whether this broker's image has everything that was committed before the broker started. Until then, a
+    /// topic that it lacks may exist.
+    pub fn has_caught_up(&self) -> bool {
+        has_caught_up(&self.image(), &self.raft)
+    }
+
+    /// Waits until [`Metadata::has_caught_up`]; false if that takes longer than `within`.
+    pub async fn wait_caught_up(&self, within: Duration) -> bool {
+        let mut image = self.watch();
+        let caught_up = image.wait_for(|image| has_caught_up(image, &self.raft));
+        matches!(timeout(within, caught_up).await, Ok(Ok(_)))
+    }
+
+    /// Whether a topic that the image lacks does not exist: the image has caught up, and a controller is
+    /// known, which replicates new topics to it.
+    pub fn is_current(&self) -> bool {
+        self.controller().is_some() && self.has_caught_up()
+    }
+
+    /// Milliseconds since a controller was last known, 0 while there is one; `None` if there was none since
+    /// the start.
+    pub fn age_ms(&self) -> Option<u64> {
+        let age = match self.controller() {
+            Some(_) => Some(Duration::ZERO),
+            None => self.last_contact.age(),
+        };
+        age.map(|age| age.as_millis() as u64)
+    }
+
+    /// State of the metadata for Metadata responses.
+    pub fn state(&self) -> MetadataState {
+        MetadataState {
+            caught_up: self.has_caught_up(),
+            age_ms: self.age_ms(),
+            voters: self.voters(),
+            reason: self.outage().unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Distributes the in-sync replica sets (ISR), so that every broker reports the same ISR.
+//!
+//! Only a partition's leader can determine the ISR ([`crate::broker::follower_lag`]), but
+//! clients query any broker. Each broker therefore sends the state of the groups that it leads to
+//! all other brokers whenever that state changes.
+//!
+//! A replica is out of sync until its leader has reported on it. A rolling restart waits for a full
+//! ISR, so a live process with an empty disk must not count as in sync.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use drave_raft::{CallError, FormatError, GroupId, PeerStatus, ReplicaId};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use crate::Metadata;
+use crate::peer_calls::{self, PeerRequest, Service};
+
+/// A broker that is silent for longer is told again at the next check.
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Programs up to this feature level don't tell.
+const SILENT_LEVEL_MAX: u16 = 6;
+
+/// What a broker found about the replicas of the groups that it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Findings {
+    /// Live brokers, each on its directory. A replica on another one has not been looked at.
+    pub nodes: BTreeSet<ReplicaId>,
+    /// Replicas that are dead, behind, or not voters yet, by group.
+    pub out_of_sync: BTreeSet<(u64, ReplicaId)>,
+}
+
+impl Findings {
+    fn has_in_sync(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.nodes.iter().any(|node| replica.is_on(*node))
+            && !self.out_of_sync.contains(&(group.0, replica))
+    }
+}
+
+/// Sent between brokers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Told {
+    /// Counts what a process has told: an older message that arrives late changes nothing.
+    number: u64,
+    findings: Findings,
+}
+
+/// What this broker and the others have found.
+#[derive(Default)]
+pub(crate) struct InSync {
+    here: ArcSwap<Findings>,
+    /// The replicas of `here` that are out of sync for more than a recent election.
+    lagging: ArcSwap<BTreeSet<(u64, ReplicaId)>>,
+    /// By broker, with the incarnation of the process that told it.
+    told: ArcSwap<BTreeMap<u32, (u64, Arc<Told>)>>,
+}
+
+impl InSync {
+    /// Whether a follower of a group that is led here is out of sync.
+    pub(crate) fn is_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.here.load().out_of_sync.contains(&(group.0, replica))
+    }
+
+    /// Whether a follower of a group that is led here is known to lag. One that has not answered
+    /// its new leader yet is out of sync, but does not lag.
+    pub(crate) fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.lagging.load().contains(&(group.0, replica))
+    }
+
+    pub(super) fn set_lagging(&self, lagging: BTreeSet<(u64, ReplicaId)>) {
+        self.lagging.store(Arc::new(lagging));
+    }
+
+    /// Whether no broker has found any replica out of sync.
+    pub(crate) fn is_nobody_behind(&self) -> bool {
+        let told = self.told.load();
+        let mut findings = told.values().map(|(_, told)| &told.findings);
+        self.here.load().out_of_sync.is_empty() && findings.all(|it| it.out_of_sync.is_empty())
+    }
+
+    /// Whether another broker has found a replica out of sync, when it last led the group.
+    pub(crate) fn was_behind(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let told = self.told.load();
+        let mut findings = told.values().map(|(_, told)| &told.findings);
+        findings.any(|findings| findings.out_of_sync.contains(&(group.0, replica)))
+    }
+
+    /// Whether a replica is in sync according to the group's leader.
+    pub(crate) fn is_in_sync(
+        &self,
+        leader: &PeerStatus,
+        group: GroupId,
+        replica: ReplicaId,
+    ) -> bool {
+        if leader.levels.max <= SILENT_LEVEL_MAX {
+            return true;
+        }
+        let told = self.told.load();
+        let told = told.get(&leader.broker);
+        let told = told.filter(|(incarnation, _)| *incarnation == leader.incarnation);
+        replica.broker == leader.broker
+            || told.is_some_and(|(_, told)| told.findings.has_in_sync(group, replica))
+    }
+
+    fn hear(&self, broker: u32, incarnation: u64, told: Told) {
+        let told = Arc::new(told);
+        self.told.rcu(|before| {
+            let mut all = BTreeMap::clone(before);
+            let last = all.get(&broker);
+            let is_late = last
+                .is_some_and(|(known, last)| *known == incarnation && last.number >= told.number);
+            if !is_late {
+                all.insert(broker, (incarnation, told.clone()));
+            }
+            all
+        });
+    }
+}
+
+impl PeerRequest for Told {
+    type Response = ();
+    const SERVICE: Service = Service::InSync;
+
+    fn refuse(_: Option<FormatError>) {}
+}
+
+/// Registers the service that takes what other brokers have found.
+pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    peer_calls::serve(
+        &metadata.raft,
+        metadata,
+        |metadata, from, told| async move {
+            let peers = metadata.raft.peers();
+            let sender = peers.iter().find(|peer| peer.broker == from.broker);
+            if let Some(sender) = sender {
+                (metadata.in_sync).hear(from.broker, sender.incarnation, told);
+            }
+        },
+    );
+}
+
+/// Publishes what this broker finds, here and to the others.
+#[derive(Default)]
+pub(crate) struct Teller {
+    number: u64,
+    /// The last message that each process has answered.
+    heard: BTreeMap<(u32, u64), u64>,
+}
+
+impl Teller {
+    /// Sends the findings to the live brokers that lack them. `peers` are those that the check saw:
+    /// a process that has started since must not get the findings about its predecessor.
+    pub(crate) async fn publish(
+        &mut self,
+        metadata: &Metadata,
+        findings: Findings,
+        peers: &[PeerStatus],
+    ) {
+        if **metadata.in_sync.here.load() != findings {
+            metadata.in_sync.here.store(Arc::new(findings));
+            self.number += 1;
+        }
+        let me = metadata.raft.replica().broker;
+        let processes: BTreeSet<(u32, u64)> = (peers.iter())
+            .filter(|peer| peer.alive && peer.broker != me)
+            .map(|peer| (peer.broker, peer.incarnation))
+            .collect();
+        self.heard.retain(|process, _| processes.contains(process));
+        let has_heard = |process: &(u32, u64)| self.heard.get(process) == Some(&self.number);
+        let uninformed: Vec<_> = (processes.into_iter())
+            .filter(|process| !has_heard(process))
+            .collect();
+        if uninformed.is_empty() {
+            return;
+        }
+        let message = Arc::new(Told {
+            number: self.number,
+            findings: Findings::clone(&metadata.in_sync.here.load()),
+        });
+        let mut calls = JoinSet::new();
+        for process in uninformed {
+            let (raft, message) = (metadata.raft.clone(), message.clone());
+            calls.spawn(async move {
+                let answer = peer_calls::tell(&raft, process.0, &*message, CALL_TIMEOUT);
+                // An earlier program has no use for it.
+                let is_told = matches!(answer.await, Ok(_) | Err(CallError::UnknownService(..)));
+                is_told.then_some(process)
+            });
+        }
+        for process in calls.join_all().await.into_iter().flatten() {
+            self.heard.insert(process, self.number);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::replacement::tests::replica;
+
+    const GROUP: GroupId = GroupId(7);
+
+    fn leader(incarnation: u64, level: u16) -> PeerStatus {
+        PeerStatus {
+            broker: 1,
+            replica: Some(replica(1, 1)),
+            alive: true,
+            present: true,
+            incarnation,
+            sync_age_ms: 0,
+            levels: drave_raft::Levels { min: 1, max: level },
+        }
+    }
+
+    fn told(number: u64, out_of_sync: &[ReplicaId]) -> Told {
+        Told {
+            number,
+            findings: Findings {
+                nodes: [1, 2, 3].map(|broker| replica(broker, 1)).into(),
+                out_of_sync: out_of_sync.iter().map(|it| (GROUP.0, *it)).collect(),
+            },
+        }
+    }
+
+    #[test]
+    fn only_what_the_leader_has_looked_at_is_in_sync() {
+        let known = InSync::default();
+        let follower = replica(2, 1);
+        let is_in_sync =
+            |replica, incarnation| known.is_in_sync(&leader(incarnation, 7), GROUP, replica);
+        assert!(!is_in_sync(follower, 1), "the leader has said nothing");
+        assert!(is_in_sync(replica(1, 1), 1), "the leader itself");
+        known.hear(1, 1, told(1, &[]));
+        assert!(is_in_sync(follower, 1));
+        assert!(!is_in_sync(replica(2, 2), 1), "it has got another disk");
+        assert!(!is_in_sync(follower, 2), "the leader was started again");
+        known.hear(1, 1, told(3, &[follower]));
+        known.hear(1, 1, told(2, &[]));
+        assert!(!is_in_sync(follower, 1), "the older message came later");
+        assert!(known.was_behind(GROUP, follower));
+        known.hear(1, 2, told(1, &[]));
+        assert!(is_in_sync(follower, 2));
+    }
+
+    #[test]
+    fn followers_of_a_program_that_does_not_tell_are_in_sync() {
+        let known = InSync::default();
+        assert!(known.is_in_sync(&leader(1, 6), GROUP, replica(2, 1)));
+    }
+}

@@ -1,0 +1,24 @@
+//! The metadata tasks of every broker: joining the cluster, applying the image, and reporting the
+//! broker's state.
+
+pub(crate) mod bootstrap;
+pub(crate) mod broker_discovery;
+pub(crate) mod client;
+pub mod confirmation;
+pub mod follower_lag;
+pub mod freshness;
+pub(crate) mod in_sync;
+pub(crate) mod outage;
+pub(crate) mod producer_ids;
+pub mod progress;
+pub(crate) mod propagation;
+pub(crate) mod reconcile;
+pub mod redundancy;
+pub(crate) mod registration;
+pub(crate) mod replacement;
+pub mod replica_ends;
+pub(crate) mod stalls;
+pub(crate) mod throttle;
+pub(crate) mod topic_creation;
+mod turn;
+pub mod view;

@@ -1,0 +1,60 @@
+//! Delays the response to a metadata change until all live brokers have applied the change, for at
+//! most 1 second.
+//!
+//! Clients send Metadata requests to any broker. Without the delay, a client could create a topic
+//! and then learn from another broker that the topic does not exist. The client would fail, or
+//! would join a consumer group without the topic's partitions and stay idle until its next metadata
+//! refresh, minutes later.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_raft::FormatError;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::Metadata;
+use crate::peer_calls::{self, PeerRequest, Service};
+
+/// A change waits at most this long for brokers that lag.
+const LAG_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Asks for the response when the broker's image has the entry at this index.
+#[derive(Serialize, Deserialize)]
+struct WaitApplied(u64);
+
+impl PeerRequest for WaitApplied {
+    type Response = ();
+    const SERVICE: Service = Service::WaitApplied;
+
+    fn refuse(_: Option<FormatError>) {}
+}
+
+/// Registers the service that other brokers call.
+pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    peer_calls::serve(
+        &metadata.raft,
+        metadata,
+        |metadata, _, WaitApplied(index)| async move {
+            let deadline = Instant::now() + LAG_WAIT_MAX;
+            metadata.wait_applied(index, deadline).await;
+        },
+    );
+}
+
+/// Waits until the image of every live broker has the entry at `index`, at most [`LAG_WAIT_MAX`] and until
+/// `deadline`.
+pub(crate) async fn propagate(metadata: &Metadata, index: u64, deadline: Instant) {
+    let timeout = LAG_WAIT_MAX.min(deadline.saturating_duration_since(Instant::now()));
+    let peers = metadata.raft.watch_peers().borrow().clone();
+    let mut calls = JoinSet::new();
+    for peer in peers.into_iter().filter(|peer| peer.alive) {
+        let raft = metadata.raft.clone();
+        calls.spawn(async move {
+            peer_calls::tell(&raft, peer.broker, &WaitApplied(index), timeout).await
+        });
+    }
+    // Errors are ignored: a broker that does not respond is dying or far behind.
+    calls.join_all().await;
+}

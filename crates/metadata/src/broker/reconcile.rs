@@ -1,0 +1,366 @@
+//! Reconciles the members of the Raft groups that this broker leads with their placement. One task
+//! on every broker.
+//!
+//! A placement changes in two ways:
+//!
+//! - Replicas are reassigned to other brokers ([`crate::state::moves`]).
+//! - A broker returns with an empty disk. It is then a new replica, which replaces the old one
+//!   ([`crate::state::image::Placement`]).
+//!
+//! The group's leader adds the new replicas as learners, promotes them to voters when they have
+//! caught up, and removes the old replicas ([`crate::broker::turn`]).
+//!
+//! The task checks only groups whose placement has ever changed. It checks one group when the
+//! placement changes or this broker becomes the leader, and all of them when a broker connects or
+//! disconnects. Otherwise the task is idle.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drave_base::limits::{MOVED_GROUPS_MAX, RECONCILED_GROUPS_MAX};
+use drave_raft::{GroupId, PeerStatus, ReplicaId};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tracing::{error, info};
+
+use crate::Metadata;
+use crate::broker::replacement::{Step, is_lost, log_end, next_step};
+use crate::broker::throttle;
+use crate::broker::turn::{RETRY, Turn, TurnEnd};
+use crate::state::image::{Image, Place, Placement};
+
+/// Changes come in bursts, so groups are checked this long after the first one.
+const CHECK_DELAY: Duration = Duration::from_millis(100);
+
+/// Follows placements until the task is aborted.
+pub(crate) async fn run(metadata: Arc<Metadata>) {
+    let mut image = metadata.watch();
+    let mut peers = metadata.raft.watch_peers();
+    let mut won = metadata.raft.groups_won();
+    let mut reconciler = Reconciler::new(metadata);
+    // The first image counts as a change.
+    image.mark_changed();
+    loop {
+        let check_at = reconciler.check_at.unwrap_or_else(Instant::now);
+        tokio::select! {
+            changed = image.changed() => {
+                if changed.is_err() { return }
+                let now = image.borrow_and_update().clone();
+                reconciler.follow(now);
+            }
+            changed = peers.changed() => {
+                if changed.is_err() { return }
+                reconciler.mark_all_due();
+            }
+            group = won.recv() => match group {
+                Ok(group) => reconciler.mark_due(group),
+                Err(RecvError::Lagged(_)) => reconciler.mark_all_due(),
+                Err(RecvError::Closed) => return,
+            },
+            Some(ended) = reconciler.turns.join_next() => reconciler.end_turn(ended),
+            () = sleep_until(check_at), if reconciler.check_at.is_some() => reconciler.check(),
+        }
+        reconciler.start_turns();
+    }
+}
+
+struct Reconciler {
+    metadata: Arc<Metadata>,
+    /// The image seen last.
+    image: Arc<Image>,
+    /// Placements that have ever changed.
+    changed_placements: BTreeMap<GroupId, (Place, Placement)>,
+    /// Groups to check at `check_at`.
+    due: BTreeSet<GroupId>,
+    check_at: Option<Instant>,
+    /// Groups whose members have to change, since they lack some …
+    queue: BTreeSet<GroupId>,
+    /// … and those that only move, which come after them.
+    moves: BTreeSet<GroupId>,
+    /// The last ones that were taken out of the two.
+    last: GroupId,
+    last_moved: GroupId,
+    /// Groups whose turn is running, and whether it follows a placement that has changed since.
+    busy: HashMap<GroupId, Arc<AtomicBool>>,
+    /// Those of them that only move.
+    moving: BTreeSet<GroupId>,
+    turns: JoinSet<(GroupId, TurnEnd)>,
+    /// The start of the changes is logged, and their end is not yet.
+    start_logged: bool,
+    /// Groups completed since then.
+    completed: usize,
+    /// Groups that can't have a leader, since a majority of the voters lost their disks.
+    lost: BTreeSet<GroupId>,
+}
+
+impl Reconciler {
+    fn new(metadata: Arc<Metadata>) -> Self {
+        Self {
+            metadata,
+            image: Arc::default(),
+            changed_placements: BTreeMap::new(),
+            due: BTreeSet::new(),
+            check_at: None,
+            queue: BTreeSet::new(),
+            moves: BTreeSet::new(),
+            last: GroupId(0),
+            last_moved: GroupId(0),
+            busy: HashMap::new(),
+            moving: BTreeSet::new(),
+            turns: JoinSet::new(),
+            start_logged: false,
+            completed: 0,
+            lost: BTreeSet::new(),
+        }
+    }
+
+    /// Marks the groups as due whose placement has changed.
+    fn follow(&mut self, image: Arc<Image>) {
+        let before = std::mem::replace(&mut self.image, Arc::clone(&image));
+        for change in image.placements_since(&before) {
+            let mut old = BTreeMap::new();
+            for placement in change.before {
+                let group = GroupId(placement.group);
+                self.mark_due(group);
+                old.extend(Some(group).zip(self.changed_placements.remove(&group)));
+            }
+            let changed = change.now();
+            for placed in changed.filter(|(_, placement)| placement.founders.is_some()) {
+                let group = GroupId(placed.1.group);
+                let placed = (placed.0, placed.1.clone());
+                if let Some(turn) = self.busy.get(&group)
+                    && old.get(&group) != Some(&placed)
+                {
+                    turn.store(true, Ordering::Relaxed);
+                }
+                self.changed_placements.insert(group, placed);
+                self.mark_due(group);
+            }
+        }
+        self.set_throttle();
+    }
+
+    /// Sets how fast the groups that this broker leads fill new replicas.
+    fn set_throttle(&self) {
+        let raft = &self.metadata.raft;
+        let moving = self.changed_placements.values();
+        let moving = moving.filter(|(_, placement)| placement.moving.is_some());
+        let leader = |group| raft.leadership(group).map(|known| known.leader.broker);
+        let here = raft.replica().broker;
+        raft.set_throttle(throttle::of(&self.image, here, moving, leader));
+    }
+
+    /// Schedules a check of the group, if its placement has ever changed.
+    fn mark_due(&mut self, group: GroupId) {
+        if self.changed_placements.contains_key(&group) {
+            self.due.insert(group);
+            self.check_in(CHECK_DELAY);
+        }
+    }
+
+    fn mark_all_due(&mut self) {
+        if !self.changed_placements.is_empty() {
+            self.due.extend(self.changed_placements.keys());
+            self.check_in(CHECK_DELAY);
+        }
+    }
+
+    fn check_in(&mut self, pause: Duration) {
+        let at = Instant::now() + pause;
+        self.check_at = Some(self.check_at.map_or(at, |planned| planned.min(at)));
+    }
+
+    /// Queues those of the due groups whose members have to change.
+    fn check(&mut self) {
+        self.check_at = None;
+        self.set_throttle();
+        let raft = &self.metadata.raft;
+        let peers = raft.peers();
+        let mut newly_lost = false;
+        for group in std::mem::take(&mut self.due) {
+            self.queue.remove(&group);
+            self.moves.remove(&group);
+            let was_lost = self.lost.remove(&group);
+            let Some((_, placement)) = self.changed_placements.get(&group) else {
+                continue;
+            };
+            if self.busy.contains_key(&group) {
+                // Its turn follows the placement as it was at the start, so it is checked again afterwards.
+                self.due.insert(group);
+                continue;
+            }
+            let Some(open) = raft.group(group) else {
+                if placement.replica_on(raft.replica()).is_some() {
+                    // The group is being opened.
+                    self.due.insert(group);
+                }
+                continue;
+            };
+            let status = open.status();
+            if !status.ready {
+                let leadership = raft.leadership(group);
+                if leadership.is_none() && is_lost(placement, &status, &self.image.brokers) {
+                    if !self.metadata.has_caught_up() {
+                        // After a start the image shows former disks, of brokers and of replicas.
+                        self.due.insert(group);
+                        continue;
+                    }
+                    self.lost.insert(group);
+                    newly_lost |= !was_lost;
+                }
+                continue;
+            }
+            match next_step(placement, open.replica(), &peers, &status, log_end(&status)) {
+                Step::Complete if placement.moving.is_none() => {}
+                Step::ReplicaDown => {}
+                _ => {
+                    let queue = if only_moves(placement, &status.voters, &peers) {
+                        &mut self.moves
+                    } else {
+                        &mut self.queue
+                    };
+                    queue.insert(group);
+                }
+            }
+        }
+        if !self.due.is_empty() {
+            self.check_in(RETRY);
+        }
+        let groups = self.queue.len() + self.moves.len();
+        if !self.start_logged && groups > 0 {
+            info!(
+                groups,
+                "changing the members of groups to match their placement"
+            );
+            self.start_logged = true;
+        }
+        self.log_completion();
+        if newly_lost {
+            self.log_lost_groups();
+        }
+    }
+
+    fn log_lost_groups(&self) {
+        let describe = |group: &GroupId| self.image.describe(*group);
+        let examples: Vec<String> = self.lost.iter().take(5).map(describe).collect();
+        error!(
+            groups = self.lost.len(),
+            ?examples,
+            "groups have no leader because a majority of their replicas lost their disks; restart \
+             those brokers with the old disks, or run `drave recover` to continue from a \
+             surviving replica"
+        );
+    }
+
+    /// Takes the next group out of the queues.
+    fn next_group(&mut self) -> Option<GroupId> {
+        let next = take_next(&mut self.queue, &mut self.last);
+        if next.is_none() && self.moving.len() < MOVED_GROUPS_MAX {
+            let next = take_next(&mut self.moves, &mut self.last_moved);
+            self.moving.extend(next);
+            return next;
+        }
+        next
+    }
+
+    /// Starts turns of queued groups, up to [`RECONCILED_GROUPS_MAX`] at the same time.
+    fn start_turns(&mut self) {
+        while self.turns.len() < RECONCILED_GROUPS_MAX
+            && let Some(id) = self.next_group()
+        {
+            let open = self.metadata.raft.group(id);
+            let (Some(group), Some(placed)) = (open, self.changed_placements.get(&id)) else {
+                // The group was closed or deleted since the check.
+                self.moving.remove(&id);
+                self.mark_due(id);
+                continue;
+            };
+            let is_outdated = Arc::new(AtomicBool::new(false));
+            let before = self.busy.insert(id, Arc::clone(&is_outdated));
+            assert!(
+                before.is_none(),
+                "a group has two concurrent membership changes"
+            );
+            let turn = Turn {
+                metadata: Arc::clone(&self.metadata),
+                group,
+                place: placed.0,
+                placement: placed.1.clone(),
+                is_outdated,
+            };
+            self.turns.spawn(async move { (id, turn.run().await) });
+        }
+    }
+
+    fn end_turn(&mut self, ended: Result<(GroupId, TurnEnd), tokio::task::JoinError>) {
+        match ended {
+            Ok((group, end)) => {
+                self.busy.remove(&group);
+                self.moving.remove(&group);
+                if end == TurnEnd::Retry {
+                    self.due.insert(group);
+                    self.check_in(RETRY);
+                }
+                self.completed += usize::from(end == TurnEnd::Complete);
+            }
+            Err(error) => {
+                error!(%error, "a task that changes a group's members failed");
+                self.due.extend(self.busy.drain().map(|(group, _)| group));
+                self.moving.clear();
+                self.check_in(RETRY);
+            }
+        }
+        self.log_completion();
+    }
+
+    fn log_completion(&mut self) {
+        let are_queued = !self.queue.is_empty() || !self.moves.is_empty();
+        if !are_queued && self.busy.is_empty() && self.due.is_empty() {
+            self.start_logged = false;
+            let groups = std::mem::take(&mut self.completed);
+            if groups > 0 {
+                info!(groups, "the members of groups match their placement");
+            }
+        }
+    }
+}
+
+/// Whether the replicas are moved while all voters are up: nobody waits for it.
+fn only_moves(placement: &Placement, voters: &[ReplicaId], peers: &[PeerStatus]) -> bool {
+    let is_up = |replica: &ReplicaId| peers.iter().any(|peer| peer.has_live(*replica));
+    placement.moving.is_some() && voters.iter().all(is_up)
+}
+
+/// Takes the next group out of a queue, in a circle: one that can't go on does not come again before all others.
+fn take_next(queue: &mut BTreeSet<GroupId>, last: &mut GroupId) -> Option<GroupId> {
+    let behind = (Bound::Excluded(*last), Bound::Unbounded);
+    let next = queue.range(behind).next().or_else(|| queue.first());
+    let next = *next?;
+    queue.remove(&next);
+    *last = next;
+    Some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_taken_in_a_circle() {
+        let mut queue: BTreeSet<GroupId> = [1, 2, 5].map(GroupId).into();
+        let mut last = GroupId(0);
+        let mut taken = Vec::new();
+        for _ in 0..4 {
+            let next = take_next(&mut queue, &mut last).expect("one of three");
+            taken.push(next.0);
+            // It can't go on.
+            queue.insert(next);
+        }
+        assert_eq!(taken, [1, 2, 5, 1]);
+        assert_eq!(take_next(&mut BTreeSet::new(), &mut last), None);
+    }
+}

@@ -1,0 +1,282 @@
+//! Decides whether a broker can safely discard its data.
+//!
+//! A broker with a corrupt data directory may quarantine it and replicate the data again, but only
+//! if the other brokers have all of the data. In every group placed on that broker, a live majority
+//! of the voters, not counting the broker, must have every entry that the leader has.
+//!
+//! Consent is not recorded. A broker requests consent before it starts, so no majority includes it.
+//! If two brokers of a group are corrupt at the same time, neither counts towards the other's
+//! majority.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::REDUNDANCY_CHECKS_MAX;
+use drave_raft::{
+    FormatError, GroupId, GroupStatus, Guest, HostPort, PeerStatus, RaftNode, Replica, ReplicaId,
+};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use crate::Metadata;
+use crate::peer_calls::{self, PeerRequest, Service};
+use crate::state::image::METADATA_GROUP;
+
+/// Time for this broker's image to catch up with the controller.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a leader to check all its groups.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(6);
+/// Time for the voters of one group to respond.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+/// A broker asks for consent for this long, since the others may have to elect leaders first.
+const CONSENT_WAIT_MAX: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(250);
+/// After this time, consent is void: other brokers may have failed since.
+const CONSENT_LASTS: Duration = Duration::from_secs(10);
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    /// Asks for consent to discard the data of this broker.
+    DiscardData { broker: u32 },
+    /// Asks a leader which of its groups have a live majority with all entries without this broker.
+    GroupsWithout { broker: u32 },
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    Granted,
+    /// The data is needed, or may be; with the reason.
+    Refused(String),
+    /// Ids of groups.
+    Groups(Vec<u64>),
+}
+
+impl PeerRequest for Request {
+    type Response = Response;
+    const SERVICE: Service = Service::Redundancy;
+
+    fn refuse(error: Option<FormatError>) -> Response {
+        let stopping = "the broker that received the request is shutting down".to_owned();
+        Response::Refused(error.map_or(stopping, String::from))
+    }
+}
+
+/// Registers the service that other brokers call.
+pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    peer_calls::serve(
+        &metadata.raft,
+        metadata,
+        |metadata, _, request| async move {
+            match request {
+                Request::DiscardData { broker } => match check_discard(&metadata, broker).await {
+                    Ok(()) => Response::Granted,
+                    Err(reason) => Response::Refused(reason),
+                },
+                Request::GroupsWithout { broker } => {
+                    Response::Groups(groups_without(&metadata, broker).await)
+                }
+            }
+        },
+    );
+}
+
+/// Checks that the others have all data of `broker`, or explains why not.
+async fn check_discard(metadata: &Metadata, broker: u32) -> Result<(), String> {
+    let caught_up = metadata.catch_up(CONTROLLER_TIMEOUT).await;
+    caught_up.map_err(|_| "there is no controller".to_owned())?;
+    let image = metadata.image();
+    if !image.brokers.contains_key(&broker) {
+        return Err("the broker is not registered in the cluster".to_owned());
+    }
+    if is_running(&metadata.raft, broker) {
+        return Err("another process with this broker id is still running".to_owned());
+    }
+    let mut needed: BTreeSet<u64> = placed_on(metadata, broker).collect();
+    let mut responses = JoinSet::new();
+    for peer in metadata.raft.peers().into_iter().filter(|peer| peer.alive) {
+        let raft = metadata.raft.clone();
+        responses.spawn(async move {
+            let request = Request::GroupsWithout { broker };
+            peer_calls::call(&raft, peer.broker, &request, LEADER_TIMEOUT).await
+        });
+    }
+    for response in responses.join_all().await {
+        if let Ok(Response::Groups(groups)) = response {
+            for group in groups {
+                needed.remove(&group);
+            }
+        }
+    }
+    let Some(first) = needed.first() else {
+        info!(
+            broker,
+            "the other brokers have all of that broker's data; allowing it to discard its data \
+             directory"
+        );
+        return Ok(());
+    };
+    let (count, first) = (needed.len(), image.describe(GroupId(*first)));
+    Err(format!(
+        "without this broker, {count} of its groups have no live majority with all records, \
+         including {first}"
+    ))
+}
+
+/// Whether this broker, or one that it reaches, hears a process with this broker id.
+fn is_running(raft: &RaftNode, broker: u32) -> bool {
+    let mut peers = raft.peers().into_iter();
+    peers.any(|peer| peer.broker == broker && (peer.alive || peer.present))
+}
+
+fn placed_on(metadata: &Metadata, broker: u32) -> impl Iterator<Item = u64> + use<> {
+    let image = metadata.image();
+    let placed = image.placements().filter(|placed| placed.is_on(broker));
+    let placed: Vec<u64> = placed.map(|placed| placed.group).collect();
+    placed.into_iter().chain([METADATA_GROUP.0])
+}
+
+/// Of the groups led by this broker with a replica on `broker`, those with a live majority without it that
+/// has all entries.
+async fn groups_without(metadata: &Metadata, broker: u32) -> Vec<u64> {
+    let raft = &metadata.raft;
+    if is_running(raft, broker) {
+        return Vec::new();
+    }
+    let placed = placed_on(metadata, broker).filter_map(|group| raft.group(GroupId(group)));
+    let mut led = placed.filter(|group| group.ready_term().is_some());
+    let mut groups = Vec::new();
+    let mut checks = JoinSet::new();
+    loop {
+        while checks.len() < REDUNDANCY_CHECKS_MAX
+            && let Some(group) = led.next()
+        {
+            let raft = raft.clone();
+            checks.spawn(async move {
+                let id = group.id().0;
+                is_redundant(&raft, &group, broker).await.then_some(id)
+            });
+        }
+        match checks.join_next().await {
+            Some(checked) => groups.extend(checked.ok().flatten()),
+            None => return groups,
+        }
+    }
+}
+
+async fn is_redundant(raft: &RaftNode, group: &Replica, broker: u32) -> bool {
+    let give_up_at = Instant::now() + VOTERS_TIMEOUT;
+    // The barrier is confirmed by a majority without the broker, so there is no later leader, and every entry
+    // that was acknowledged with the broker's help is in this leader's log.
+    if group.read_barrier(VOTERS_TIMEOUT).await.is_err() {
+        return false;
+    }
+    let last_index = group.status().last_index;
+    loop {
+        let status = group.status();
+        if !status.ready {
+            return false;
+        }
+        if has_majority_without(broker, last_index, &raft.peers(), &status) {
+            return true;
+        }
+        if Instant::now() >= give_up_at {
+            return false;
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Whether a live majority of the voters, without `broker`, has stored the log up to `last`. `peers` and
+/// `status` are those of the group's leader.
+fn has_majority_without(
+    broker: u32,
+    last: Option<u64>,
+    peers: &[PeerStatus],
+    status: &GroupStatus,
+) -> bool {
+    let holds = |voter: &&ReplicaId| {
+        let mut peers = peers.iter();
+        let mut matched = status.matched.iter();
+        voter.broker != broker
+            && peers.any(|peer| peer.has_live(**voter))
+            && matched.any(|(replica, stored)| replica == *voter && *stored >= last)
+    };
+    status.voters.iter().filter(holds).count() * 2 > status.voters.len()
+}
+
+/// Requests the other brokers' consent to discard this broker's data, before the broker starts.
+/// Returns the time at which the consent expires, or the reason for the refusal.
+pub async fn request_discard(guest: Guest, others: &[(u32, HostPort)]) -> Result<Instant, String> {
+    let request = Request::DiscardData {
+        broker: guest.broker,
+    };
+    let give_up_at = Instant::now() + CONSENT_WAIT_MAX;
+    let mut reason = String::new();
+    let mut refused = false;
+    loop {
+        for peer in others {
+            let called_at = Instant::now();
+            let response = guest
+                .call(peer, Request::SERVICE as u8, request.encode())
+                .await;
+            match response.map(|response| Request::decode_response(&response)) {
+                Ok(Ok(Response::Granted)) => return Ok(called_at + CONSENT_LASTS),
+                Ok(Ok(Response::Refused(why))) => (refused, reason) = (true, why),
+                Ok(Ok(Response::Groups(_)) | Err(_)) => {
+                    reason = format!("broker {} runs a different version", peer.0);
+                }
+                // A refusal explains more than a failed call.
+                Err(error) if !refused => {
+                    reason = format!("broker {} can't be reached: {error}", peer.0);
+                }
+                Err(_) => {}
+            }
+        }
+        if Instant::now() >= give_up_at {
+            return Err(reason);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::replacement::tests::{peers, replica};
+
+    const A: ReplicaId = replica(1, 1);
+    const B: ReplicaId = replica(2, 1);
+    const C: ReplicaId = replica(3, 1);
+
+    fn status(stored: &[(ReplicaId, u64)]) -> GroupStatus {
+        GroupStatus {
+            ready: true,
+            last_index: Some(9),
+            voters: stored.iter().map(|(replica, _)| *replica).collect(),
+            matched: (stored.iter().map(|(replica, last)| (*replica, Some(*last)))).collect(),
+            ..GroupStatus::default()
+        }
+    }
+
+    #[test]
+    fn a_broker_can_go_while_a_live_majority_without_it_has_every_entry() {
+        let can_go = |there: &[ReplicaId], stored: &[(ReplicaId, u64)]| {
+            has_majority_without(1, Some(9), &peers(there), &status(stored))
+        };
+        let all = [(A, 9), (B, 9), (C, 9)];
+        assert!(can_go(&[B, C], &all));
+        assert!(!can_go(&[C], &all), "another one is down");
+        let renewed = [replica(2, 2), C];
+        assert!(!can_go(&renewed, &all), "another one is being rebuilt");
+        // Acknowledged by the broker and one other.
+        assert!(!can_go(&[B, C], &[(A, 9), (B, 8), (C, 9)]));
+        assert!(!can_go(&[B], &[(A, 9), (B, 9)]), "one of two");
+        assert!(!can_go(&[], &[(A, 9)]), "the only one");
+    }
+}

@@ -1,0 +1,375 @@
+//! Computes the next membership change that takes a Raft group towards its placement. A pure
+//! function of the leader's view.
+
+use std::collections::BTreeSet;
+
+use drave_raft::{GroupStatus, PeerStatus, ReplicaId};
+
+use crate::state::image::{Brokers, Placement};
+
+/// A learner of the metadata group that lacks at most this many entries may become a voter.
+const CAUGHT_UP_LAG_ENTRIES: u64 = 100;
+
+/// Next change of a group's members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// The members are as placed.
+    Complete,
+    /// Nothing can be done until a replica's broker is alive.
+    ReplicaDown,
+    /// A learner is catching up, or a change is being committed.
+    CatchUp,
+    AddLearners(Vec<ReplicaId>),
+    ChangeVoters(Vec<ReplicaId>),
+    /// This leader is about to leave the group, and lets another replica lead first.
+    HandOver(ReplicaId),
+    RemoveLearners(Vec<ReplicaId>),
+}
+
+/// Returns the next step. `status` and `peers` are those of the group's leader, which is `here`. A learner has caught
+/// up if it has the entries before `recent_end`, where the log ended a moment ago.
+pub(crate) fn next_step(
+    placement: &Placement,
+    here: ReplicaId,
+    peers: &[PeerStatus],
+    status: &GroupStatus,
+    recent_end: u64,
+) -> Step {
+    let is_alive = |replica: &ReplicaId| {
+        let mut peers = peers.iter();
+        peers.any(|peer| peer.has_live(*replica))
+    };
+    let placed = &placement.replicas;
+    let (voters, learners) = (&status.voters, &status.learners);
+    let new: Vec<_> = (wanted_members(placement, voters).into_iter())
+        .filter(|replica| !voters.contains(replica) && !learners.contains(replica))
+        .filter(is_alive)
+        .collect();
+    if !new.is_empty() {
+        return Step::AddLearners(new);
+    }
+    let is_ready = |replica: &ReplicaId| {
+        voters.contains(replica) || is_alive(replica) && has_reached(replica, status, recent_end)
+    };
+    let mut next = next_voters(placement, status, is_ready);
+    let leaves = !next.is_empty() && !next.contains(&here);
+    if leaves {
+        // A group without a leader takes no records until it has elected another one.
+        next.insert(here);
+    }
+    let is_set = |of: &[ReplicaId]| next == of.iter().copied().collect();
+    // A change that an earlier leader has begun is finished.
+    let is_half_done = |to: &Vec<ReplicaId>| is_set(to) || is_set(placed);
+    let is_half_done = status.next_voters.as_ref().is_some_and(is_half_done);
+    if !next.is_empty() && (is_half_done || !is_set(voters)) {
+        return Step::ChangeVoters(next.into_iter().collect());
+    }
+    if leaves && let Some(successor) = placed.iter().find(|it| is_alive(it)) {
+        return Step::HandOver(*successor);
+    }
+    let old: Vec<_> = (learners.iter().filter(|learner| !placed.contains(learner)))
+        .copied()
+        .collect();
+    if !old.is_empty() {
+        return Step::RemoveLearners(old);
+    }
+    let mut to_come = placed.iter().filter(|replica| !voters.contains(replica));
+    if to_come.clone().next().is_none() {
+        return if leaves || !status.members_committed {
+            Step::CatchUp
+        } else {
+            Step::Complete
+        };
+    }
+    if to_come.any(|replica| is_alive(replica) && !has_reached(replica, status, recent_end)) {
+        Step::CatchUp
+    } else {
+        Step::ReplicaDown
+    }
+}
+
+/// The replicas that are placed and, while the group moves, those that take the place of a voter on a disk
+/// that was replaced.
+fn wanted_members(placement: &Placement, voters: &[ReplicaId]) -> Vec<ReplicaId> {
+    let leaving = placement.holders().skip(placement.replicas.len());
+    let replaces = |it: &&ReplicaId| {
+        let mut voters = voters.iter();
+        voters.any(|voter| voter.broker == it.broker && voter != *it)
+    };
+    let successors = leaving.filter(replaces);
+    placement
+        .replicas
+        .iter()
+        .chain(successors)
+        .copied()
+        .collect()
+}
+
+/// The voters that the group can have now. The old ones stay until the new ones have caught up, even if they
+/// are dead: with a voter less, a smaller majority could commit.
+fn next_voters(
+    placement: &Placement,
+    status: &GroupStatus,
+    is_ready: impl Fn(&ReplicaId) -> bool,
+) -> BTreeSet<ReplicaId> {
+    let placed = &placement.replicas;
+    if placement.moving.is_some() && !placed.iter().all(&is_ready) {
+        // To other brokers all go together. Until then, only replaced disks are.
+        let present = status.next_voters.as_ref().unwrap_or(&status.voters);
+        let successor = |voter: &ReplicaId| {
+            let mut holders = placement.holders().filter(|it| is_ready(it));
+            holders.find(|it| it.broker == voter.broker).copied()
+        };
+        let stays = |voter: &ReplicaId| successor(voter).unwrap_or(*voter);
+        return present.iter().map(stays).collect();
+    }
+    let mut voters = BTreeSet::new();
+    for replica in placed {
+        if is_ready(replica) {
+            voters.insert(*replica);
+        } else {
+            let before = status.voters.iter();
+            voters.extend(before.filter(|old| old.broker == replica.broker));
+        }
+    }
+    voters
+}
+
+/// Whether a replica lacks at most [`CAUGHT_UP_LAG_ENTRIES`] of the leader's log.
+pub(crate) fn has_caught_up(replica: &ReplicaId, status: &GroupStatus) -> bool {
+    let end = log_end(status).saturating_sub(CAUGHT_UP_LAG_ENTRIES);
+    has_reached(replica, status, end)
+}
+
+/// Whether a replica has stored entries, and all of those before `end`.
+fn has_reached(replica: &ReplicaId, status: &GroupStatus, end: u64) -> bool {
+    let mut matched = status.matched.iter();
+    let matched = matched.find(|(known, _)| known == replica);
+    matched.is_some_and(|(_, stored)| stored.is_some_and(|index| index + 1 >= end))
+}
+
+/// Index after the last entry.
+pub(crate) fn log_end(status: &GroupStatus) -> u64 {
+    status.last_index.map_or(0, |index| index + 1)
+}
+
+/// Whether no majority of the voters kept their disks, so that the group can't elect a leader.
+pub(crate) fn is_lost(placement: &Placement, status: &GroupStatus, brokers: &Brokers) -> bool {
+    let voters = match status.voters.as_slice() {
+        // An empty replica does not know the voters.
+        [] => placement.founders(),
+        voters => voters,
+    };
+    let gone = |voter: &&ReplicaId| {
+        let known = brokers.get(&voter.broker);
+        known.is_some_and(|known| !voter.is_on(known.replica))
+    };
+    voters.iter().filter(gone).count() > voters.len().saturating_sub(1) / 2
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::Arc;
+
+    use drave_raft::Levels;
+
+    use super::*;
+    use crate::state::image::{BrokerRegistration, Move};
+
+    const OLD: ReplicaId = replica(1, 1);
+    const NEW: ReplicaId = replica(1, 2);
+    const B: ReplicaId = replica(2, 1);
+    const C: ReplicaId = replica(3, 1);
+
+    pub(crate) const fn replica(broker: u32, directory: u128) -> ReplicaId {
+        ReplicaId { broker, directory }
+    }
+
+    /// Status of live peers.
+    pub(crate) fn peers(replicas: &[ReplicaId]) -> Vec<PeerStatus> {
+        let peer = |replica: &ReplicaId| PeerStatus {
+            broker: replica.broker,
+            replica: Some(*replica),
+            alive: true,
+            present: true,
+            incarnation: 1,
+            sync_age_ms: 0,
+            levels: Levels::default(),
+        };
+        replicas.iter().map(peer).collect()
+    }
+
+    fn step_of(placed: &[ReplicaId], peers: &[PeerStatus], status: &GroupStatus) -> Step {
+        next_step(
+            &Placement::new(1, placed.to_vec()),
+            B,
+            peers,
+            status,
+            log_end(status),
+        )
+    }
+
+    fn status(voters: &[ReplicaId], learners: &[ReplicaId]) -> GroupStatus {
+        let members = voters.iter().chain(learners);
+        GroupStatus {
+            last_index: Some(1_000),
+            voters: voters.to_vec(),
+            learners: learners.to_vec(),
+            matched: members.map(|member| (*member, Some(1_000))).collect(),
+            members_committed: true,
+            ..GroupStatus::default()
+        }
+    }
+
+    #[test]
+    fn a_new_replica_learns_then_votes_and_the_old_one_goes() {
+        let placed = [NEW, B, C];
+        let there = peers(&placed);
+        let step = |status: &GroupStatus| step_of(&placed, &there, status);
+        assert_eq!(
+            step(&status(&[OLD, B, C], &[])),
+            Step::AddLearners(vec![NEW])
+        );
+        let mut learning = status(&[OLD, B, C], &[NEW]);
+        for (member, matched) in &mut learning.matched {
+            if *member == NEW {
+                *matched = None;
+            }
+        }
+        assert_eq!(step(&learning), Step::CatchUp);
+        let voters = Step::ChangeVoters(vec![NEW, B, C]);
+        assert_eq!(step(&status(&[OLD, B, C], &[NEW])), voters);
+        // A leader that died between the two halves of the change.
+        assert_eq!(step(&status(&[OLD, NEW, B, C], &[])), voters);
+        assert_eq!(step(&status(&[NEW, B, C], &[])), Step::Complete);
+    }
+
+    #[test]
+    fn nothing_changes_while_the_new_replica_is_not_there() {
+        let placed = [NEW, B, C];
+        for there in [peers(&[B, C]), peers(&[OLD, B, C])] {
+            let step = step_of(&placed, &there, &status(&[OLD, B, C], &[]));
+            assert_eq!(step, Step::ReplicaDown);
+            let step = step_of(&placed, &there, &status(&[OLD, B, C], &[NEW]));
+            assert_eq!(step, Step::ReplicaDown, "whatever it has learnt");
+        }
+    }
+
+    #[test]
+    fn a_disk_that_was_lost_twice_leaves_no_learner_behind() {
+        let placed = [replica(1, 3), B, C];
+        let there = peers(&placed);
+        let step = |status: &GroupStatus| step_of(&placed, &there, status);
+        let learner = status(&[OLD, B, C], &[NEW]);
+        assert_eq!(step(&learner), Step::AddLearners(vec![placed[0]]));
+        let voted = status(&placed, &[NEW]);
+        assert_eq!(step(&voted), Step::RemoveLearners(vec![NEW]));
+        // In the middle of the first change: both are kept until the third has caught up.
+        let mut both = status(&[OLD, NEW, B, C], &[placed[0]]);
+        assert_eq!(step(&both), Step::ChangeVoters(placed.to_vec()));
+        both.matched.clear();
+        assert_eq!(step(&both), Step::CatchUp);
+    }
+
+    #[test]
+    fn a_partition_moves_once_all_new_replicas_have_caught_up() {
+        let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
+        let mut placed = Placement::new(1, new.to_vec());
+        placed.moving = Some(Move {
+            since: 7,
+            leaving: old.to_vec(),
+            origin: Some(old.to_vec()),
+        });
+        let all = peers(&[old, new].concat());
+        let step =
+            |here, status: &GroupStatus| next_step(&placed, here, &all, status, log_end(status));
+        let add = Step::AddLearners(new.to_vec());
+        assert_eq!(step(old[0], &status(&old, &[])), add);
+        let mut learning = status(&old, &new);
+        learning.matched[5].1 = Some(3);
+        assert_eq!(step(old[0], &learning), Step::CatchUp);
+        let dead = peers(&[old.as_slice(), &new[..2]].concat());
+        let waits = next_step(&placed, old[0], &dead, &learning, 900);
+        assert_eq!(waits, Step::ReplicaDown);
+        // The leader stays until another one has taken over.
+        let both = [&new[..], &old[..1]].concat();
+        let mut sorted = both.clone();
+        sorted.sort_unstable();
+        let change = Step::ChangeVoters(sorted);
+        assert_eq!(step(old[0], &status(&old, &new)), change);
+        let mut joint = status(&[old, new].concat(), &[]);
+        joint.next_voters = Some(both.clone());
+        assert_eq!(step(old[0], &joint), change);
+        assert_eq!(step(old[0], &status(&both, &[])), Step::HandOver(new[0]));
+        let last = Step::ChangeVoters(new.to_vec());
+        assert_eq!(step(new[0], &status(&both, &[])), last);
+        let mut done = status(&new, &[]);
+        assert_eq!(step(new[0], &done), Step::Complete);
+        done.members_committed = false;
+        assert_eq!(step(new[0], &done), Step::CatchUp);
+    }
+
+    #[test]
+    fn a_cancelled_move_takes_back_voters_only_when_the_old_ones_are_there() {
+        let [old, new] = [[1, 2, 3], [4, 5, 6]].map(|all| all.map(|broker| replica(broker, 1)));
+        let mut placed = Placement::new(1, old.to_vec());
+        placed.moving = Some(Move {
+            since: 8,
+            leaving: new.to_vec(),
+            origin: None,
+        });
+        let all = peers(&[old, new].concat());
+        let step =
+            |here, status: &GroupStatus| next_step(&placed, here, &all, status, log_end(status));
+        let learners = status(&old, &new);
+        assert_eq!(step(old[0], &learners), Step::RemoveLearners(new.to_vec()));
+        let moved = status(&new, &[]);
+        assert_eq!(step(new[0], &moved), Step::AddLearners(old.to_vec()));
+        let mut back = status(&new, &old);
+        back.matched[4].1 = None;
+        assert_eq!(step(new[0], &back), Step::CatchUp);
+        let mut joint = status(&[old, new].concat(), &[]);
+        joint.next_voters = Some(new.to_vec());
+        assert_eq!(step(old[0], &joint), Step::ChangeVoters(old.to_vec()));
+    }
+
+    #[test]
+    fn two_brokers_are_replaced_one_by_one() {
+        let two = replica(2, 2);
+        let placed = [NEW, two, C];
+        let voters = status(&[OLD, B, C], &[NEW]);
+        let step = |there: &[ReplicaId]| step_of(&placed, &peers(there), &voters);
+        assert_eq!(step(&[NEW, C]), Step::ChangeVoters(vec![NEW, B, C]));
+        assert_eq!(step(&[NEW, two, C]), Step::AddLearners(vec![two]));
+    }
+
+    #[test]
+    fn a_group_is_lost_when_no_majority_kept_its_disk() {
+        let image = |replicas: &[ReplicaId]| -> Brokers {
+            let registration = |replica: &ReplicaId| BrokerRegistration {
+                replica: *replica,
+                incarnation: 1,
+                host: "localhost".into(),
+                port: 1,
+                peer_address: "127.0.0.1:1".parse().expect("an address"),
+                rack: None,
+                fenced: false,
+                endpoints: Vec::new(),
+            };
+            let brokers = replicas.iter();
+            brokers
+                .map(|replica| (replica.broker, Arc::new(registration(replica))))
+                .collect()
+        };
+        let lost = |founders: &[ReplicaId], voters: &[ReplicaId], brokers: &[ReplicaId]| {
+            let mut placement = Placement::new(1, founders.to_vec());
+            placement.update(&image(brokers));
+            is_lost(&placement, &status(voters, &[]), &image(brokers))
+        };
+        assert!(!lost(&[OLD, B, C], &[OLD, B, C], &[NEW, B, C]));
+        assert!(lost(&[OLD, B, C], &[OLD, B, C], &[NEW, replica(2, 2), C]));
+        assert!(!lost(&[OLD, B, C], &[NEW, B, C], &[NEW, replica(2, 2), C]));
+        assert!(lost(&[OLD], &[], &[NEW]));
+        assert!(lost(&[OLD, B], &[OLD, B], &[NEW, B]));
+    }
+}

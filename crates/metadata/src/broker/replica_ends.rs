@@ -1,0 +1,64 @@
+//! Fetches the log end of each metadata replica from the group's leader, the only broker that
+//! tracks them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_raft::{FormatError, ReplicaId};
+use serde::{Deserialize, Serialize};
+
+use crate::Metadata;
+use crate::peer_calls::{self, PeerRequest, Service};
+
+/// A leader that is silent for longer is left out.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Index of the last entry that each replica has stored; `None` if it has none.
+pub(crate) type ReplicaEnds = BTreeMap<ReplicaId, Option<u64>>;
+
+/// Has no content.
+#[derive(Serialize, Deserialize)]
+struct AskEnds;
+
+impl PeerRequest for AskEnds {
+    type Response = ReplicaEnds;
+    const SERVICE: Service = Service::ReplicaEnds;
+
+    fn refuse(_: Option<FormatError>) -> ReplicaEnds {
+        ReplicaEnds::new()
+    }
+
+    fn decode(_: &Bytes) -> Result<AskEnds, FormatError> {
+        Ok(AskEnds)
+    }
+}
+
+/// Registers the service that other brokers call.
+pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    peer_calls::serve(
+        &metadata.raft,
+        metadata,
+        |metadata, _, AskEnds| async move { known(&metadata) },
+    );
+}
+
+/// What this broker knows: of all replicas if it leads, else of its own.
+fn known(metadata: &Metadata) -> ReplicaEnds {
+    let quorum = metadata.quorum();
+    let mut ends: ReplicaEnds = quorum.matched.into_iter().collect();
+    ends.insert(metadata.raft.replica(), quorum.last_index);
+    ends
+}
+
+/// Asks the leader. Without an answer, what this broker knows.
+pub async fn ask(metadata: &Metadata) -> ReplicaEnds {
+    let here = known(metadata);
+    let Some(leadership) = metadata.quorum().leadership else {
+        return here;
+    };
+    let leader = leadership.leader.broker;
+    let asked = peer_calls::call(&metadata.raft, leader, &AskEnds, TIMEOUT);
+    asked.await.unwrap_or(here)
+}

@@ -1,0 +1,133 @@
+//! Replication throttles for the replicas that a reassignment adds, with the configs that Kafka's
+//! tools set.
+//!
+//! - The broker configs `leader.replication.throttled.rate` and
+//!   `follower.replication.throttled.rate` are in bytes per second.
+//! - The topic configs `leader.replication.throttled.replicas` and
+//!   `follower.replication.throttled.replicas` select the throttled replicas.
+//!
+//! The leader enforces both rates: its own broker's leader rate, and an equal share of the
+//! receiving broker's follower rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_raft::{GroupId, Throttle};
+
+use crate::state::image::{Image, Place, Placement, Topic};
+
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
+/// Rate of a broker; `None` if it is not limited.
+fn rate(image: &Image, broker: u32, name: &str) -> Option<u64> {
+    let of = |broker: &str| image.broker_configs.get(broker)?.get(name);
+    let value = of(&broker.to_string()).or_else(|| of(""))?;
+    value.parse().ok().filter(|rate| *rate < i64::MAX as u64)
+}
+
+/// Whether a list such as `0:101,0:102` or `*` has the replica.
+fn has(topic: &Topic, list: &str, index: u32, broker: u32) -> bool {
+    let list = topic.configs.get(list).map_or("", String::as_str);
+    let mut replicas = list.split(',').map(str::trim);
+    let replica = format!("{index}:{broker}");
+    replicas.any(|listed| listed == "*" || listed == replica)
+}
+
+/// The rates for what broker `here` sends. `moving` are the moves that have not ended, `leader` knows who leads a
+/// group.
+pub(crate) fn of<'a>(
+    image: &Image,
+    here: u32,
+    moving: impl Iterator<Item = &'a (Place, Placement)>,
+    leader: impl Fn(GroupId) -> Option<u32>,
+) -> Throttle {
+    let mut throttle = Throttle::default();
+    if image.broker_configs.is_empty() {
+        return throttle;
+    }
+    throttle.in_total = rate(image, here, LEADER_RATE);
+    let mut leaders: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+    for (place, placement) in moving {
+        let Some((topic, index)) = image.seen_as(*place) else {
+            continue;
+        };
+        let group = GroupId(placement.group);
+        let leader = leader(group).unwrap_or(here);
+        let is_sender = has(topic, LEADER_REPLICAS, index, leader);
+        for replica in placement.adding() {
+            let broker = replica.broker;
+            if is_sender || has(topic, FOLLOWER_REPLICAS, index, broker) {
+                leaders.entry(broker).or_default().insert(leader);
+                throttle.replicas.insert((group, broker));
+            }
+        }
+    }
+    for (broker, leaders) in leaders {
+        if let Some(rate) = rate(image, broker, FOLLOWER_RATE) {
+            throttle
+                .by_broker
+                .insert(broker, rate / leaders.len() as u64);
+        }
+    }
+    throttle
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use imbl::OrdMap;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::broker::replacement::tests::replica;
+    use crate::state::image::Move;
+
+    #[test]
+    fn leaders_share_the_rate_of_a_follower() {
+        let id = Uuid::from_u128(5);
+        let placement = |group| Placement {
+            moving: Some(Move {
+                since: 1,
+                leaving: vec![],
+                origin: Some(vec![replica(1, 1)]),
+            }),
+            ..Placement::new(group, vec![replica(1, 1), replica(4, 1)])
+        };
+        let moving = (0..3).map(|index| {
+            (
+                Place::Partition { topic: id, index },
+                placement(u64::from(index)),
+            )
+        });
+        let moving: Vec<_> = moving.collect();
+        let configs = [(LEADER_REPLICAS, "0:1"), (FOLLOWER_REPLICAS, "1:4, 2:5")];
+        let own = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let topic = Topic {
+            id,
+            name: "t".into(),
+            partitions: vec![],
+            configs: configs.into_iter().map(own).collect(),
+        };
+        let mut image = Image {
+            topics: OrdMap::unit("t".into(), Arc::new(topic)),
+            topic_names: OrdMap::unit(id, "t".into()),
+            ..Image::default()
+        };
+        let leader = |group: GroupId| Some(1 + group.0 as u32);
+        let rates = |image: &Image| of(image, 1, moving.iter(), leader);
+        assert_eq!(rates(&image), Throttle::default());
+        let all = [(LEADER_RATE, "1000"), (FOLLOWER_RATE, "600")];
+        image
+            .broker_configs
+            .insert(String::new(), all.into_iter().map(own).collect());
+        let expected = Throttle {
+            in_total: Some(1_000),
+            by_broker: BTreeMap::from([(4, 300)]),
+            replicas: BTreeSet::from([(GroupId(0), 4), (GroupId(1), 4)]),
+        };
+        assert_eq!(rates(&image), expected);
+    }
+}

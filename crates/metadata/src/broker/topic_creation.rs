@@ -1,0 +1,150 @@
+//! Creates topics for all callers on this broker, including clients, `auto.create.topics.enable`,
+//! Kafka Streams applications and dead-letter queues.
+//!
+//! This broker validates the configs. The controller validates everything else and places the
+//! replicas. The caller waits until this broker knows a leader for every partition, so the topic is
+//! usable immediately.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use drave_config::Config;
+use drave_raft::GroupId;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use crate::audit_topic::check_creation;
+use crate::controller::planning::{Assignment, NewTopic};
+use crate::state::command::{Refusal, Reply, TopicCreated};
+use crate::state::names::COORDINATOR_TOPICS;
+use crate::state::topic_configs;
+use crate::{Metadata, SubmitError};
+
+impl Assignment {
+    /// What a topic gets that says nothing.
+    pub fn default_of(config: &Config) -> Assignment {
+        Assignment::Automatic {
+            partitions: config.num_partitions,
+            replication_factor: config.default_replication_factor,
+        }
+    }
+}
+
+impl Metadata {
+    /// Validates the configs of a new topic.
+    pub fn check_topic_configs(
+        &self,
+        wanted: impl IntoIterator<Item = (String, String)>,
+        config: &Config,
+    ) -> Result<Vec<(String, String)>, Refusal> {
+        let image = self.image();
+        let mut configs = BTreeMap::new();
+        for (name, value) in wanted {
+            let value = value.trim();
+            topic_configs::check_topic_config(&name, value)?;
+            let checked = topic_configs::check_level(&name, value, image.feature_level);
+            if image.coordinators.is_empty() {
+                // A new cluster has no level yet: as without a controller, clients try again.
+                checked.map_err(|_| SubmitError::NoController.refusal())?;
+            } else {
+                checked?;
+            }
+            configs.insert(name, value.to_owned());
+        }
+        topic_configs::check_together(&configs, &image, config)?;
+        Ok(configs.into_iter().collect())
+    }
+
+    /// Waits for the feature level of a new cluster if a config depends on it.
+    pub async fn wait_for_level<'a>(
+        &self,
+        mut configs: impl Iterator<Item = (&'a str, &'a str)>,
+        deadline: Instant,
+    ) {
+        let level = self.image().feature_level;
+        if configs.any(|(name, value)| topic_configs::check_level(name, value, level).is_err()) {
+            self.wait_until_formed(deadline).await;
+        }
+    }
+
+    /// Has the controller create topics. Returns one outcome for each, in order.
+    pub async fn create_each(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Vec<Result<TopicCreated, Refusal>> {
+        let count = topics.len();
+        if count == 0 {
+            return Vec::new();
+        }
+        let refusal = match self.create_topics(topics, validate_only, timeout).await {
+            Ok(Reply::Topics(outcomes)) if outcomes.len() == count => return outcomes,
+            Ok(Reply::Refused(refusal)) => refusal,
+            Ok(other) => Refusal::unexpected(&other),
+            Err(error) => error.refusal(),
+        };
+        vec![Err(refusal); count]
+    }
+
+    /// Waits until this broker knows a leader of every partition of these topics.
+    pub async fn wait_for_leaders(&self, topics: &[String], deadline: Instant) {
+        let image = self.image();
+        let topics = topics.iter().filter_map(|name| image.topics.get(name));
+        let partitions = topics.flat_map(|topic| &topic.partitions);
+        let groups: Vec<GroupId> = partitions.map(|placed| GroupId(placed.group)).collect();
+        let led = async {
+            for group in groups {
+                self.raft.wait_for_leader(group).await;
+            }
+        };
+        // After the deadline clients look for the leader themselves.
+        drop(timeout_at(deadline, led).await);
+    }
+
+    /// Creates topics for `auto.create.topics.enable`, and waits up to `timeout` for their leaders.
+    /// Returns the topics that were not created, with their error codes.
+    pub async fn auto_create_topics(
+        &self,
+        config: &Config,
+        names: BTreeSet<String>,
+        timeout: Duration,
+    ) -> BTreeMap<String, i16> {
+        let deadline = Instant::now() + timeout;
+        let is_missing = |name: &String| {
+            COORDINATOR_TOPICS.contains(&name.as_str()) || check_creation(config, name).is_err()
+        };
+        let (missing, names): (BTreeSet<String>, BTreeSet<String>) =
+            names.into_iter().partition(is_missing);
+        let unknown = ResponseError::UnknownTopicOrPartition.code();
+        let mut refused: BTreeMap<_, _> = missing.into_iter().map(|name| (name, unknown)).collect();
+        let topics = names.iter().map(|name| NewTopic {
+            name: name.clone(),
+            id: Uuid::new_v4(),
+            partitions: Assignment::default_of(config),
+            configs: Vec::new(),
+        });
+        let outcomes = self.create_each(topics.collect(), false, timeout).await;
+        let mut created = Vec::new();
+        // Clients retry after LEADER_NOT_AVAILABLE.
+        let again = ResponseError::LeaderNotAvailable.code();
+        for (name, outcome) in names.into_iter().zip(outcomes) {
+            let error = outcome.as_ref().err().map(|refusal| refusal.code);
+            match error.and_then(ResponseError::try_from_code) {
+                None if outcome.is_ok() => created.push(name),
+                // Another client has created it meanwhile.
+                Some(ResponseError::TopicAlreadyExists) => {
+                    created.push(name.clone());
+                    refused.insert(name, again);
+                }
+                Some(ResponseError::NotController | ResponseError::RequestTimedOut) => {
+                    refused.insert(name, again);
+                }
+                _ => drop(refused.insert(name, error.unwrap_or(again))),
+            }
+        }
+        self.wait_for_leaders(&created, deadline).await;
+        refused
+    }
+}

@@ -1,0 +1,171 @@
+//! Runs the membership changes of one Raft group on its leader, step by step, until the members
+//! match the placement.
+//!
+//! When a reassignment completes, the removed replicas are erased, so they must never become voters
+//! again. A leader's image can predate the completion, after a restart or behind a slow link. Two
+//! rules prevent such a leader from adding them back:
+//!
+//! - A leader applies only a placement that was [`Confirmed`] in its term.
+//! - A leader completes a reassignment only if a quorum has confirmed its leadership after the
+//!   reassignment began.
+//!
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drave_raft::{GroupStatus, Replica, Tenure};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, warn};
+
+use crate::Metadata;
+use crate::broker::confirmation::{Confirmed, Decision, Premise};
+use crate::broker::replacement::{Step, log_end, next_step};
+use crate::state::command::{Command, Reply};
+use crate::state::image::{Place, Placement};
+
+/// Pause before a group is checked or changed again.
+pub(super) const RETRY: Duration = Duration::from_secs(1);
+/// Interval of checks whether a replica has caught up.
+const POLL: Duration = Duration::from_millis(50);
+/// A learner that has all that was committed before this time may become a voter: producers may then wait for about so
+/// much longer.
+const CAUGHT_UP_LAG: Duration = Duration::from_millis(200);
+/// On slow disks nobody is that close. So it may lag by this part of the time that its turn takes, if that is more.
+const CAUGHT_UP_LAG_DIVISOR: u32 = 10;
+/// A group whose replica has come no closer for so long lets other groups go first.
+const TURN_MAX: Duration = Duration::from_secs(30);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Result of a turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TurnEnd {
+    /// The members are as placed.
+    Complete,
+    /// A peer, the image or the leader has to change first, which makes the group due again.
+    Blocked,
+    Retry,
+}
+
+/// By how many entries the replicas that catch up are behind, the furthest. More than anything if there are none yet.
+fn lag(status: &GroupStatus) -> u64 {
+    let learners = status.matched.iter();
+    let learners = learners.filter(|(replica, _)| status.learners.contains(replica));
+    let has = learners.map(|(_, index)| index.map_or(0, |index| index + 1));
+    let end = status.last_index.map_or(0, |index| index + 1);
+    has.min().map_or(u64::MAX, |has| end.saturating_sub(has))
+}
+
+/// The changes of one group's members, step by step.
+pub(super) struct Turn {
+    pub(super) metadata: Arc<Metadata>,
+    pub(super) group: Replica,
+    pub(super) place: Place,
+    pub(super) placement: Placement,
+    /// The placement has changed since.
+    pub(super) is_outdated: Arc<AtomicBool>,
+}
+
+impl Turn {
+    /// Runs until the members match the placement, no progress is possible, or the turn ends.
+    pub(super) async fn run(&self) -> TurnEnd {
+        let Ok(tenure) = self.group.tenure() else {
+            return TurnEnd::Blocked;
+        };
+        let decision = Decision::new(self.placement.clone(), self.metadata.image()).given([
+            Premise::Placement(self.place, self.placement.clone()),
+            Premise::leader(&self.group),
+        ]);
+        match self.metadata.confirm(decision).await {
+            Ok(target) => self.change_members(&tenure, &target).await,
+            Err(error) => {
+                debug!(group = %self.group.id(), %error, "postponed a membership change");
+                TurnEnd::Retry
+            }
+        }
+    }
+
+    async fn change_members(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
+        let began = Instant::now();
+        let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
+        let (group, raft) = (&self.group, &self.metadata.raft);
+        // How much was committed, and when. Entries that no voter may have yet don't count: the busier the disks, the
+        // more of them there are.
+        let mut ends = VecDeque::new();
+        loop {
+            let Some(status) = tenure.status() else {
+                return TurnEnd::Blocked;
+            };
+            let now = Instant::now();
+            let lag = lag(&status);
+            if lag < closest {
+                (turn_ends, closest) = (now + TURN_MAX, lag);
+            }
+            ends.push_back((now, status.applied.map_or(0, |index| index + 1)));
+            let lag_max = CAUGHT_UP_LAG.max((now - began) / CAUGHT_UP_LAG_DIVISOR);
+            while ends.get(1).is_some_and(|(at, _)| now - *at >= lag_max) {
+                ends.pop_front();
+            }
+            let recent_end = ends[0].1;
+            let here = group.replica();
+            let step = next_step(target.action(), here, &raft.peers(), &status, recent_end);
+            if !matches!(step, Step::CatchUp) {
+                debug!(group = %group.id(), ?step, "changing a group's members");
+            }
+            let done = match step {
+                Step::Complete => return self.complete(tenure, target).await,
+                Step::ReplicaDown => return TurnEnd::Blocked,
+                Step::CatchUp => {
+                    sleep(POLL).await;
+                    Ok(())
+                }
+                Step::AddLearners(new) => tenure.add_learners(new, CHANGE_TIMEOUT).await,
+                Step::ChangeVoters(voters) => tenure.change_voters(voters, CHANGE_TIMEOUT).await,
+                Step::HandOver(to) => {
+                    let handed = raft.hand_over_group(group.id(), Some(to), CHANGE_TIMEOUT);
+                    handed.await;
+                    // It ends at once if the group has just gone to somebody else, which its status may not tell yet.
+                    sleep(POLL).await;
+                    Ok(())
+                }
+                Step::RemoveLearners(old) => tenure.remove_learners(old, CHANGE_TIMEOUT).await,
+            };
+            if let Err(error) = done {
+                warn!(group = %group.id(), %error, "cannot change a group's members; retrying");
+                sleep(RETRY).await;
+                return TurnEnd::Retry;
+            }
+            if Instant::now() >= turn_ends || self.is_outdated.load(Ordering::Relaxed) {
+                return TurnEnd::Retry;
+            }
+        }
+    }
+
+    /// Ends the move, after which the old replicas delete their data.
+    async fn complete(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
+        let placement = target.action();
+        let Some(moving) = &placement.moving else {
+            return TurnEnd::Complete;
+        };
+        let (here, peers) = (self.group.replica(), self.metadata.raft.peers());
+        let confirmed = tenure.confirmed_status(CHANGE_TIMEOUT).await;
+        let step = confirmed.map(|it| next_step(placement, here, &peers, &it, log_end(&it)));
+        if !matches!(step, Ok(Step::Complete)) {
+            return TurnEnd::Retry;
+        }
+        let end = Command::EndMove {
+            place: self.place,
+            since: moving.since,
+        };
+        match self.metadata.submit(end).await {
+            Ok(Reply::Done) => TurnEnd::Complete,
+            // It was replaced by another one, or the partition is gone.
+            Ok(_) => TurnEnd::Blocked,
+            Err(error) => {
+                warn!(group = %self.group.id(), %error, "cannot complete a reassignment; retrying");
+                TurnEnd::Retry
+            }
+        }
+    }
+}

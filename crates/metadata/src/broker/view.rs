@@ -1,0 +1,226 @@
+//! The cluster as Metadata responses show it: the image, combined with this broker's knowledge of
+//! current leaders and live brokers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_raft::{GroupId, PeerStatus, RaftNode, ReplicaId};
+
+use crate::broker::in_sync::InSync;
+use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP, Placement};
+
+/// Snapshot for one request.
+pub struct ClusterView<'a> {
+    raft: &'a RaftNode,
+    in_sync: &'a InSync,
+    peers: Vec<PeerStatus>,
+    pub image: Arc<Image>,
+    /// Live brokers on their directories: a replica on another disk is not alive.
+    alive: BTreeMap<u32, ReplicaId>,
+}
+
+/// A partition's leader and replicas in Metadata responses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionInfo {
+    /// Broker id and leader epoch; `None` without a live leader.
+    pub leader: Option<(u32, i32)>,
+    /// Broker ids, preferred leader first. During a move, also those that it adds, and those that leave.
+    pub replicas: Vec<i32>,
+    /// Replicas without those of a move that has not ended.
+    pub replication_factor: usize,
+    pub in_sync: Vec<i32>,
+    pub offline: Vec<i32>,
+}
+
+impl<'a> ClusterView<'a> {
+    pub(crate) fn now(image: Arc<Image>, raft: &'a RaftNode, in_sync: &'a InSync) -> Self {
+        let peers = raft.peers();
+        let dead: BTreeSet<u32> = peers
+            .iter()
+            .filter(|peer| !peer.present)
+            .map(|peer| peer.broker)
+            .collect();
+        let alive = (image.brokers_here())
+            .map(|broker| broker.replica)
+            .filter(|node| !dead.contains(&node.broker) || *node == raft.replica())
+            .map(|node| (node.broker, node))
+            .collect();
+        Self {
+            raft,
+            in_sync,
+            peers,
+            image,
+            alive,
+        }
+    }
+
+    /// Brokers that clients may connect to.
+    pub fn brokers(&self) -> impl Iterator<Item = &BrokerRegistration> {
+        self.image.brokers_here().map(Arc::as_ref)
+    }
+
+    /// Whether a broker is up, according to the controller or, while there is none, to this broker's own
+    /// view.
+    pub fn is_up(&self, broker: &BrokerRegistration) -> bool {
+        !broker.fenced && (self.controller() >= 0 || self.is_alive(&broker.replica))
+    }
+
+    fn is_alive(&self, replica: &ReplicaId) -> bool {
+        let node = self.alive.get(&replica.broker);
+        node.is_some_and(|node| replica.is_on(*node))
+    }
+
+    /// Id of the controller; -1 without a live one.
+    pub fn controller(&self) -> i32 {
+        let leader = self
+            .raft
+            .leadership(METADATA_GROUP)
+            .map(|known| known.leader);
+        leader
+            .filter(|leader| self.is_alive(leader))
+            .map_or(-1, |leader| leader.broker as i32)
+    }
+
+    /// As [`PartitionInfo::leader`].
+    pub fn leader(&self, placement: &Placement) -> Option<(u32, i32)> {
+        (self.raft.leadership(GroupId(placement.group)))
+            .filter(|known| self.is_alive(&known.leader))
+            .map(|known| (known.leader.broker, known.term as i32))
+    }
+
+    pub fn partition(&self, placement: &Placement) -> PartitionInfo {
+        let leader = self.leader(placement);
+        let out_of_sync = match leader {
+            Some((broker, _)) if broker == self.raft.replica().broker => {
+                self.out_of_sync(placement)
+            }
+            Some((broker, _)) => self.told_out_of_sync(placement, broker),
+            None => Vec::new(),
+        };
+        let shown = match placement.origin() {
+            Some(_) => placement.holders().copied().collect(),
+            None => placement.replicas.clone(),
+        };
+        let ids = |keep: &dyn Fn(&ReplicaId) -> bool| -> Vec<i32> {
+            let kept = shown.iter().filter(|replica| keep(replica));
+            kept.map(|replica| replica.broker as i32).collect()
+        };
+        PartitionInfo {
+            leader,
+            replicas: ids(&|_| true),
+            replication_factor: placement.origin().unwrap_or(&placement.replicas).len(),
+            in_sync: ids(&|replica| self.is_alive(replica) && !out_of_sync.contains(replica)),
+            offline: ids(&|replica| !self.is_alive(replica)),
+        }
+    }
+
+    /// Counts the replicas on this broker that are not known to be in sync, including those of
+    /// coordinators and of the metadata group. Replicas that a reassignment is adding don't count:
+    /// no majority depends on them.
+    pub fn behind_here(&self) -> usize {
+        let here = self.raft.replica().broker;
+        let is_behind = |placement: &&Placement| {
+            let voters = placement.origin().unwrap_or(&placement.replicas);
+            if !voters.iter().any(|replica| replica.broker == here) {
+                return false;
+            }
+            let shown = self.partition(placement);
+            match shown.leader {
+                Some(_) => {
+                    !shown.in_sync.contains(&(here as i32))
+                        || !self.has_reached_leader(GroupId(placement.group))
+                }
+                // An election is running, or this broker has not heard of its result yet. Without
+                // a majority nobody can catch up, and the operator must be able to restart brokers.
+                None => self.is_majority_up(voters),
+            }
+        };
+        let placed = self.image.placements().filter(is_behind).count();
+        placed + usize::from(self.is_metadata_behind())
+    }
+
+    /// Whether the replica here has applied an entry of the present leader. Unlike the leader's
+    /// findings, which may be from before its election, this is never out of date.
+    fn has_reached_leader(&self, group: GroupId) -> bool {
+        let known = self.raft.group(group).zip(self.raft.leadership(group));
+        known.is_some_and(|(replica, leadership)| replica.applied_term() >= leadership.term)
+    }
+
+    fn is_majority_up(&self, voters: &[ReplicaId]) -> bool {
+        let is_up = |voter: &&ReplicaId| {
+            let broker = self.image.broker_here(voter.broker);
+            broker.is_some_and(|broker| !broker.fenced && voter.is_on(broker.replica))
+        };
+        voters.iter().filter(is_up).count() * 2 > voters.len()
+    }
+
+    fn is_metadata_behind(&self) -> bool {
+        let here = self.raft.replica();
+        let controller = u32::try_from(self.controller()).ok();
+        let controller = self.peers.iter().find(|it| Some(it.broker) == controller);
+        controller.is_some_and(|controller| {
+            !self.in_sync.is_in_sync(controller, METADATA_GROUP, here)
+                || !self.has_reached_leader(METADATA_GROUP)
+        })
+    }
+
+    /// Replicas of a partition led by this broker that are out of sync or not voters yet.
+    fn out_of_sync(&self, placement: &Placement) -> Vec<ReplicaId> {
+        let Some(group) = self.raft.group(GroupId(placement.group)) else {
+            return Vec::new();
+        };
+        let (voters, unproven) = (group.voters(), group.followers_behind_election());
+        let lags = |replica: &ReplicaId| {
+            !voters.contains(replica)
+                || unproven.contains(replica)
+                || self.in_sync.is_behind(group.id(), *replica)
+        };
+        placement.holders().copied().filter(lags).collect()
+    }
+
+    /// The same of a partition that another broker leads, as far as that broker has told.
+    fn told_out_of_sync(&self, placement: &Placement, leader: u32) -> Vec<ReplicaId> {
+        let mut out_of_sync = not_voting(placement, leader);
+        if let Some(leader) = self.peers.iter().find(|peer| peer.broker == leader) {
+            let group = GroupId(placement.group);
+            let lags = |it: &&ReplicaId| !self.in_sync.is_in_sync(leader, group, **it);
+            out_of_sync.extend(placement.holders().filter(lags));
+        }
+        out_of_sync
+    }
+}
+
+/// Replicas of a partition that moves which don't vote, as another broker than the leader can tell: the voters
+/// change all at once, and only then one of the new replicas can lead.
+fn not_voting(placement: &Placement, leader: u32) -> Vec<ReplicaId> {
+    let has_changed = placement.adding().any(|replica| replica.broker == leader);
+    match (placement.origin(), &placement.moving) {
+        (Some(_), Some(moving)) if has_changed => moving.leaving.clone(),
+        (Some(origin), _) => {
+            let others = placement.holders().filter(|it| !origin.contains(it));
+            others.copied().collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::replacement::tests::replica;
+    use crate::state::image::Move;
+
+    #[test]
+    fn old_replicas_are_in_sync_until_a_new_one_leads() {
+        let [old, new] = [[1, 2], [2, 3]].map(|all| all.map(|broker| replica(broker, 1)).to_vec());
+        let mut placement = Placement::new(1, new);
+        assert!(not_voting(&placement, 2).is_empty());
+        placement.moving = Some(Move {
+            since: 1,
+            leaving: vec![replica(1, 1)],
+            origin: Some(old),
+        });
+        assert_eq!(not_voting(&placement, 2), [replica(3, 1)]);
+        assert_eq!(not_voting(&placement, 3), [replica(1, 1)]);
+    }
+}

@@ -1,0 +1,77 @@
+//! This broker's view of the disks of all brokers, and the inter-broker request that reports a
+//! disk.
+//!
+//! `crates/broker/src/disk_reports.rs` serves the request and keeps the reports current. A broker that supports
+//! only feature level 7 or lower does not report, and the planner applies no limit to its disk.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use drave_raft::{CallError, FormatError, RaftNode};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::peer_calls::{self, PeerRequest, Service};
+use crate::placement::Disk;
+
+/// Brokers that support no higher feature level don't know [`DescribeDisk`].
+const SILENT_LEVEL_MAX: u16 = 7;
+/// Leaves time for the rest of a request to the controller.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Disks by broker id.
+pub type Disks = BTreeMap<u32, Disk>;
+
+/// Capacity of the cluster as this broker last saw it.
+#[derive(Default)]
+pub struct Capacity {
+    /// Disks of the live brokers, about a second old.
+    pub disks: ArcSwap<Disks>,
+    /// Free bytes of this broker's disk that only a privileged user may write.
+    pub privileged_bytes: AtomicU64,
+    /// What the balancer cannot do for lack of capacity. Empty except on the controller.
+    pub shortages: ArcSwap<Vec<String>>,
+}
+
+/// Requests a [`DiskReport`]. Sent between brokers.
+#[derive(Serialize, Deserialize)]
+pub struct DescribeDisk {
+    pub with_replicas: bool,
+}
+
+/// Sent between brokers.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DiskReport {
+    pub disk: Disk,
+    /// Size of each replica on the broker by Raft group, if requested.
+    pub replica_bytes: BTreeMap<u64, u64>,
+}
+
+impl PeerRequest for DescribeDisk {
+    /// `None` if the broker is stopping.
+    type Response = Option<DiskReport>;
+    const SERVICE: Service = Service::DescribeDisk;
+
+    fn refuse(_: Option<FormatError>) -> Option<DiskReport> {
+        None
+    }
+}
+
+/// Asks every live broker that reports its disk, this one too. `None` for one that did not respond.
+pub async fn describe_disks(
+    raft: &RaftNode,
+    with_replicas: bool,
+) -> BTreeMap<u32, Option<DiskReport>> {
+    let request = &DescribeDisk { with_replicas };
+    let mut peers = raft.peers();
+    peers.retain(|peer| peer.alive && peer.levels.max > SILENT_LEVEL_MAX);
+    let calls = peers.into_iter().map(|peer| async move {
+        match peer_calls::call(raft, peer.broker, request, TIMEOUT).await {
+            Err(CallError::UnknownService(..)) => None,
+            response => Some((peer.broker, response.ok().flatten())),
+        }
+    });
+    join_all(calls).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,302 @@
+//! The controller's periodic duties. One task on every broker, active while that broker leads the
+//! metadata group.
+//!
+//! The task sets the cluster id and the cluster's secret, fences dead brokers, unfences brokers
+//! that have returned, and removes expired delegation tokens. In a new cluster it also sets the
+//! feature level and places the coordinator groups. It decides from the image and the transport's
+//! view of the peers, and proposes every change as a command.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_raft::PeerStatus;
+use tokio::time::{Instant, interval};
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use crate::Metadata;
+use crate::controller::capacity::Disks;
+use crate::controller::load::Load;
+use crate::controller::placement;
+use crate::controller::upgrade;
+use crate::state::command::{Command, Reply};
+use crate::state::feature_level::SECRET;
+use crate::state::image::Image;
+use crate::state::names::kafka_uuid;
+use crate::state::tokens::Secret;
+
+/// A new leader waits this long for its peers to connect before it fences any.
+const FENCING_GRACE: Duration = Duration::from_millis(1_000);
+/// Coordinators are placed without the brokers that have not registered by then.
+const COORDINATORS_WAIT: Duration = Duration::from_secs(10);
+const TICK: Duration = Duration::from_millis(500);
+
+/// Decides anew when the image or a peer has changed, and every [`TICK`].
+pub(crate) async fn run(metadata: Arc<Metadata>) {
+    let mut image = metadata.watch();
+    let mut peers = metadata.raft.watch_peers();
+    let mut tick = interval(TICK);
+    let mut leading_since: Option<Instant> = None;
+    loop {
+        tokio::select! {
+            changed = image.changed() => if changed.is_err() { return },
+            changed = peers.changed() => if changed.is_err() { return },
+            _ = tick.tick() => {}
+        }
+        if metadata.leading().is_none() {
+            leading_since = None;
+            continue;
+        }
+        let since = *leading_since.get_or_insert_with(Instant::now);
+        let statuses = peers.borrow_and_update().clone();
+        image.borrow_and_update();
+        for command in decide(&metadata, &metadata.image(), &statuses, since.elapsed()) {
+            submit(&metadata, command).await;
+        }
+    }
+}
+
+async fn submit(metadata: &Metadata, command: Command) {
+    match &command {
+        Command::FormCluster { cluster_id } => {
+            info!(
+                cluster_id = kafka_uuid(*cluster_id),
+                "setting the cluster id"
+            );
+        }
+        Command::FenceBroker { broker, .. } => warn!(broker, "fencing a dead broker"),
+        Command::UnfenceBroker { broker, .. } => {
+            info!(broker, "unfencing a broker that has returned")
+        }
+        Command::RemoveEndedTokens { .. } => info!("removing expired delegation tokens"),
+        Command::RaiseFeatureLevel(level) => {
+            info!(level = level.0, "setting the feature level");
+        }
+        Command::CreateCoordinators { replicas } => {
+            info!(groups = replicas.len(), "placing the coordinator groups");
+        }
+        _ => {}
+    }
+    match metadata.submit(command).await {
+        Ok(Reply::Refused(refusal)) => {
+            warn!(%refusal, "the controller's metadata change was rejected; re-evaluating")
+        }
+        Ok(_) => {}
+        Err(error) => warn!(%error, "the controller's metadata change was not confirmed"),
+    }
+}
+
+/// Commands that the cluster needs now.
+fn decide(
+    metadata: &Metadata,
+    image: &Image,
+    peers: &[PeerStatus],
+    leading_for: Duration,
+) -> Vec<Command> {
+    if image.cluster_id.is_nil() {
+        return vec![Command::FormCluster {
+            cluster_id: Uuid::new_v4(),
+        }];
+    }
+    let mut commands = fencing(image, peers, leading_for >= FENCING_GRACE);
+    let now_ms = metadata.raft.clock().now_ms();
+    if image.tokens.iter().any(|token| token.is_over(now_ms)) {
+        commands.push(Command::RemoveEndedTokens { now_ms });
+    }
+    if image.secret.is_none() && image.feature_level >= SECRET {
+        let random = [Uuid::new_v4(), Uuid::new_v4()].map(Uuid::into_bytes);
+        commands.push(Command::SetSecret(Secret(random.concat())));
+    }
+    let settings = &metadata.settings;
+    // `peers` of this broker may name fewer brokers than the cluster has.
+    let mut expected: BTreeSet<u32> = settings.peers.iter().map(|(id, _)| *id).collect();
+    expected.extend(metadata.quorum().voters.iter().map(|voter| voter.broker));
+    let expected: Vec<u32> = expected.into_iter().collect();
+    let late = leading_for >= COORDINATORS_WAIT;
+    let factor = settings.internal_replicas(expected.len());
+    let groups = settings.coordinator_groups;
+    if let Some(create) = coordinators(image, &expected, groups, factor, late) {
+        // The cluster is new: it has no data in an older format, and no broker that runs an older program.
+        let highest = upgrade::highest(image, peers).ok();
+        let highest = highest.filter(|level| *level > image.feature_level);
+        commands.extend(highest.map(Command::RaiseFeatureLevel));
+        commands.push(create);
+    }
+    commands
+}
+
+/// Commands for the brokers that are fenced but alive, or dead but not fenced.
+fn fencing(image: &Image, peers: &[PeerStatus], may_fence: bool) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for (&broker, known) in &image.brokers {
+        let peer = peers.iter().find(|peer| peer.broker == broker);
+        let incarnation = known.incarnation;
+        // A broker that restarted unfences itself by registering again. One that only other brokers reach is
+        // not fenced: it goes on leading its groups with their votes.
+        let alive = peer.is_some_and(|peer| peer.present && peer.incarnation == incarnation);
+        if !alive && !known.fenced && may_fence {
+            commands.push(Command::FenceBroker {
+                broker,
+                incarnation,
+            });
+        }
+        if alive && known.fenced {
+            commands.push(Command::UnfenceBroker {
+                broker,
+                incarnation,
+            });
+        }
+    }
+    commands
+}
+
+/// Places the coordinator groups once all expected brokers are registered, or after [`COORDINATORS_WAIT`]
+/// enough of them. Later they follow the cluster ([`crate::controller::internal_groups`]).
+fn coordinators(
+    image: &Image,
+    expected: &[u32],
+    groups: usize,
+    factor: usize,
+    late: bool,
+) -> Option<Command> {
+    let registered = |id: &&u32| image.brokers.get(*id).is_some_and(|broker| !broker.fenced);
+    let alive = expected.iter().filter(registered).count();
+    let enough = alive == expected.len() || (late && alive >= factor);
+    if !image.coordinators.is_empty() || !enough {
+        return None;
+    }
+    // The cluster is new: its disks hold nothing yet.
+    let mut planner = Load::of(image).planner(&Disks::new());
+    let replicas = placement::place(image, &mut planner, groups, factor).ok()?;
+    Some(Command::CreateCoordinators { replicas })
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_raft::{Levels, ReplicaId};
+
+    use super::*;
+    use crate::state::image::BrokerRegistration;
+
+    fn image(brokers: &[(u32, bool)]) -> Image {
+        let registration = |&(broker, fenced): &(u32, bool)| {
+            let registration = BrokerRegistration {
+                replica: ReplicaId {
+                    broker,
+                    directory: 1,
+                },
+                incarnation: 7,
+                host: "localhost".into(),
+                port: 1,
+                peer_address: "127.0.0.1:1".parse().unwrap(),
+                rack: None,
+                fenced,
+                endpoints: Vec::new(),
+            };
+            (broker, Arc::new(registration))
+        };
+        Image {
+            brokers: brokers.iter().map(registration).collect(),
+            ..Image::default()
+        }
+    }
+
+    fn peer(broker: u32, alive: bool, incarnation: u64) -> PeerStatus {
+        PeerStatus {
+            broker,
+            replica: None,
+            alive,
+            present: alive,
+            incarnation,
+            sync_age_ms: 0,
+            levels: Levels::default(),
+        }
+    }
+
+    #[test]
+    fn dead_brokers_are_fenced_and_those_that_return_are_unfenced() {
+        let image = image(&[(1, false), (2, false), (3, true), (4, true)]);
+        let peers = [
+            peer(1, true, 7),
+            peer(2, false, 7),
+            peer(3, true, 7),
+            peer(4, false, 7),
+        ];
+        let fence = Command::FenceBroker {
+            broker: 2,
+            incarnation: 7,
+        };
+        let unfence = Command::UnfenceBroker {
+            broker: 3,
+            incarnation: 7,
+        };
+        assert_eq!(fencing(&image, &peers, true), [fence, unfence.clone()]);
+        assert_eq!(
+            fencing(&image, &peers, false),
+            [unfence],
+            "a new leader waits"
+        );
+    }
+
+    #[test]
+    fn a_broker_that_only_the_controller_can_not_reach_is_not_fenced() {
+        let reached_by_others = |incarnation| PeerStatus {
+            present: true,
+            ..peer(1, false, incarnation)
+        };
+        let fence = Command::FenceBroker {
+            broker: 1,
+            incarnation: 7,
+        };
+        assert_eq!(
+            fencing(&image(&[(1, false)]), &[reached_by_others(7)], true),
+            []
+        );
+        let restarted = fencing(&image(&[(1, false)]), &[reached_by_others(8)], true);
+        assert_eq!(restarted, [fence]);
+    }
+
+    #[test]
+    fn a_restarted_broker_is_fenced_until_it_registers_again() {
+        let peers = [peer(1, true, 8)];
+        let fence = Command::FenceBroker {
+            broker: 1,
+            incarnation: 7,
+        };
+        assert_eq!(fencing(&image(&[(1, false)]), &peers, true), [fence]);
+        assert_eq!(fencing(&image(&[(1, true)]), &peers, true), []);
+    }
+
+    #[test]
+    fn coordinators_wait_for_the_configured_brokers_but_not_forever() {
+        let placed = |brokers: &[(u32, bool)], configured: &[u32], late| match coordinators(
+            &image(brokers),
+            configured,
+            8,
+            configured.len().min(3),
+            late,
+        ) {
+            Some(Command::CreateCoordinators { replicas }) => {
+                assert_eq!(replicas.len(), 8);
+                Some(replicas[0].len())
+            }
+            None => None,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(placed(&[(1, false)], &[1], false), Some(1));
+        assert_eq!(placed(&[(1, false), (2, false)], &[1, 2, 3], false), None);
+        assert_eq!(
+            placed(&[(1, false), (2, false)], &[1, 2, 3], true),
+            None,
+            "never fewer copies"
+        );
+        assert_eq!(
+            placed(&[(1, false), (2, false), (3, false)], &[1, 2, 3], false),
+            Some(3)
+        );
+        let four = [(1, false), (2, false), (3, false), (4, true)];
+        assert_eq!(placed(&four, &[1, 2, 3, 4], false), None);
+        assert_eq!(placed(&four, &[1, 2, 3, 4], true), Some(3));
+    }
+}

@@ -1,0 +1,268 @@
+//! Adds coordinator replicas and metadata voters as the cluster grows.
+//!
+//! One task on every broker, active while that broker is the controller. The task tracks each
+//! broker's uptime, and [`plan`] decides what to add. Coordinator groups are changed by ordinary
+//! reassignments. The voters change only if an operator has not chosen their number
+//! ([`VOTERS_FOLLOW`]).
+
+mod plan;
+mod weak_points;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_raft::{Group, PeerStatus, ReplicaId};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tracing::{info, warn};
+
+use self::plan::{Host, Presence, STEADY_AFTER};
+use crate::broker::replacement::has_caught_up;
+use crate::controller::capacity::Disks;
+use crate::controller::placement::replication_factor_default;
+use crate::controller::request::Response;
+use crate::controller::service::{begin_placing, move_replicas};
+use crate::state::command::Reply;
+use crate::state::feature_level::ARRIVALS;
+use crate::state::image::{BrokerRegistration, Image, METADATA_GROUP};
+use crate::state::machine::MetadataMachine;
+use crate::state::topic_configs::VOTERS_FOLLOW;
+use crate::{Metadata, Settings};
+
+const TICK: Duration = Duration::from_secs(1);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Settings {
+    /// Replicas of a topic that is created without saying how many.
+    pub(crate) fn default_replicas(&self, brokers: usize) -> usize {
+        match usize::from(self.default_replication_factor) {
+            0 => replication_factor_default(brokers),
+            factor => factor.min(brokers),
+        }
+    }
+
+    /// Replicas of each coordinator group: as many as topics have by default, and three where there are three brokers.
+    pub(crate) fn internal_replicas(&self, brokers: usize) -> usize {
+        let default = replication_factor_default(brokers);
+        self.default_replicas(brokers).max(default)
+    }
+}
+
+impl Image {
+    /// Whether the controller chooses the voters of the metadata.
+    pub(crate) fn voters_follow(&self) -> bool {
+        let all = self.broker_configs.get("");
+        let value = all.and_then(|all| all.get(VOTERS_FOLLOW));
+        value.is_none_or(|value| !value.eq_ignore_ascii_case("false"))
+    }
+}
+
+/// Adds what is missing, at intervals, until the task is aborted.
+pub(crate) async fn run(metadata: Arc<Metadata>) {
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut seen = Seen::default();
+    loop {
+        tick.tick().await;
+        let Some(group) = metadata.leading() else {
+            seen = Seen::default();
+            continue;
+        };
+        let (disks, peers) = (metadata.capacity.disks.load_full(), metadata.raft.peers());
+        let hosts = seen.look(&metadata.image(), &disks, &peers, Instant::now());
+        if !plan::is_unsettled(&hosts) {
+            follow_with_coordinators(&metadata, &group, &hosts).await;
+            follow_with_voters(&metadata, &group, &hosts).await;
+        }
+    }
+}
+
+async fn follow_with_coordinators(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    hosts: &[Host],
+) {
+    let factor = metadata.settings.internal_replicas(hosts.len());
+    let plan = |image: &Image| {
+        if image.feature_level >= ARRIVALS {
+            plan::plan_coordinators(&image.coordinators, hosts, factor)
+        } else {
+            Vec::new()
+        }
+    };
+    if plan(&metadata.image()).is_empty() {
+        return;
+    }
+    let Some(_placing) = begin_placing(metadata, group, CHANGE_TIMEOUT).await else {
+        return;
+    };
+    let moves = plan(&metadata.image());
+    info!(
+        groups = moves.len(),
+        "adding replicas to coordinator groups"
+    );
+    let moved = move_replicas(metadata, group, moves, CHANGE_TIMEOUT).await;
+    let refusal = match moved {
+        Response::Reply {
+            reply: Reply::Moves(outcomes),
+            ..
+        } => outcomes.into_iter().find_map(Result::err),
+        Response::Reply {
+            reply: Reply::Refused(refusal),
+            ..
+        } => Some(refusal),
+        _ => None,
+    };
+    if let Some(refusal) = refusal {
+        warn!(%refusal, "cannot add replicas to coordinator groups; retrying");
+    }
+}
+
+async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>, hosts: &[Host]) {
+    let Ok(_changing) = metadata.changing_members.try_lock() else {
+        return;
+    };
+    let Ok(tenure) = group.tenure() else {
+        return;
+    };
+    let status = group.status();
+    if !metadata.image().voters_follow() || status.next_voters.is_some() {
+        return;
+    }
+    let present: Vec<u32> = status.voters.iter().map(|voter| voter.broker).collect();
+    let Some(wanted) = plan::plan_voters(&present, hosts) else {
+        return;
+    };
+    if !wanted.contains(&metadata.raft.replica().broker) {
+        // The next controller goes on.
+        let handed_over = metadata
+            .raft
+            .hand_over_group(METADATA_GROUP, None, CHANGE_TIMEOUT);
+        handed_over.await;
+        return;
+    }
+    let peers = metadata.raft.peers();
+    let replica = |broker: &u32| {
+        let mut peers = peers.iter().filter(|peer| peer.alive);
+        let replica = peers.find(|peer| peer.broker == *broker)?.replica?;
+        has_caught_up(&replica, &status).then_some(replica)
+    };
+    let new = wanted.iter().filter(|broker| !present.contains(broker));
+    let Some(new) = new.map(replica).collect::<Option<Vec<ReplicaId>>>() else {
+        return; // They are learning.
+    };
+    info!(voters = ?wanted, "changing the metadata voters to match the cluster");
+    let leaving = |voter: &&ReplicaId| !wanted.contains(&voter.broker);
+    let all = status.voters.iter().copied().chain(new).collect();
+    let mut changed = tenure.change_voters(all, CHANGE_TIMEOUT).await;
+    for voter in status.voters.iter().filter(leaving) {
+        if changed.is_ok() {
+            changed = tenure.demote_voter(*voter, CHANGE_TIMEOUT).await;
+        }
+    }
+    if let Err(error) = changed {
+        warn!(%error, "cannot change the metadata voters; retrying");
+    }
+}
+
+/// Since when the controller has seen each broker up.
+#[derive(Default)]
+struct Seen(BTreeMap<u32, Sight>);
+
+struct Sight {
+    incarnation: u64,
+    /// `None` while it is down.
+    up_since: Option<Instant>,
+    /// When it was steady last, or was seen first.
+    steady_at: Instant,
+}
+
+impl Seen {
+    /// Notes which of the registered brokers are up now.
+    fn look(
+        &mut self,
+        image: &Image,
+        disks: &Disks,
+        peers: &[PeerStatus],
+        now: Instant,
+    ) -> Vec<Host> {
+        self.0
+            .retain(|broker, _| image.brokers.contains_key(broker));
+        let host = |(&broker, known): (&u32, &Arc<BrokerRegistration>)| Host {
+            broker,
+            rack: known.rack.clone(),
+            is_cordoned: image.is_cordoned(broker),
+            disk: disks.get(&broker).copied(),
+            presence: self.presence(known, peers, now),
+        };
+        image.brokers.iter().map(host).collect()
+    }
+
+    fn presence(
+        &mut self,
+        known: &BrokerRegistration,
+        peers: &[PeerStatus],
+        now: Instant,
+    ) -> Presence {
+        let (broker, incarnation) = (known.replica.broker, known.incarnation);
+        let mut processes = peers.iter().filter(|peer| peer.broker == broker);
+        let is_up = !known.fenced && processes.any(|it| it.alive && it.incarnation == incarnation);
+        let sight = self.0.entry(broker).or_insert(Sight {
+            incarnation,
+            up_since: None,
+            steady_at: now,
+        });
+        if !is_up || sight.incarnation != incarnation {
+            sight.up_since = None;
+        }
+        sight.incarnation = incarnation;
+        let up_since = is_up.then(|| *sight.up_since.get_or_insert(now));
+        match up_since.map(|since| now - since) {
+            Some(time) if time >= STEADY_AFTER => {
+                sight.steady_at = now;
+                Presence::Steady(time)
+            }
+            _ => Presence::Unsteady(now - sight.steady_at),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::replacement::tests::{peers, replica};
+
+    #[test]
+    fn a_restart_makes_a_broker_unsteady_for_a_while() {
+        let registration = |incarnation| BrokerRegistration {
+            replica: replica(1, 1),
+            incarnation,
+            host: "localhost".into(),
+            port: 1,
+            peer_address: "127.0.0.1:1".parse().expect("an address"),
+            rack: None,
+            fenced: false,
+            endpoints: Vec::new(),
+        };
+        let begin = Instant::now();
+        let mut seen = Seen::default();
+        let mut at = |seconds, incarnation, is_up| {
+            let mut peers = peers(&[replica(1, 1)]);
+            peers[0].incarnation = incarnation;
+            peers[0].alive = is_up;
+            let now = begin + Duration::from_secs(seconds);
+            seen.presence(&registration(incarnation), &peers, now)
+        };
+        let (steady, unsteady) = (
+            |seconds| Presence::Steady(Duration::from_secs(seconds)),
+            |seconds| Presence::Unsteady(Duration::from_secs(seconds)),
+        );
+        assert_eq!(at(0, 1, true), unsteady(0));
+        assert_eq!(at(9, 1, true), unsteady(9));
+        assert_eq!(at(20, 1, true), steady(20));
+        assert_eq!(at(25, 2, true), unsteady(5), "another process");
+        assert_eq!(at(30, 2, false), unsteady(10));
+        assert_eq!(at(31, 2, true), unsteady(11));
+        assert_eq!(at(42, 2, true), steady(11));
+    }
+}

@@ -1,0 +1,283 @@
+//! Decides where to add coordinator replicas and metadata voters. Pure.
+//!
+//! This module never reduces the number of replicas. A replica leaves its broker when an operator
+//! drains the broker, and is then planned together with the broker's other replicas
+//! ([`crate::controller::drain`]).
+
+use std::time::Duration;
+
+use crate::controller::placement::brokers_of;
+use crate::controller::planning::RequestedMove;
+use crate::controller::voters_choice::voters_wanted;
+use crate::placement::{Broker, Disk, Load, Planner};
+use crate::state::image::{Place, Placement};
+
+/// A broker that has been up for this long gets replicas.
+pub(super) const STEADY_AFTER: Duration = Duration::from_secs(10);
+/// Nothing is decided while a broker is away or restarts, until it has done so for this long.
+const MISSED_AFTER: Duration = Duration::from_secs(300);
+/// A majority of two is both. So groups on a single broker come to depend on a second one only if that is there to stay.
+const PAIR_AFTER: Duration = Duration::from_secs(600);
+
+/// A registered broker, as the controller has seen it.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Host {
+    pub broker: u32,
+    /// A broker without a rack counts as a rack of its own.
+    pub rack: Option<String>,
+    /// Gets nothing new: it was drained, or an operator has said so.
+    pub is_cordoned: bool,
+    pub disk: Option<Disk>,
+    pub presence: Presence,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Presence {
+    /// Up for so long, without a restart.
+    Steady(Duration),
+    /// Down, or up only since a moment ago. It has not been steady for so long.
+    Unsteady(Duration),
+}
+
+impl Host {
+    /// Whether it has been up for this long.
+    fn is_steady(&self, min: Duration) -> bool {
+        matches!(self.presence, Presence::Steady(time) if time >= min)
+    }
+
+    fn is_missed(&self) -> bool {
+        matches!(self.presence, Presence::Unsteady(time) if time >= MISSED_AFTER)
+    }
+}
+
+/// Whether a broker may be back in a moment, so that nothing should be decided without it.
+pub(super) fn is_unsettled(hosts: &[Host]) -> bool {
+    let mut hosts = hosts.iter();
+    hosts.any(|host| matches!(host.presence, Presence::Unsteady(_)) && !host.is_missed())
+}
+
+/// Places coordinator groups with fewer than `factor` replicas on more brokers, as long as there are any. A move that has
+/// begun goes on, unless it waits for a broker that does not come back.
+pub(super) fn plan_coordinators(
+    coordinators: &[Placement],
+    hosts: &[Host],
+    factor: usize,
+) -> Vec<RequestedMove> {
+    let mut planner = planner(hosts);
+    for placement in coordinators {
+        planner.count(&brokers_of(&placement.replicas), 0);
+    }
+    let mut moves = Vec::new();
+    for (position, placement) in (0..).zip(coordinators) {
+        let is_missed = |broker: u32| {
+            let mut hosts = hosts.iter();
+            hosts.any(|host| host.broker == broker && host.is_missed())
+        };
+        let mut adding = placement.adding();
+        let waits_in_vain = adding.any(|replica| is_missed(replica.broker));
+        if placement.moving.is_some() && !waits_in_vain {
+            continue;
+        }
+        let is_new = |broker: u32| placement.adding().any(|it| it.broker == broker);
+        let present = placement.replicas.iter().map(|replica| replica.broker);
+        let mut brokers: Vec<u32> = present
+            .filter(|broker| !(is_new(*broker) && is_missed(*broker)))
+            .collect();
+        let kept = brokers.len();
+        planner.extend(&mut brokers, factor);
+        let before = placement.origin().unwrap_or(&placement.replicas).len();
+        let is_pair = before == 1 && brokers.len() == 2;
+        let is_lasting =
+            |host: &Host| host.is_steady(PAIR_AFTER) || !brokers.contains(&host.broker);
+        if (brokers.len() == kept && !waits_in_vain) || (is_pair && !hosts.iter().all(is_lasting)) {
+            continue;
+        }
+        let leader = placement.replicas.first().map(|replica| replica.broker);
+        planner.choose_leader(leader, &mut brokers);
+        moves.push(RequestedMove {
+            place: Place::Coordinator(position),
+            brokers: Some(brokers.into_iter().map(|broker| broker as i32).collect()),
+            changes_factor: true,
+        });
+    }
+    moves
+}
+
+/// A planner that places replicas only on steady brokers.
+fn planner(hosts: &[Host]) -> Planner {
+    Planner::new(hosts.iter().map(|host| {
+        let broker = Broker {
+            rack: host.rack.clone(),
+            is_up: host.is_steady(STEADY_AFTER),
+            accepts_replicas: !host.is_cordoned,
+            disk: host.disk,
+            load: Load::default(),
+        };
+        (host.broker, broker)
+    }))
+}
+
+/// The voters that the metadata should have, if others than now. They change all at once: two bear less than one.
+pub(super) fn plan_voters(voters: &[u32], hosts: &[Host]) -> Option<Vec<u32>> {
+    let open = hosts.iter().filter(|host| !host.is_cordoned).count();
+    let wanted = voters_wanted(open).max(voters.len());
+    let is_cordoned = |voter: &u32| {
+        let mut hosts = hosts.iter();
+        hosts.any(|host| host.is_cordoned && host.broker == *voter)
+    };
+    let (leaving, mut chosen): (Vec<u32>, Vec<u32>) = voters.iter().partition(|it| is_cordoned(it));
+    planner(hosts).extend(&mut chosen, wanted);
+    // A vote that no other broker can take over stays until its broker is forgotten.
+    chosen.extend(leaving.iter().take(wanted - chosen.len()));
+    let is_changed = chosen.iter().any(|broker| !voters.contains(broker));
+    (is_changed && chosen.len() == wanted).then_some(chosen)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use drave_raft::ReplicaId;
+
+    use super::*;
+    use crate::state::image::Move;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// Brokers from 1 on that have been up for an hour, with their racks.
+    fn hosts<const COUNT: usize>(racks: [&str; COUNT]) -> Vec<Host> {
+        let host = |(broker, rack): (u32, &str)| Host {
+            broker,
+            rack: Some(rack.to_owned()).filter(|rack| !rack.is_empty()),
+            is_cordoned: false,
+            disk: None,
+            presence: Presence::Steady(HOUR),
+        };
+        (1..).zip(racks).map(host).collect()
+    }
+
+    fn on(brokers: &[u32]) -> Vec<ReplicaId> {
+        let replica = |&broker| ReplicaId {
+            broker,
+            directory: 1,
+        };
+        brokers.iter().map(replica).collect()
+    }
+
+    fn placed(all: &[&[u32]]) -> Vec<Placement> {
+        let placement = |(group, brokers): (u64, &&[u32])| Placement::new(group, on(brokers));
+        (16..).zip(all).map(placement).collect()
+    }
+
+    /// Positions of the groups that are moved, and where to.
+    fn planned(coordinators: &[Placement], hosts: &[Host]) -> Vec<(u32, Vec<i32>)> {
+        let moves = plan_coordinators(coordinators, hosts, 3).into_iter();
+        let place = |moved: RequestedMove| match moved.place {
+            Place::Coordinator(position) => (position, moved.brokers.unwrap_or_default()),
+            other => panic!("{other:?}"),
+        };
+        moves.map(place).collect()
+    }
+
+    #[test]
+    fn groups_of_a_single_broker_spread_over_three_and_so_do_their_leaders() {
+        let moves = planned(&placed(&[&[1], &[1], &[1], &[1]]), &hosts([""; 3]));
+        let expected = [
+            (0, vec![2, 1, 3]),
+            (1, vec![3, 1, 2]),
+            (2, vec![1, 2, 3]),
+            (3, vec![1, 2, 3]),
+        ];
+        assert_eq!(moves, expected);
+        let done = placed(&[&[2, 1, 3], &[3, 1, 2]]);
+        assert_eq!(planned(&done, &hosts([""; 5])), []);
+        assert_eq!(planned(&placed(&[&[1]]), &hosts([""])), []);
+    }
+
+    #[test]
+    fn new_replicas_are_in_other_racks_and_on_brokers_with_the_fewest() {
+        let moves = planned(&placed(&[&[1], &[1]]), &hosts(["a", "a", "b", "c", "c"]));
+        let brokers: Vec<BTreeSet<i32>> = (moves.into_iter())
+            .map(|(_, brokers)| brokers.into_iter().collect())
+            .collect();
+        assert_eq!(
+            brokers,
+            [BTreeSet::from([1, 3, 4]), BTreeSet::from([1, 3, 5])]
+        );
+    }
+
+    #[test]
+    fn a_broker_that_restarts_changes_nothing_and_one_that_stays_away_is_done_without() {
+        let mut hosts = hosts([""; 4]);
+        assert!(!is_unsettled(&hosts));
+        hosts[1].presence = Presence::Unsteady(MINUTE);
+        assert!(is_unsettled(&hosts));
+        hosts[1].presence = Presence::Unsteady(MISSED_AFTER);
+        assert!(!is_unsettled(&hosts));
+        assert_eq!(planned(&placed(&[&[1]]), &hosts), [(0, vec![1, 3, 4])]);
+        let complete = placed(&[&[1, 2, 3]]);
+        assert_eq!(planned(&complete, &hosts), [], "what it has stays with it");
+    }
+
+    #[test]
+    fn a_pair_is_made_only_with_a_broker_that_is_there_to_stay() {
+        let mut hosts = hosts([""; 2]);
+        hosts[1].presence = Presence::Steady(MINUTE);
+        assert_eq!(planned(&placed(&[&[1]]), &hosts), []);
+        hosts[1].presence = Presence::Steady(PAIR_AFTER);
+        assert_eq!(planned(&placed(&[&[1]]), &hosts), [(0, vec![1, 2])]);
+    }
+
+    #[test]
+    fn a_drained_broker_gets_nothing() {
+        let mut hosts = hosts([""; 3]);
+        hosts[2].is_cordoned = true;
+        assert_eq!(planned(&placed(&[&[1, 2]]), &hosts), []);
+        assert_eq!(planned(&placed(&[&[3, 1]]), &hosts), [(0, vec![3, 1, 2])]);
+    }
+
+    #[test]
+    fn a_move_is_left_alone_unless_its_target_stays_away() {
+        let mut moving = placed(&[&[1, 2, 3]]);
+        moving[0].moving = Some(Move {
+            since: 7,
+            leaving: vec![],
+            origin: Some(on(&[1])),
+        });
+        let mut hosts = hosts([""; 4]);
+        assert_eq!(planned(&moving, &hosts), []);
+        hosts[2].presence = Presence::Unsteady(MISSED_AFTER);
+        assert_eq!(planned(&moving, &hosts), [(0, vec![1, 2, 4])]);
+        // A broker that was there before is waited for.
+        moving[0].moving = Some(Move {
+            since: 8,
+            leaving: vec![],
+            origin: Some(on(&[1, 3])),
+        });
+        assert_eq!(planned(&moving, &hosts), []);
+    }
+
+    #[test]
+    fn one_three_or_five_vote_in_different_racks() {
+        assert_eq!(plan_voters(&[1], &hosts([""; 2])), None);
+        assert_eq!(plan_voters(&[1, 2], &hosts([""; 2])), None);
+        assert_eq!(plan_voters(&[1], &hosts([""; 3])), Some(vec![1, 2, 3]));
+        let racks = hosts(["a", "a", "b", "c"]);
+        assert_eq!(plan_voters(&[1], &racks), Some(vec![1, 3, 4]));
+        assert_eq!(plan_voters(&[1, 2, 3], &racks), None);
+        let five = plan_voters(&[1, 2, 3], &hosts([""; 6]));
+        assert_eq!(five, Some(vec![1, 2, 3, 4, 5]));
+        let mut one_away = hosts([""; 3]);
+        one_away[2].presence = Presence::Unsteady(MISSED_AFTER);
+        assert_eq!(plan_voters(&[1], &one_away), None, "two bear less than one");
+    }
+
+    #[test]
+    fn the_vote_of_a_drained_broker_goes_to_another_one() {
+        let mut hosts = hosts([""; 4]);
+        hosts[1].is_cordoned = true;
+        assert_eq!(plan_voters(&[1, 2, 3], &hosts), Some(vec![1, 3, 4]));
+        assert_eq!(plan_voters(&[1, 2, 3], &hosts[..3]), None);
+    }
+}

@@ -1,0 +1,141 @@
+//! Number of leaders and replicas of every broker, for the placement of new replicas.
+//!
+//! Owned by the controller, which counts all topics once and then only those that have changed.
+
+use std::collections::BTreeMap;
+
+use crate::controller::capacity::Disks;
+use crate::controller::placement::planner;
+use crate::placement::{self, Planner};
+use crate::state::image::{Image, Topic};
+
+/// Counts over all partitions of one image, which it keeps.
+#[derive(Default)]
+pub(crate) struct Load {
+    image: Image,
+    partitions: usize,
+    brokers: BTreeMap<u32, placement::Load>,
+}
+
+impl Load {
+    /// Counts all topics of an image.
+    pub(crate) fn of(image: &Image) -> Load {
+        let mut load = Load::default();
+        load.update(image);
+        load
+    }
+
+    /// Counts the topics that have changed since the last image.
+    pub(crate) fn update(&mut self, image: &Image) {
+        let before = std::mem::replace(&mut self.image, image.clone());
+        for change in image.topics_since(&before) {
+            if let Some(before) = change.before {
+                assert!(
+                    self.partitions >= before.partitions.len(),
+                    "more partitions are deleted than were counted"
+                );
+                self.partitions -= before.partitions.len();
+                self.count(before, |count, by| *count -= by);
+            }
+            if let Some(now) = change.now {
+                self.partitions += now.partitions.len();
+                self.count(now, |count, by| *count += by);
+            }
+        }
+    }
+
+    fn count(&mut self, topic: &Topic, change: impl Fn(&mut usize, usize)) {
+        for placement in &topic.partitions {
+            for (position, replica) in placement.replicas.iter().enumerate() {
+                let counts = self.brokers.entry(replica.broker).or_default();
+                change(&mut counts.leaders, usize::from(position == 0));
+                change(&mut counts.replicas, 1);
+            }
+        }
+    }
+
+    /// Number of partitions of all topics.
+    pub(crate) fn partitions(&self) -> usize {
+        self.partitions
+    }
+
+    /// A planner for the registered brokers, with their counts.
+    pub(crate) fn planner(&self, disks: &Disks) -> Planner {
+        let counts = |id| self.brokers.get(&id).copied().unwrap_or_default();
+        planner(&self.image, disks, counts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drave_raft::ReplicaId;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::state::image::{BrokerRegistration, Placement};
+
+    fn replica(broker: u32) -> ReplicaId {
+        ReplicaId {
+            broker,
+            directory: 1,
+        }
+    }
+
+    fn register(image: &mut Image, broker: u32) {
+        let registration = BrokerRegistration {
+            replica: replica(broker),
+            incarnation: 1,
+            host: "localhost".into(),
+            port: 1,
+            peer_address: "127.0.0.1:1".parse().expect("an address"),
+            rack: None,
+            fenced: false,
+            endpoints: Vec::new(),
+        };
+        image.brokers.insert(broker, Arc::new(registration));
+    }
+
+    fn create(image: &mut Image, name: &str, partitions: &[&[u32]]) {
+        let placement = |brokers: &&[u32]| {
+            let replicas = brokers.iter().copied().map(replica);
+            Placement::new(1024, replicas.collect())
+        };
+        let topic = Topic {
+            id: Uuid::new_v4(),
+            name: name.to_owned(),
+            partitions: partitions.iter().map(placement).collect(),
+            configs: BTreeMap::new(),
+        };
+        image.topics.insert(name.to_owned(), Arc::new(topic));
+    }
+
+    fn counts(load: &Load) -> Vec<(u32, usize, usize)> {
+        let planner = load.planner(&Disks::new());
+        let brokers = planner.open_brokers();
+        let counts = brokers.map(|(id, it)| (id, it.load.leaders, it.load.replicas));
+        counts.collect()
+    }
+
+    #[test]
+    fn who_counts_what_has_changed_has_counted_everything() {
+        let mut image = Image::default();
+        for broker in 1..=3 {
+            register(&mut image, broker);
+        }
+        let mut load = Load::default();
+        create(&mut image, "a", &[&[1, 2], &[2, 3]]);
+        create(&mut image, "b", &[&[3, 1]]);
+        load.update(&image);
+        assert_eq!(counts(&load), [(1, 1, 2), (2, 1, 2), (3, 1, 2)]);
+        // One is deleted, one is created again with other partitions, one is new.
+        image.topics.remove("b");
+        create(&mut image, "a", &[&[1, 2, 3]]);
+        create(&mut image, "c", &[&[1], &[1]]);
+        load.update(&image);
+        assert_eq!(counts(&load), [(1, 3, 3), (2, 0, 1), (3, 0, 1)]);
+        assert_eq!(load.partitions(), 3);
+        assert_eq!(counts(&load), counts(&Load::of(&image)));
+    }
+}

@@ -1,0 +1,313 @@
+//! Membership changes that an operator requests: adding or removing a metadata voter, and
+//! unregistering a broker.
+//!
+//! The controller executes them. It refuses a change that would leave the voters without a live
+//! majority, because that change could never be undone.
+
+use std::time::Duration;
+
+use drave_raft::{Group, GroupStatus, PeerStatus, ProposeError, ReplicaId};
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::info;
+
+use crate::Metadata;
+use crate::broker::replacement::has_caught_up;
+use crate::controller::propose::{catch_up, propose};
+use crate::controller::request::{MemberChange, Response};
+use crate::controller::voters_choice;
+use crate::state::command::{Command, Refusal, Reply};
+use crate::state::image::METADATA_GROUP;
+use crate::state::machine::MetadataMachine;
+
+/// Interval of checks whether a future voter has caught up.
+const POLL: Duration = Duration::from_millis(50);
+/// By then every broker has noticed that another one was stopped.
+const STOP_NOTICED: Duration = Duration::from_millis(1_500);
+
+/// Why a change failed.
+enum Fault {
+    Refused(Refusal),
+    NotLeader,
+    Unknown,
+}
+
+impl From<ProposeError> for Fault {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { .. } => Fault::NotLeader,
+            ProposeError::Unknown | ProposeError::Closed | ProposeError::TooLarge => Fault::Unknown,
+        }
+    }
+}
+
+/// Makes a change as the controller. Only one runs at a time.
+pub(crate) async fn change(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    change: MemberChange,
+    timeout: Duration,
+) -> Response {
+    // Responds before the caller's attempt times out.
+    let deadline = Instant::now() + timeout * 3 / 4;
+    let Ok(_changing) = timeout_at(deadline, metadata.changing_members.lock()).await else {
+        return Response::NotLeader;
+    };
+    if catch_up(metadata, group, timeout).await.is_none() {
+        return Response::NotLeader;
+    }
+    info!(
+        ?change,
+        "changing the cluster's members at an operator's request"
+    );
+    let chooses = match &change {
+        MemberChange::AddVoter { .. } => true,
+        MemberChange::RemoveVoter { broker, .. } => !metadata.image().is_cordoned(*broker),
+        MemberChange::ForgetBroker { .. } => false,
+    };
+    let members = Members {
+        metadata,
+        group,
+        deadline,
+    };
+    let changed = match change {
+        MemberChange::AddVoter { broker, directory } => members.add_voter(broker, directory).await,
+        MemberChange::RemoveVoter { broker, directory } => {
+            members.remove_voter(broker, directory).await
+        }
+        MemberChange::ForgetBroker { broker } => members.forget(broker).await,
+    };
+    if changed.is_ok() {
+        voters_choice::note_choice(metadata, group, voters(&group.status()).len(), chooses).await;
+    }
+    let reply = match changed {
+        Ok(()) => Reply::Done,
+        Err(Fault::Refused(refusal)) => Reply::Refused(refusal),
+        Err(Fault::NotLeader) => return Response::NotLeader,
+        Err(Fault::Unknown) => return Response::Unknown,
+    };
+    let index = group.status().applied.unwrap_or(0);
+    Response::Reply { index, reply }
+}
+
+/// One change to the members of the metadata group.
+struct Members<'a> {
+    metadata: &'a Metadata,
+    group: &'a Group<MetadataMachine>,
+    deadline: Instant,
+}
+
+impl Members<'_> {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Replica of a broker that is alive.
+    fn live_replica(&self, broker: u32) -> Option<ReplicaId> {
+        let peers = self.metadata.raft.peers();
+        let mut peers = peers.iter().filter(|peer| peer.alive);
+        peers.find(|peer| peer.broker == broker)?.replica
+    }
+
+    async fn add_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
+        let live = self.live_replica(broker);
+        let Some(replica) = live.filter(|live| directory.is_none_or(|id| id == live.directory))
+        else {
+            return refuse(
+                ResponseError::PolicyViolation,
+                format!("broker {broker} is not up: only a live broker can become a voter"),
+            );
+        };
+        let mut voters = voters(&self.group.status());
+        if voters.contains(&replica) && self.metadata.image().voters_follow() {
+            // The controller was faster than the operator.
+            return Ok(());
+        }
+        if voters.contains(&replica) {
+            return refuse(
+                ResponseError::DuplicateVoter,
+                format!("broker {broker} is already a voter"),
+            );
+        }
+        let tenure = self.group.tenure()?;
+        tenure.add_learners(vec![replica], self.time_left()).await?;
+        while !has_caught_up(&replica, &self.group.status()) {
+            if self.time_left().is_zero() {
+                return refuse(
+                    ResponseError::PolicyViolation,
+                    format!(
+                        "broker {broker} has not caught up with the metadata yet: try again later"
+                    ),
+                );
+            }
+            sleep(POLL).await;
+        }
+        voters.retain(|voter| voter.broker != broker);
+        voters.push(replica);
+        Ok(tenure.change_voters(voters, self.time_left()).await?)
+    }
+
+    async fn remove_voter(&self, broker: u32, directory: Option<u128>) -> Result<(), Fault> {
+        let mut voters = voters(&self.group.status());
+        let matches = |voter: &&ReplicaId| {
+            voter.broker == broker && directory.is_none_or(|id| id == voter.directory)
+        };
+        let Some(voter) = voters.iter().find(matches).copied() else {
+            let image = self.metadata.image();
+            if image.voters_follow() && image.is_cordoned(broker) {
+                return Ok(()); // Another broker has got its vote.
+            }
+            return refuse(
+                ResponseError::VoterNotFound,
+                format!("broker {broker} is not a voter"),
+            );
+        };
+        voters.retain(|other| *other != voter);
+        if let Some(fault) = majority_fault(&voters, |other| {
+            self.live_replica(other.broker) == Some(other)
+        }) {
+            return refuse(
+                ResponseError::PolicyViolation,
+                format!(
+                    "broker {broker} must remain a voter: without it {fault}; start a voter that \
+                     is down, or add a voter with `drave cluster add-voter`"
+                ),
+            );
+        }
+        if voter == self.metadata.raft.replica() {
+            // The next leader removes this broker.
+            let handed_over =
+                self.metadata
+                    .raft
+                    .hand_over_group(METADATA_GROUP, None, self.time_left());
+            handed_over.await;
+            return Err(Fault::NotLeader);
+        }
+        let tenure = self.group.tenure()?;
+        if self.live_replica(broker) == Some(voter) {
+            tenure.demote_voter(voter, self.time_left()).await?
+        } else {
+            tenure.change_voters(voters, self.time_left()).await?
+        }
+        Ok(())
+    }
+
+    async fn forget(&self, broker: u32) -> Result<(), Fault> {
+        let image = self.metadata.image();
+        let status = self.group.status();
+        let replicas_of = |members: &[ReplicaId]| -> Vec<ReplicaId> {
+            let members = members.iter().filter(|member| member.broker == broker);
+            members.copied().collect()
+        };
+        let known = image.brokers.get(&broker);
+        let votes = !replicas_of(&voters(&status)).is_empty();
+        if known.is_none() && !votes && replicas_of(&status.learners).is_empty() {
+            return refuse(
+                ResponseError::BrokerIdNotRegistered,
+                format!("broker {broker} is not registered"),
+            );
+        }
+        // A broker that only other brokers reach is up too.
+        let mut peers = self.metadata.raft.watch_peers();
+        let is_up = |peer: &PeerStatus| peer.broker == broker && (peer.alive || peer.present);
+        let stopped = peers.wait_for(|peers| !peers.iter().any(is_up));
+        if !matches!(
+            timeout(STOP_NOTICED.min(self.time_left()), stopped).await,
+            Ok(Ok(_))
+        ) {
+            return refuse(
+                ResponseError::PolicyViolation,
+                format!("broker {broker} is up: stop it first"),
+            );
+        }
+        if let Some(fault) = image.replicas_fault(broker) {
+            return refuse(ResponseError::PolicyViolation, fault);
+        }
+        if votes {
+            self.remove_voter(broker, None).await?;
+        }
+        let learners = replicas_of(&self.group.status().learners);
+        if !learners.is_empty() {
+            self.group
+                .tenure()?
+                .remove_learners(learners, self.time_left())
+                .await?;
+        }
+        let Some(incarnation) = known.map(|known| known.incarnation) else {
+            return Ok(());
+        };
+        // The controller's own task fences the dead broker.
+        let mut image = self.metadata.watch();
+        let fenced = image.wait_for(|image| {
+            let known = image.brokers.get(&broker);
+            known.is_none_or(|known| known.fenced)
+        });
+        if !matches!(timeout_at(self.deadline, fenced).await, Ok(Ok(_))) {
+            return Err(Fault::NotLeader);
+        }
+        let image = self.metadata.image();
+        if image.is_cordoned(broker) || image.fill(broker).is_some() {
+            // Should it come back, it is as any new broker.
+            let forget = Command::set_cordon(broker, false);
+            propose(self.group, forget, self.time_left()).await;
+        }
+        let command = Command::ForgetBroker {
+            broker,
+            incarnation,
+        };
+        match propose(self.group, command, self.time_left()).await {
+            Response::Reply {
+                reply: Reply::Refused(refusal),
+                ..
+            } => Err(Fault::Refused(refusal)),
+            Response::Reply { .. } => Ok(()),
+            Response::NotLeader => Err(Fault::NotLeader),
+            Response::Unknown => Err(Fault::Unknown),
+        }
+    }
+}
+
+/// The voters, or the new ones if a change is in progress.
+pub(crate) fn voters(status: &GroupStatus) -> Vec<ReplicaId> {
+    let to_be = status.next_voters.clone();
+    to_be.unwrap_or_else(|| status.voters.clone())
+}
+
+/// Explains why these voters have no live majority; `None` if they have one.
+fn majority_fault(voters: &[ReplicaId], is_alive: impl Fn(ReplicaId) -> bool) -> Option<String> {
+    let alive = voters.iter().filter(|voter| is_alive(**voter)).count();
+    match voters.len() {
+        0 => Some("no voters remain".to_owned()),
+        count if alive <= count / 2 => Some(format!(
+            "only {alive} of {count} voters are up, which is not a majority"
+        )),
+        _ => None,
+    }
+}
+
+fn refuse<T>(error: ResponseError, message: String) -> Result<T, Fault> {
+    Err(Fault::Refused(Refusal::new(error, message)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_of_the_voters_that_are_left_has_to_be_alive() {
+        let voters = |brokers: &[u32]| -> Vec<ReplicaId> {
+            let directory = 1;
+            let voter = |&broker| ReplicaId { broker, directory };
+            brokers.iter().map(voter).collect()
+        };
+        let fault = |of: &[u32], alive: &[u32]| {
+            majority_fault(&voters(of), |voter| alive.contains(&voter.broker))
+        };
+        assert_eq!(fault(&[1, 2], &[1, 2]), None);
+        assert_eq!(fault(&[1, 2, 3], &[1, 2]), None);
+        let lost = fault(&[1, 2], &[1]).expect("one of two is no majority");
+        assert_eq!(lost, "only 1 of 2 voters are up, which is not a majority");
+        assert!(fault(&[1, 2, 3, 4], &[1, 2]).is_some());
+        assert_eq!(fault(&[], &[]).expect("nobody"), "no voters remain");
+    }
+}

@@ -1,0 +1,185 @@
+//! Keeps the members of the metadata group in step with the brokers' current data directories. One
+//! task on every broker, active while that broker leads the group.
+//!
+//! The set of voters is part of the group's state, and `peers` does not change it. It starts with
+//! the initial voters. It changes as the cluster grows
+//! ([`crate::controller::internal_groups`]) or at an operator's request
+//! ([`crate::controller::member_changes`]). Every other broker is a learner. A voter that
+//! returns with an empty disk is a new replica, which replaces the old one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_raft::{GroupStatus, PeerStatus, ReplicaId};
+use tokio::time::interval;
+use tracing::{info, warn};
+
+use crate::Metadata;
+use crate::controller::member_changes::voters;
+
+const TICK: Duration = Duration::from_secs(1);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Corrects the membership at intervals, one step at a time.
+pub(crate) async fn run(metadata: Arc<Metadata>) {
+    let mut tick = interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let Some(Ok(tenure)) = metadata.leading().map(|group| group.tenure()) else {
+            continue;
+        };
+        let Ok(_changing) = metadata.changing_members.try_lock() else {
+            continue;
+        };
+        let peers = metadata.raft.peers();
+        let Some(status) = tenure.status() else {
+            continue;
+        };
+        if let Some(voters) = new_voters(&peers, &status) {
+            info!(?voters, "replacing a voter of the metadata group");
+            if let Err(error) = tenure.change_voters(voters, CHANGE_TIMEOUT).await {
+                warn!(%error, "cannot change the metadata voters; retrying");
+            }
+            continue;
+        }
+        let learners = new_learners(&peers, &status);
+        if !learners.is_empty() {
+            info!(?learners, "adding learners to the metadata group");
+            if let Err(error) = tenure.add_learners(learners, CHANGE_TIMEOUT).await {
+                warn!(%error, "cannot add learners to the metadata group; retrying");
+            }
+        }
+        let replaced = replaced_learners(&peers, &status);
+        if !replaced.is_empty() {
+            info!(
+                ?replaced,
+                "removing learners on replaced disks from the metadata group"
+            );
+            if let Err(error) = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await {
+                warn!(%error, "cannot remove learners from the metadata group; retrying");
+            }
+        }
+    }
+}
+
+/// The voters on their brokers' present directories; `None` if nothing is to be changed. Also completes a
+/// change that an earlier leader has begun.
+fn new_voters(peers: &[PeerStatus], status: &GroupStatus) -> Option<Vec<ReplicaId>> {
+    let mut wanted = BTreeMap::new();
+    for voter in voters(status) {
+        let mut peers = peers.iter().filter(|peer| peer.alive);
+        let alive = peers.find(|peer| peer.broker == voter.broker);
+        let current = alive.and_then(|peer| peer.replica).unwrap_or(voter);
+        wanted.entry(voter.broker).or_insert(current);
+    }
+    let wanted: BTreeSet<ReplicaId> = wanted.into_values().collect();
+    let differs = wanted != status.voters.iter().copied().collect();
+    (differs || status.next_voters.is_some()).then(|| wanted.into_iter().collect())
+}
+
+/// Live brokers that are neither voters nor learners yet.
+fn new_learners(peers: &[PeerStatus], status: &GroupStatus) -> Vec<ReplicaId> {
+    let votes = |broker| status.voters.iter().any(|voter| voter.broker == broker);
+    (peers.iter())
+        .filter(|peer| peer.alive && !votes(peer.broker))
+        .filter_map(|peer| peer.replica)
+        .filter(|replica| !status.learners.contains(replica))
+        .collect()
+}
+
+/// Learners whose broker is alive on another directory.
+fn replaced_learners(peers: &[PeerStatus], status: &GroupStatus) -> Vec<ReplicaId> {
+    let is_another = |learner: &ReplicaId| {
+        let mut peers = peers.iter().filter(|peer| peer.alive);
+        peers.any(|peer| peer.broker == learner.broker && peer.replica != Some(*learner))
+    };
+    let learners = status.learners.iter().copied();
+    learners.filter(is_another).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_raft::Levels;
+
+    use super::*;
+
+    fn replica(broker: u32, directory: u128) -> ReplicaId {
+        ReplicaId { broker, directory }
+    }
+
+    fn peer(broker: u32, directory: u128, alive: bool) -> PeerStatus {
+        let replica = Some(replica(broker, directory));
+        PeerStatus {
+            broker,
+            replica,
+            alive,
+            present: alive,
+            incarnation: 1,
+            sync_age_ms: 0,
+            levels: Levels::default(),
+        }
+    }
+
+    #[test]
+    fn a_voter_with_a_new_disk_replaces_its_predecessor() {
+        let status = GroupStatus {
+            voters: vec![replica(1, 1), replica(2, 1), replica(3, 1)],
+            ..GroupStatus::default()
+        };
+        let unchanged = [peer(1, 1, true), peer(2, 1, true), peer(3, 1, false)];
+        assert_eq!(new_voters(&unchanged, &status), None);
+        let dead = [peer(1, 1, true), peer(2, 1, true), peer(3, 9, false)];
+        assert_eq!(new_voters(&dead, &status), None, "only a live one");
+        let wiped = [peer(1, 1, true), peer(2, 1, true), peer(3, 9, true)];
+        let wanted = vec![replica(1, 1), replica(2, 1), replica(3, 9)];
+        assert_eq!(new_voters(&wiped, &status), Some(wanted));
+    }
+
+    #[test]
+    fn a_change_of_voters_that_was_begun_is_finished() {
+        let status = GroupStatus {
+            voters: vec![replica(1, 1), replica(2, 1), replica(3, 1)],
+            next_voters: Some(vec![replica(1, 1), replica(2, 1)]),
+            ..GroupStatus::default()
+        };
+        let peers = [peer(1, 1, true), peer(2, 1, true), peer(3, 1, true)];
+        let wanted = vec![replica(1, 1), replica(2, 1)];
+        assert_eq!(new_voters(&peers, &status), Some(wanted));
+    }
+
+    #[test]
+    fn brokers_that_do_not_vote_learn() {
+        let status = GroupStatus {
+            voters: vec![replica(1, 1)],
+            learners: vec![replica(5, 1)],
+            ..GroupStatus::default()
+        };
+        let peers = [
+            peer(1, 1, true),
+            peer(4, 1, true),
+            peer(5, 1, true),
+            peer(6, 1, false),
+        ];
+        assert_eq!(new_learners(&peers, &status), [replica(4, 1)]);
+    }
+
+    #[test]
+    fn a_learner_with_a_new_disk_leaves_the_old_one_behind() {
+        let status = GroupStatus {
+            voters: vec![replica(1, 1)],
+            learners: vec![replica(1, 8), replica(4, 1), replica(5, 1), replica(6, 1)],
+            ..GroupStatus::default()
+        };
+        let peers = [
+            peer(1, 1, true),
+            peer(4, 9, true),
+            peer(5, 1, true),
+            peer(6, 9, false),
+        ];
+        let gone = [replica(1, 8), replica(4, 1)];
+        assert_eq!(replaced_learners(&peers, &status), gone);
+        assert_eq!(new_learners(&peers, &status), [replica(4, 9)]);
+    }
+}

@@ -1,0 +1,128 @@
+//! Requests from a broker to the controller, and their responses.
+//!
+//! A request is retried if its response is lost, so every request is safe to repeat. The caller
+//! generates the ids, and the state machine recognises a repeated command. For requests that add
+//! partitions or change members, the caller detects the repetition.
+
+use std::time::Duration;
+
+use drave_raft::FormatError;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+
+use crate::controller::planning::{NewPartitions, NewTopic, RequestedMove};
+use crate::peer_calls::{PeerRequest, Service};
+use crate::state::command::{Command, Refusal, Reply};
+use crate::state::feature_level::FeatureLevel;
+
+/// Time-out of one attempt; then the controller, or its successor, is called again.
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// Proposes a command as it is.
+    Submit(Command),
+    /// Places and creates topics.
+    CreateTopics {
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    },
+    /// Places and creates partitions of an existing topic.
+    CreatePartitions {
+        partitions: NewPartitions,
+        validate_only: bool,
+    },
+    /// Returns an index that covers everything committed before the request.
+    CatchUp,
+    ChangeMembers(MemberChange),
+    RaiseFeatureLevel {
+        level: FeatureLevel,
+        validate_only: bool,
+    },
+    /// Moves replicas to other brokers. From feature level 5 on.
+    MoveReplicas(Vec<RequestedMove>),
+    /// Moves all replicas of a broker to others. From feature level 5 on.
+    Drain {
+        broker: u32,
+    },
+}
+
+impl PeerRequest for Request {
+    type Response = Response;
+    const SERVICE: Service = Service::Metadata;
+
+    fn refuse(error: Option<FormatError>) -> Response {
+        let Some(error) = error else {
+            return Response::NotLeader;
+        };
+        let refusal = Refusal::new(ResponseError::InvalidRequest, error.to_string());
+        Response::Reply {
+            index: 0,
+            reply: Reply::Refused(refusal),
+        }
+    }
+}
+
+impl Request {
+    /// Whether a client waits for the change. It may send its next request to any broker, which must have the
+    /// change.
+    pub(crate) fn is_from_client(&self) -> bool {
+        match self {
+            Request::Submit(command) => matches!(
+                command,
+                Command::DeleteTopicOnce { .. }
+                    | Command::AlterConfigs { .. }
+                    | Command::CreateToken(_)
+                    | Command::EndToken { .. }
+            ),
+            Request::CreateTopics { validate_only, .. }
+            | Request::CreatePartitions { validate_only, .. }
+            | Request::RaiseFeatureLevel { validate_only, .. } => !validate_only,
+            Request::ChangeMembers(_) | Request::MoveReplicas(_) | Request::Drain { .. } => true,
+            Request::CatchUp => false,
+        }
+    }
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Response {
+    /// `index` is the entry's, or 0 if nothing was proposed.
+    Reply { index: u64, reply: Reply },
+    /// Nothing was changed; another broker leads.
+    NotLeader,
+    /// The change may have been made.
+    Unknown,
+}
+
+/// A change by an operator. Sent between brokers: never reorder the variants.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// Makes a live broker a voter.
+    AddVoter {
+        broker: u32,
+        /// Only if the broker is on this directory.
+        directory: Option<u128>,
+    },
+    /// Makes a voter a learner.
+    RemoveVoter {
+        broker: u32,
+        /// Only if the broker is on this directory.
+        directory: Option<u128>,
+    },
+    /// Removes a dead broker from the cluster.
+    ForgetBroker { broker: u32 },
+}
+
+impl MemberChange {
+    /// Whether the refusal means that the change had been made before.
+    pub fn is_done(&self, refusal: &Refusal) -> bool {
+        let done = match self {
+            MemberChange::AddVoter { .. } => ResponseError::DuplicateVoter,
+            MemberChange::RemoveVoter { .. } => ResponseError::VoterNotFound,
+            MemberChange::ForgetBroker { .. } => ResponseError::BrokerIdNotRegistered,
+        };
+        refusal.code == done.code()
+    }
+}

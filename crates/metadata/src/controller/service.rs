@@ -1,0 +1,281 @@
+//! Handles requests from brokers to the controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
+use drave_raft::Group;
+use kafka_protocol::ResponseError;
+use tokio::sync::MutexGuard;
+
+use crate::Metadata;
+use crate::controller::capacity::describe_disks;
+use crate::controller::drain::plan_drain;
+use crate::controller::load::Load;
+use crate::controller::member_changes;
+use crate::controller::placement;
+use crate::controller::planning::{self, NewTopic, RequestedMove};
+use crate::controller::propose::{catch_up, propose, propose_and_wait};
+use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
+use crate::controller::upgrade;
+use crate::peer_calls;
+use crate::state::command::{Command, Refusal, Reply};
+use crate::state::feature_level::MOVES;
+use crate::state::machine::MetadataMachine;
+
+/// Within [`ATTEMPT_TIMEOUT`].
+const BROKERS_WAIT: Duration = Duration::from_secs(2);
+
+/// Registers the service that other brokers call.
+pub(crate) fn serve(metadata: &Arc<Metadata>) {
+    peer_calls::serve(
+        &metadata.raft,
+        metadata,
+        |metadata, _, request| async move { handle(&metadata, request, ATTEMPT_TIMEOUT).await },
+    );
+}
+
+/// Handles a request as the controller, or replies that this broker does not lead.
+pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Duration) -> Response {
+    let Some(group) = metadata.leading() else {
+        return Response::NotLeader;
+    };
+    match request {
+        Request::Submit(command) => propose(&group, command, timeout).await,
+        Request::CreateTopics {
+            topics,
+            validate_only,
+        } => {
+            let Some(mut load) = begin_placing(metadata, &group, timeout).await else {
+                return Response::NotLeader;
+            };
+            create_topics(metadata, &group, &mut load, topics, validate_only, timeout).await
+        }
+        Request::CreatePartitions {
+            partitions,
+            validate_only,
+        } => {
+            let Some(mut load) = begin_placing(metadata, &group, timeout).await else {
+                return Response::NotLeader;
+            };
+            let image = metadata.image();
+            load.update(&image);
+            let partitions_max = metadata.settings.partitions_max;
+            let mut planner = load.planner(&metadata.capacity.disks.load());
+            let planned = planning::plan_partitions(&image, &mut planner, &partitions);
+            let planned = planned.and_then(|command| {
+                if let Command::CreatePartitions {
+                    topic, placements, ..
+                } = &command
+                {
+                    planning::check_total(load.partitions(), placements.len(), partitions_max)?;
+                    if let Some(name) = image.topic_names.get(topic) {
+                        planning::check_tenant(&image, name, placements.len(), &[])?;
+                    }
+                }
+                Ok(command)
+            });
+            match planned {
+                Err(refusal) => Response::Reply {
+                    index: 0,
+                    reply: Reply::Refused(refusal),
+                },
+                Ok(_) if validate_only => Response::Reply {
+                    index: 0,
+                    reply: Reply::Done,
+                },
+                Ok(command) => propose_and_wait(metadata, &group, command, timeout).await,
+            }
+        }
+        Request::MoveReplicas(moves) => {
+            let Some(_placing) = begin_placing(metadata, &group, timeout).await else {
+                return Response::NotLeader;
+            };
+            move_replicas(metadata, &group, moves, timeout).await
+        }
+        Request::Drain { broker } => Box::pin(drain(metadata, &group, broker, timeout)).await,
+        Request::ChangeMembers(change) => {
+            // Boxed, because the compiler lays out nested futures only up to a depth.
+            Box::pin(member_changes::change(metadata, &group, change, timeout)).await
+        }
+        Request::RaiseFeatureLevel {
+            level,
+            validate_only,
+        } => upgrade::raise(metadata, &group, level, validate_only, timeout).await,
+        Request::CatchUp => match catch_up(metadata, &group, timeout).await {
+            Some(index) => Response::Reply {
+                index,
+                reply: Reply::Done,
+            },
+            None => Response::NotLeader,
+        },
+    }
+}
+
+/// Waits until no other request places replicas, and the image has what they have placed. `None` if this broker does not
+/// lead the group. Waits a little for the brokers of a cluster that starts, which can't get replicas before they register.
+pub(crate) async fn begin_placing<'a>(
+    metadata: &'a Metadata,
+    group: &Group<MetadataMachine>,
+    timeout: Duration,
+) -> Option<MutexGuard<'a, Load>> {
+    let (mut images, wait) = (metadata.watch(), BROKERS_WAIT.min(timeout / 2));
+    let ready = images.wait_for(|image| placement::is_ready(image));
+    // Without them, whoever wants more replicas than there are brokers is refused.
+    drop(tokio::time::timeout(wait, ready).await);
+    let placing = tokio::time::timeout(timeout, metadata.placing.lock()).await;
+    let placing = placing.ok()?;
+    catch_up(metadata, group, timeout).await?;
+    Some(placing)
+}
+
+/// Cordons a broker and starts to move all its replicas, if the other brokers can take them.
+async fn drain(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    broker: u32,
+    timeout: Duration,
+) -> Response {
+    let Some(_placing) = begin_placing(metadata, group, timeout).await else {
+        return Response::NotLeader;
+    };
+    // Before the disks: a reassignment that ends in between is then counted there.
+    let image = metadata.image();
+    let reports = describe_disks(&metadata.raft, true).await.into_iter();
+    // A broker is often drained because its disk is slow.
+    let reports = reports.filter(|(id, report)| *id != broker || report.is_some());
+    let Some(reports) = reports.map(|(id, report)| Some((id, report?))).collect() else {
+        // A live broker did not report its disk. The caller retries.
+        return Response::NotLeader;
+    };
+    let moves = match plan_drain(&image, &reports, broker, &metadata.raft.peers()) {
+        Ok(moves) => moves,
+        Err(refusal) => {
+            let reply = Reply::Refused(refusal);
+            return Response::Reply { index: 0, reply };
+        }
+    };
+    let cordon = Command::set_cordon(broker, true);
+    match propose_and_wait(metadata, group, cordon, timeout).await {
+        Response::Reply { .. } => move_replicas(metadata, group, moves, timeout).await,
+        failed => failed,
+    }
+}
+
+async fn create_topics(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    load: &mut Load,
+    topics: Vec<NewTopic>,
+    validate_only: bool,
+    timeout: Duration,
+) -> Response {
+    let image = metadata.image();
+    load.update(&image);
+    let mut planner = load.planner(&metadata.capacity.disks.load());
+    let voters = metadata.quorum().voters.into_iter();
+    let voters = voters.filter(|it| !image.is_cordoned(it.broker)).count();
+    let mut accepted = Vec::new();
+    let mut names = Vec::new();
+    let mut partitions = 0;
+    let mut of_topics = Vec::new();
+    let mut outcomes = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let planned = planning::plan_topic(&image, &mut planner, voters, topic);
+        let planned = planned.and_then(|topic| {
+            partitions += topic.placements.len();
+            if partitions > PARTITIONS_PER_COMMAND_MAX {
+                return Err(Refusal::new(
+                    ResponseError::PolicyViolation,
+                    format!(
+                        "At most {PARTITIONS_PER_COMMAND_MAX} partitions can be created at once."
+                    ),
+                ));
+            }
+            if !image.topics.contains_key(&topic.name) {
+                let partitions_max = metadata.settings.partitions_max;
+                planning::check_total(load.partitions(), partitions, partitions_max)?;
+                let added = topic.placements.len();
+                planning::check_tenant(&image, &topic.name, added, &of_topics)?;
+                of_topics.push((topic.name.clone(), added));
+            }
+            Ok(topic)
+        });
+        outcomes.push(planned.and_then(|topic| {
+            if validate_only {
+                let valid = planning::validate_topic(&image, &names, &topic)?;
+                names.push(topic.name);
+                return Ok(Some(valid));
+            }
+            accepted.push(topic);
+            Ok(None)
+        }));
+    }
+    if accepted.is_empty() {
+        let outcomes = outcomes.into_iter().filter_map(Result::transpose).collect();
+        return Response::Reply {
+            index: 0,
+            reply: Reply::Topics(outcomes),
+        };
+    }
+    let command = Command::CreateTopics(accepted);
+    match propose_and_wait(metadata, group, command, timeout).await {
+        Response::Reply {
+            index,
+            reply: Reply::Topics(created),
+        } => {
+            let mut created = created.into_iter();
+            let outcomes = outcomes.into_iter().filter_map(|outcome| match outcome {
+                Ok(Some(valid)) => Some(Ok(valid)),
+                Ok(None) => created.next(),
+                Err(refusal) => Some(Err(refusal)),
+            });
+            Response::Reply {
+                index,
+                reply: Reply::Topics(outcomes.collect()),
+            }
+        }
+        other => other,
+    }
+}
+
+pub(crate) async fn move_replicas(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    moves: Vec<RequestedMove>,
+    timeout: Duration,
+) -> Response {
+    let image = metadata.image();
+    let reply = |index, reply| Response::Reply { index, reply };
+    let refuse = |error, why: String| reply(0, Reply::Refused(Refusal::new(error, why)));
+    if image.feature_level < MOVES {
+        let why = "Partition reassignment requires feature level 5: see `drave cluster upgrade`.";
+        return refuse(ResponseError::UnsupportedVersion, why.to_owned());
+    }
+    if moves.len() > PARTITIONS_PER_COMMAND_MAX {
+        let why =
+            format!("At most {PARTITIONS_PER_COMMAND_MAX} partitions can be reassigned at once.");
+        return refuse(ResponseError::PolicyViolation, why);
+    }
+    let mut accepted = Vec::new();
+    let mut plan = |wanted| planning::plan_move(&image, wanted).map(|it| accepted.push(it));
+    let planned: Vec<Result<(), Refusal>> = moves.into_iter().map(&mut plan).collect();
+    if accepted.is_empty() {
+        return reply(0, Reply::Moves(planned));
+    }
+    let command = Command::MoveReplicas(accepted);
+    match propose_and_wait(metadata, group, command, timeout).await {
+        Response::Reply {
+            index,
+            reply: Reply::Moves(outcomes),
+        } => {
+            let mut outcomes = outcomes.into_iter();
+            let all = planned.into_iter().filter_map(|it| match it {
+                Ok(()) => outcomes.next(),
+                refused => Some(refused),
+            });
+            reply(index, Reply::Moves(all.collect()))
+        }
+        other => other,
+    }
+}

@@ -1,0 +1,340 @@
+//! The metadata group: topics, placements, brokers and their liveness, configs, and producer id
+//! blocks. Its leader is the controller, as in KRaft.
+//!
+//! Every broker has a replica of the group, as a voter or a learner, and serves reads from its own
+//! [`Image`]. The handle [`Metadata`] reads the image and sends changes to the controller.
+//!
+//! [`Metadata::start`] spawns these tasks on every broker:
+//!
+//! - [`broker::bootstrap`] opens the group, bootstraps a new cluster and persists the cluster id.
+//! - [`broker::registration`] registers this broker.
+//! - [`controller::duties`] and [`controller::membership`] act only while this broker leads the
+//!   group.
+//! - [`controller::internal_groups`] adds coordinator replicas and voters as the cluster grows.
+//! - [`broker::reconcile`] applies placement changes, including reassignments ([`state::moves`]),
+//!   to the groups that this broker leads.
+//! - [`broker::outage`] logs why there is no controller.
+//!
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+pub mod audit_topic;
+pub mod broker;
+pub mod controller;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+pub mod peer_calls;
+pub mod placement;
+pub mod state;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_raft::{Group, GroupId, GroupStatus, HostPort, RaftNode, ReplicaId};
+use drave_storage::{SharedStore, Unpoisoned};
+use kafka_protocol::ResponseError;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use broker::view::ClusterView;
+use controller::capacity::Capacity;
+use controller::load::Load;
+use controller::planning::{NewPartitions, NewTopic, RequestedMove};
+use controller::request::{MemberChange, Request};
+use state::command::{Command, Refusal, Reply};
+use state::feature_level::FeatureLevel;
+use state::image::{Endpoint, Image, METADATA_GROUP};
+use state::machine::MetadataMachine;
+
+pub use broker::outage::name_brokers;
+
+/// Default time-out of a change.
+pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The part of the configuration that the metadata needs.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Where clients connect, by listener; one at least.
+    pub endpoints: Vec<Endpoint>,
+    /// Address that other brokers connect to.
+    pub peer_address: HostPort,
+    pub rack: Option<String>,
+    /// Brokers in the static configuration, including this one.
+    pub peers: Vec<(u32, HostPort)>,
+    /// Coordinator groups of a new cluster.
+    pub coordinator_groups: usize,
+    /// Replicas of a new topic unless it says how many; 0: three, or as many as there are brokers.
+    pub default_replication_factor: u16,
+    /// Partitions of the whole cluster above which none are created.
+    pub partitions_max: usize,
+}
+
+/// Persists the cluster id. Called once, on a blocking thread, when this broker learns the id.
+pub type PersistClusterId = Box<dyn FnOnce(Uuid) -> anyhow::Result<()> + Send>;
+
+/// Why a change was not confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubmitError {
+    /// The change was not made.
+    #[error("the metadata group has no reachable leader")]
+    NoController,
+    /// The change may have been made, or may still be.
+    #[error("the change was not confirmed in time; its outcome is unknown")]
+    Unknown,
+}
+
+impl SubmitError {
+    /// The error that clients get.
+    pub fn refusal(&self) -> Refusal {
+        let error = match self {
+            SubmitError::NoController => ResponseError::NotController,
+            SubmitError::Unknown => ResponseError::RequestTimedOut,
+        };
+        Refusal::new(error, self.to_string())
+    }
+}
+
+/// Handle to the cluster's metadata.
+pub struct Metadata {
+    raft: Arc<RaftNode>,
+    image: watch::Receiver<Arc<Image>>,
+    settings: Settings,
+    pub capacity: Capacity,
+    /// Locked by the controller from placing replicas until its image has them, so that the next
+    /// placement counts them.
+    placing: tokio::sync::Mutex<Load>,
+    /// Locked by the controller while it changes the members of the metadata group.
+    changing_members: tokio::sync::Mutex<()>,
+    producer_ids: broker::producer_ids::Block,
+    last_contact: broker::freshness::LastContact,
+    catch_ups: broker::confirmation::CatchUps,
+    in_sync: broker::in_sync::InSync,
+    stalls: broker::stalls::Stalls,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Metadata {
+    /// Opens the metadata group if that is possible at once, and spawns the tasks listed in the module's
+    /// documentation.
+    pub async fn start(
+        settings: Settings,
+        raft: Arc<RaftNode>,
+        store: SharedStore,
+        persist_cluster_id: PersistClusterId,
+    ) -> anyhow::Result<Arc<Metadata>> {
+        let (published, image) = watch::channel(Arc::default());
+        let metadata = Arc::new(Metadata {
+            raft,
+            image,
+            settings,
+            capacity: Capacity::default(),
+            placing: tokio::sync::Mutex::default(),
+            changing_members: tokio::sync::Mutex::new(()),
+            producer_ids: broker::producer_ids::Block::default(),
+            last_contact: broker::freshness::LastContact::default(),
+            catch_ups: broker::confirmation::CatchUps::default(),
+            in_sync: broker::in_sync::InSync::default(),
+            stalls: broker::stalls::Stalls::default(),
+            tasks: Mutex::default(),
+        });
+        controller::service::serve(&metadata);
+        broker::propagation::serve(&metadata);
+        broker::replica_ends::serve(&metadata);
+        broker::broker_discovery::serve(&metadata);
+        broker::redundancy::serve(&metadata);
+        broker::in_sync::serve(&metadata);
+        let never_blocks = store.never_blocks();
+        let opening = broker::bootstrap::open(&metadata, store, published).await?;
+        let tasks = vec![
+            tokio::spawn(opening),
+            tokio::spawn(broker::bootstrap::announce_cluster(
+                metadata.clone(),
+                persist_cluster_id,
+                never_blocks,
+            )),
+            tokio::spawn(broker::registration::run(metadata.clone())),
+            tokio::spawn(controller::duties::run(metadata.clone())),
+            tokio::spawn(controller::membership::run(metadata.clone())),
+            tokio::spawn(controller::internal_groups::run(metadata.clone())),
+            tokio::spawn(broker::reconcile::run(metadata.clone())),
+            tokio::spawn(broker::outage::run(metadata.clone())),
+        ];
+        *metadata.tasks.lock().unpoisoned() = tasks;
+        Ok(metadata)
+    }
+
+    /// Aborts the background tasks. The [`RaftNode`] closes the group itself.
+    pub fn stop(&self) {
+        for task in self.tasks.lock().unpoisoned().drain(..) {
+            task.abort();
+        }
+    }
+
+    /// The newest image on this broker.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.borrow().clone()
+    }
+
+    /// Where clients connect to this broker.
+    pub fn endpoints(&self) -> &[Endpoint] {
+        &self.settings.endpoints
+    }
+
+    /// The cluster as Metadata responses show it now.
+    pub fn view(&self) -> ClusterView<'_> {
+        ClusterView::now(self.image(), &self.raft, &self.in_sync)
+    }
+
+    /// Whether a follower of a group that is led here is known to lag, so that producers should
+    /// not wait for it.
+    pub fn lags(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.in_sync.lags(group, replica)
+    }
+
+    /// Whether all replicas are in sync, as far as their leaders have told.
+    pub fn is_all_in_sync(&self) -> bool {
+        self.in_sync.is_nobody_behind()
+    }
+
+    /// Subscribes to new images.
+    pub fn watch(&self) -> watch::Receiver<Arc<Image>> {
+        self.image.clone()
+    }
+
+    /// Leader of the metadata group, if this broker knows one.
+    pub fn controller(&self) -> Option<u32> {
+        self.raft
+            .leadership(METADATA_GROUP)
+            .map(|leadership| leadership.leader.broker)
+    }
+
+    /// Sends a change to the controller and waits until this broker's image has it.
+    pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
+        broker::client::call(self, Request::Submit(command), SUBMIT_TIMEOUT).await
+    }
+
+    /// Creates topics, placed by the controller. Replies with one outcome for each, in order.
+    pub async fn create_topics(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Result<Reply, SubmitError> {
+        broker::client::call(
+            self,
+            Request::CreateTopics {
+                topics,
+                validate_only,
+            },
+            timeout,
+        )
+        .await
+    }
+
+    /// Adds partitions to a topic, placed by the controller.
+    pub async fn create_partitions(
+        &self,
+        partitions: NewPartitions,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Result<Reply, SubmitError> {
+        broker::client::call(
+            self,
+            Request::CreatePartitions {
+                partitions,
+                validate_only,
+            },
+            timeout,
+        )
+        .await
+    }
+
+    /// Moves replicas to other brokers. Replies with one outcome for each, in order.
+    pub async fn move_replicas(
+        &self,
+        moves: Vec<RequestedMove>,
+        timeout: Duration,
+    ) -> Result<Reply, SubmitError> {
+        broker::client::call(self, Request::MoveReplicas(moves), timeout).await
+    }
+
+    /// Moves all replicas of a broker to others. Replies as [`Metadata::move_replicas`].
+    pub async fn drain(&self, broker: u32, timeout: Duration) -> Result<Reply, SubmitError> {
+        broker::client::call(self, Request::Drain { broker }, timeout).await
+    }
+
+    /// Adds or removes a voter of the metadata group, or removes a broker from the cluster.
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        timeout: Duration,
+    ) -> Result<Reply, SubmitError> {
+        broker::client::call(self, Request::ChangeMembers(change), timeout).await
+    }
+
+    /// Raises the cluster's feature level, or with `validate_only` checks that every broker supports it.
+    pub async fn raise_feature_level(
+        &self,
+        level: FeatureLevel,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Result<Reply, SubmitError> {
+        let raise = Request::RaiseFeatureLevel {
+            level,
+            validate_only,
+        };
+        broker::client::call(self, raise, timeout).await
+    }
+
+    /// Raft status of the metadata group on this broker.
+    pub fn quorum(&self) -> GroupStatus {
+        self.group().map(|group| group.status()).unwrap_or_default()
+    }
+
+    /// Waits until this broker's image has everything that was committed before the call.
+    pub async fn catch_up(&self, timeout: Duration) -> Result<(), SubmitError> {
+        broker::client::call(self, Request::CatchUp, timeout)
+            .await
+            .map(drop)
+    }
+
+    /// Waits until this broker's image has the entry at `index`; false if `deadline` passes first.
+    pub(crate) async fn wait_applied(&self, index: u64, deadline: Instant) -> bool {
+        let mut image = self.watch();
+        let applied = image.wait_for(|image| image.applied_index >= index);
+        matches!(timeout_at(deadline, applied).await, Ok(Ok(_)))
+    }
+
+    /// Waits for the feature level of a new cluster, which comes before its first coordinators, if it is below `level`. What needs
+    /// that is refused if it does not come.
+    pub async fn wait_for_feature(&self, level: FeatureLevel) {
+        if self.image().feature_level < level {
+            self.wait_until_formed(Instant::now() + SUBMIT_TIMEOUT)
+                .await;
+        }
+    }
+
+    async fn wait_until_formed(&self, deadline: Instant) {
+        let mut images = self.watch();
+        let formed = images.wait_for(|image| !image.coordinators.is_empty());
+        drop(timeout_at(deadline, formed).await);
+    }
+
+    /// This broker's replica of the metadata group, once it is open.
+    fn group(&self) -> Option<Group<MetadataMachine>> {
+        self.raft.group_of(METADATA_GROUP)
+    }
+
+    /// This broker's replica of the metadata group while it is the controller and may serve.
+    fn leading(&self) -> Option<Group<MetadataMachine>> {
+        self.group().filter(|group| group.ready_term().is_some())
+    }
+}
+
+#[cfg(test)]
+mod cluster_tests;

@@ -1,0 +1,337 @@
+//! The placement planner: decides which brokers host which replicas. Pure and deterministic.
+//!
+//! Topic creation, coordinator groups, drain and the balancer all describe the brokers to a
+//! [`Planner`] and let it choose. The planner keeps these invariants:
+//!
+//! - A replica moves to a broker only if the broker is up, accepts replicas, and stays within
+//!   `balancer.disk.max.load`.
+//! - A disk's load includes what reassignments in flight and earlier steps of the plan will copy to
+//!   it. Space that a departing replica frees is not counted, so a plan is safe in any order.
+//! - A replica goes to a rack that has no other replica of its partition, if a broker there can
+//!   take it.
+//!
+//! A new, empty replica adds no load. It avoids brokers that are down or above the limit, but is
+//! placed there if the replication factor or rack awareness leaves no choice.
+
+mod capacity;
+mod rebalance;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use capacity::{Ceiling, Disk, Reassignment};
+
+/// Differences in size below this are not worth a reassignment, and don't decide between brokers.
+const SIGNIFICANT_BYTES: u64 = 64 << 20;
+
+/// A broker and its load, including what has been planned so far.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Broker {
+    /// A broker without a rack counts as a rack of its own.
+    pub rack: Option<String>,
+    pub is_up: bool,
+    /// False if the operator wants no new replicas on the broker.
+    pub accepts_replicas: bool,
+    /// `None` if the broker has not reported its disk. No limit applies then.
+    pub disk: Option<Disk>,
+    pub load: Load,
+}
+
+/// What a broker hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Load {
+    /// Partitions whose preferred leader it is.
+    pub leaders: usize,
+    pub replicas: usize,
+    /// Size of those replicas.
+    pub bytes: u64,
+    /// Bytes that will be copied to the broker and are not on its disk yet.
+    pub incoming_bytes: u64,
+}
+
+/// An existing partition or coordinator group, whose replicas the planner may change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Partition {
+    /// The replicas before the plan.
+    before: Vec<u32>,
+    /// The planned replicas, the preferred leader first.
+    pub replicas: Vec<u32>,
+    /// Size of one replica.
+    pub bytes: u64,
+}
+
+impl Partition {
+    pub fn new(replicas: Vec<u32>, bytes: u64) -> Partition {
+        Partition {
+            before: replicas.clone(),
+            replicas,
+            bytes,
+        }
+    }
+
+    /// The replicas before the plan.
+    pub fn before(&self) -> &[u32] {
+        &self.before
+    }
+
+    pub fn is_changed(&self) -> bool {
+        self.replicas != self.before
+    }
+
+    /// Brokers that the plan adds.
+    pub fn added(&self) -> impl Iterator<Item = u32> {
+        let replicas = self.replicas.iter().copied();
+        replicas.filter(|id| !self.before.contains(id))
+    }
+
+    /// The replicas with `to` in the place of `from`.
+    fn with(&self, from: u32, to: u32) -> Vec<u32> {
+        let replace = |id: &u32| if *id == from { to } else { *id };
+        self.replicas.iter().map(replace).collect()
+    }
+}
+
+/// Why new partitions can't be placed. The messages are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FactorError {
+    #[error("Replication factor: {factor} larger than available brokers: {brokers}.")]
+    TooFewBrokers { factor: usize, brokers: usize },
+    #[error("Replication factor: {factor} needs {needed} live brokers, but the cluster has {up}.")]
+    NoMajority {
+        factor: usize,
+        needed: usize,
+        up: usize,
+    },
+}
+
+/// Why a replica has no broker to move to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoTarget {
+    /// Every broker that is up and accepts replicas has one of the partition.
+    NoBroker,
+    /// The replica would take every other broker past its disk limit.
+    NoCapacity,
+}
+
+/// A replica that stays on a broker that should be emptied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stranded {
+    /// Position in the planned partitions.
+    pub partition: usize,
+    pub broker: u32,
+    pub reason: NoTarget,
+}
+
+/// The brokers of a cluster. Every decision adds to their load, so that later ones count it.
+#[derive(Clone, Debug)]
+pub struct Planner {
+    brokers: BTreeMap<u32, Broker>,
+}
+
+impl Planner {
+    pub fn new(brokers: impl IntoIterator<Item = (u32, Broker)>) -> Planner {
+        Planner {
+            brokers: brokers.into_iter().collect(),
+        }
+    }
+
+    /// Brokers that accept replicas, whether they are up or not.
+    pub(crate) fn open_brokers(&self) -> impl Iterator<Item = (u32, &Broker)> + Clone {
+        let brokers = self.brokers.iter().map(|(id, broker)| (*id, broker));
+        brokers.filter(|(_, broker)| broker.accepts_replicas)
+    }
+
+    /// Adds the replicas of a partition to the load. A partition that is being reassigned counts
+    /// with its target replicas.
+    pub fn count(&mut self, replicas: &[u32], bytes: u64) {
+        for (position, id) in replicas.iter().enumerate() {
+            self.update(*id, |load| {
+                load.leaders += usize::from(position == 0);
+                load.replicas += 1;
+                load.bytes += bytes;
+            });
+        }
+    }
+
+    fn update(&mut self, id: u32, change: impl FnOnce(&mut Load)) {
+        if let Some(broker) = self.brokers.get_mut(&id) {
+            change(&mut broker.load);
+        }
+    }
+
+    /// Places new partitions. A broker that is down never leads, and follows only if there are too
+    /// few others: the topic then has all its replicas once that broker is back.
+    pub fn create(
+        &mut self,
+        partitions: usize,
+        factor: usize,
+    ) -> Result<Vec<Vec<u32>>, FactorError> {
+        let brokers = self.open_brokers().count();
+        if factor == 0 || factor > brokers {
+            return Err(FactorError::TooFewBrokers { factor, brokers });
+        }
+        let up = self.open_brokers().filter(|(_, it)| it.is_up).count();
+        let needed = majority(factor);
+        if up < needed {
+            return Err(FactorError::NoMajority { factor, needed, up });
+        }
+        let place = |_| {
+            let mut replicas = Vec::with_capacity(factor);
+            self.add_replicas(&mut replicas, factor, |_| true);
+            replicas
+        };
+        Ok((0..partitions).map(place).collect())
+    }
+
+    /// Adds brokers that are up to the replicas of an internal group, until it has `factor` or no
+    /// broker is left.
+    pub fn extend(&mut self, replicas: &mut Vec<u32>, factor: usize) {
+        self.add_replicas(replicas, factor, |broker| broker.is_up);
+    }
+
+    fn add_replicas(
+        &mut self,
+        replicas: &mut Vec<u32>,
+        factor: usize,
+        is_eligible: impl Fn(&Broker) -> bool,
+    ) {
+        while replicas.len() < factor {
+            let leads = replicas.is_empty();
+            let free = self.open_brokers();
+            let free = free.filter(|(id, broker)| !replicas.contains(id) && is_eligible(broker));
+            let Some(id) = self.best(free, replicas, leads) else {
+                return;
+            };
+            replicas.push(id);
+            self.update(id, |load| {
+                load.leaders += usize::from(leads);
+                load.replicas += 1;
+            });
+        }
+    }
+
+    /// Ranks the candidates for a replica whose partition is also on the brokers `others`.
+    fn best<'a>(
+        &self,
+        candidates: impl Iterator<Item = (u32, &'a Broker)>,
+        others: &[u32],
+        leads: bool,
+    ) -> Option<u32> {
+        let racks: Vec<&str> = others.iter().filter_map(|id| self.rack(*id)).collect();
+        let best = candidates.min_by_key(|(id, broker)| {
+            let rack = broker.rack.as_deref();
+            let shares_rack = rack.is_some_and(|rack| racks.contains(&rack));
+            let drawbacks = (!broker.is_up, shares_rack, !broker.has_capacity(0, 0.0));
+            let load = broker.load;
+            let leaders = if leads { load.leaders } else { 0 };
+            let size = load.bytes / SIGNIFICANT_BYTES;
+            (drawbacks, leaders, size, load.replicas, *id)
+        });
+        best.map(|(id, _)| id)
+    }
+
+    /// Makes the replica whose broker leads the fewest partitions the preferred leader, in the
+    /// place of `previous`.
+    pub(crate) fn choose_leader(&mut self, previous: Option<u32>, replicas: &mut [u32]) {
+        if let Some(previous) = previous {
+            self.update(previous, |load| {
+                load.leaders = load.leaders.saturating_sub(1)
+            });
+        }
+        let leaders = |at: &usize| {
+            let broker = self.brokers.get(&replicas[*at]);
+            broker.map_or(usize::MAX, |broker| broker.load.leaders)
+        };
+        if let Some(best) = (0..replicas.len()).min_by_key(leaders) {
+            replicas[..=best].rotate_right(1);
+            self.update(replicas[0], |load| load.leaders += 1);
+        }
+    }
+
+    /// Moves every replica off the given brokers, the largest first, and changes nothing else.
+    /// Returns the replicas that have nowhere to go.
+    pub fn evacuate(
+        &mut self,
+        brokers: &BTreeSet<u32>,
+        partitions: &mut [Partition],
+    ) -> Vec<Stranded> {
+        let mut order: Vec<usize> = (0..partitions.len()).collect();
+        order.sort_by_key(|at| std::cmp::Reverse(partitions[*at].bytes));
+        let mut stranded = Vec::new();
+        for at in order {
+            for &broker in brokers {
+                let partition = &mut partitions[at];
+                if !partition.replicas.contains(&broker) {
+                    continue;
+                }
+                match self.replacement(partition, broker, brokers) {
+                    Ok(target) => self.move_replica(partition, broker, target),
+                    Err(reason) => stranded.push(Stranded {
+                        partition: at,
+                        broker,
+                        reason,
+                    }),
+                }
+            }
+        }
+        stranded
+    }
+
+    /// The best broker for the replica on `from`.
+    fn replacement(
+        &self,
+        partition: &Partition,
+        from: u32,
+        leaving: &BTreeSet<u32>,
+    ) -> Result<u32, NoTarget> {
+        let free = self.open_brokers().filter(|(id, broker)| {
+            broker.is_up && !leaving.contains(id) && !partition.replicas.contains(id)
+        });
+        if free.clone().next().is_none() {
+            return Err(NoTarget::NoBroker);
+        }
+        let fitting = free.filter(|(_, broker)| broker.has_capacity(partition.bytes, 0.0));
+        let mut staying = partition.replicas.clone();
+        staying.retain(|id| !leaving.contains(id));
+        let leads = partition.replicas.first() == Some(&from);
+        let best = self.best(fitting, &staying, leads);
+        best.ok_or(NoTarget::NoCapacity)
+    }
+
+    fn move_replica(&mut self, partition: &mut Partition, from: u32, to: u32) {
+        let leads = usize::from(partition.replicas.first() == Some(&from));
+        let bytes = partition.bytes;
+        let copied = |id: u32| u64::from(!partition.before.contains(&id)) * bytes;
+        // The caller may not have counted this partition.
+        self.update(from, |load| {
+            load.leaders = load.leaders.saturating_sub(leads);
+            load.replicas = load.replicas.saturating_sub(1);
+            load.bytes = load.bytes.saturating_sub(bytes);
+            load.incoming_bytes -= copied(from);
+        });
+        self.update(to, |load| {
+            load.leaders += leads;
+            load.replicas += 1;
+            load.bytes += bytes;
+            load.incoming_bytes += copied(to);
+        });
+        partition.replicas = partition.with(from, to);
+    }
+
+    fn rack(&self, id: u32) -> Option<&str> {
+        self.brokers.get(&id)?.rack.as_deref()
+    }
+
+    /// Number of replicas that are in the same rack as an earlier one.
+    fn shared_racks(&self, replicas: &[u32]) -> usize {
+        let racks: Vec<&str> = replicas.iter().filter_map(|id| self.rack(*id)).collect();
+        let is_shared = |at: &usize| racks[..*at].contains(&racks[*at]);
+        (0..racks.len()).filter(is_shared).count()
+    }
+}
+
+/// Number of replicas that make a majority.
+pub fn majority(replicas: usize) -> usize {
+    replicas / 2 + 1
+}

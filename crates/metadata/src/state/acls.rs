@@ -1,0 +1,465 @@
+//! ACLs, with Kafka's terms and the authorization rules of its StandardAuthorizer. Pure.
+//!
+//! ACLs are indexed by resource name and then by principal, so a decision takes about as long with
+//! 10,000 ACLs as with 10.
+
+mod filter;
+mod hosts;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use imbl::{HashMap, OrdMap};
+use serde::{Deserialize, Serialize};
+
+pub use self::filter::{Filter, PatternFilter};
+pub use self::hosts::AddressRange;
+
+/// Of the one resource of type `Cluster`.
+pub const CLUSTER: &str = "kafka-cluster";
+/// As the name of a resource or a host, all of them.
+pub const ANY: &str = "*";
+/// Every user, also one who has not logged in.
+pub(crate) const EVERYONE: &str = "User:*";
+
+/// Declares an enum with Kafka's numbers and names. Persisted by position: never reorder the variants.
+macro_rules! words {
+    ($(#[$doc:meta])* $type:ident { $($variant:ident = $number:literal $name:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        pub enum $type {
+            $($variant = $number,)+
+        }
+
+        impl $type {
+            pub const ALL: &[$type] = &[$($type::$variant,)+];
+
+            /// Kafka's number in requests.
+            pub fn number(self) -> i8 {
+                self as i8
+            }
+
+            pub fn by_number(number: i8) -> Option<$type> {
+                $type::ALL.iter().copied().find(|it| it.number() == number)
+            }
+
+            /// As Kafka's tools write it.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $($type::$variant => $name,)+
+                }
+            }
+        }
+    };
+}
+
+words! {
+    /// What an ACL is about.
+    ResourceType {
+        Topic = 2 "TOPIC",
+        Group = 3 "GROUP",
+        Cluster = 4 "CLUSTER",
+        TransactionalId = 5 "TRANSACTIONAL_ID",
+        DelegationToken = 6 "DELEGATION_TOKEN",
+        User = 7 "USER",
+    }
+}
+
+words! {
+    /// Whether an ACL's name is a resource's, or what the names of several begin with.
+    PatternType {
+        Literal = 3 "LITERAL",
+        Prefixed = 4 "PREFIXED",
+    }
+}
+
+words! {
+    /// What somebody wants to do.
+    Operation {
+        All = 2 "ALL",
+        Read = 3 "READ",
+        Write = 4 "WRITE",
+        Create = 5 "CREATE",
+        Delete = 6 "DELETE",
+        Alter = 7 "ALTER",
+        Describe = 8 "DESCRIBE",
+        ClusterAction = 9 "CLUSTER_ACTION",
+        DescribeConfigs = 10 "DESCRIBE_CONFIGS",
+        AlterConfigs = 11 "ALTER_CONFIGS",
+        IdempotentWrite = 12 "IDEMPOTENT_WRITE",
+        CreateTokens = 13 "CREATE_TOKENS",
+        DescribeTokens = 14 "DESCRIBE_TOKENS",
+        TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
+    }
+}
+
+words! {
+    /// What an ACL says.
+    Permission {
+        Deny = 2 "DENY",
+        Allow = 3 "ALLOW",
+    }
+}
+
+/// One ACL. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Acl {
+    pub resource_type: ResourceType,
+    pub pattern: PatternType,
+    pub name: String,
+    /// Type and name, as `User:alice`.
+    pub principal: String,
+    /// An IP address, a range of them as `10.0.0.0/8`, or [`ANY`].
+    pub host: String,
+    pub operation: Operation,
+    pub permission: Permission,
+}
+
+/// What an ACL says to its principal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    host: String,
+    operation: Operation,
+    permission: Permission,
+}
+
+impl Entry {
+    /// Whether it decides on an operation of somebody at an address. What one may read, write, delete or alter one may look at.
+    fn is_about(&self, host: IpAddr, asked: Operation) -> bool {
+        use Operation::*;
+        let implied = match asked {
+            _ if self.permission == Permission::Deny => false,
+            Describe => matches!(self.operation, Read | Write | Delete | Alter),
+            DescribeConfigs => self.operation == AlterConfigs,
+            _ => false,
+        };
+        (implied || self.operation == asked || self.operation == All)
+            && hosts::covers(&self.host, host)
+    }
+}
+
+/// ACLs with the same resource pattern, by principal.
+type Entries = HashMap<String, BTreeSet<Entry>>;
+
+/// ACLs with the same kind of pattern, by the name in it.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Names {
+    entries: HashMap<String, Arc<Entries>>,
+    /// How many names have so many bytes: one look for each finds all that another name begins with.
+    lengths: BTreeMap<usize, usize>,
+}
+
+impl Names {
+    fn get(&self, name: &str) -> Option<(&str, &Entries)> {
+        let (name, entries) = self.entries.get_key_value(name)?;
+        Some((name, &**entries))
+    }
+
+    /// Names that `name` begins with, the longest first.
+    fn prefixes(&self, name: &str) -> impl Iterator<Item = (&str, &Entries)> {
+        let lengths = self.lengths.range(..=name.len()).rev();
+        lengths.filter_map(|(length, _)| self.get(name.get(..*length)?))
+    }
+}
+
+/// Who asks for something.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// Type and name, as `User:alice`.
+    pub principal: Arc<str>,
+    pub host: IpAddr,
+    /// Principals of the roles that an identity provider gives the client. Those of the cluster come with each question.
+    pub roles: Arc<[String]>,
+}
+
+impl Subject {
+    /// Whom ACLs may name that are about the subject.
+    fn names<'a>(&'a self, roles: &'a [String]) -> impl Iterator<Item = &'a str> + Clone {
+        let roles = self.roles.iter().chain(roles);
+        [&*self.principal, EVERYONE]
+            .into_iter()
+            .chain(roles.map(String::as_str))
+    }
+}
+
+/// An ACL where it is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Found<'a> {
+    resource_type: ResourceType,
+    pattern: PatternType,
+    name: &'a str,
+    principal: &'a str,
+    entry: &'a Entry,
+}
+
+impl Found<'_> {
+    pub(crate) fn to_acl(self) -> Acl {
+        Acl {
+            resource_type: self.resource_type,
+            pattern: self.pattern,
+            name: self.name.to_owned(),
+            principal: self.principal.to_owned(),
+            host: self.entry.host.clone(),
+            operation: self.entry.operation,
+            permission: self.entry.permission,
+        }
+    }
+}
+
+impl fmt::Display for Found<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Entry {
+            host,
+            operation,
+            permission,
+        } = self.entry;
+        let (permission, operation) = (permission.name(), operation.name());
+        let (pattern, resource) = (self.pattern.name(), self.resource_type.name());
+        let (name, principal) = (self.name, self.principal);
+        write!(
+            f,
+            "{permission} {operation} on {resource} {pattern} {name} to {principal} from {host}"
+        )
+    }
+}
+
+/// What the ACLs say to a question.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer<'a> {
+    /// By this one, which may be one of several.
+    Denied(Found<'a>),
+    Allowed(Found<'a>),
+    /// None is about the principal, the host and the operation.
+    Unmentioned,
+    /// None is about the resource.
+    WithoutAcls,
+}
+
+/// All ACLs of the cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Acls {
+    by_type: OrdMap<(ResourceType, PatternType), Names>,
+    count: usize,
+}
+
+impl Acls {
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Whether there was no change since then.
+    pub fn are_as(&self, earlier: &Acls) -> bool {
+        self.by_type.ptr_eq(&earlier.by_type)
+    }
+
+    /// Adds one, unless it is there.
+    pub fn insert(&mut self, acl: Acl) {
+        let names = self.by_type.entry((acl.resource_type, acl.pattern));
+        let Names { entries, lengths } = names.or_default();
+        if !entries.contains_key(&acl.name) {
+            *lengths.entry(acl.name.len()).or_default() += 1;
+        }
+        let entries = entries.entry(acl.name).or_default();
+        let of_principal = Arc::make_mut(entries).entry(acl.principal).or_default();
+        let entry = Entry {
+            host: acl.host,
+            operation: acl.operation,
+            permission: acl.permission,
+        };
+        self.count += usize::from(of_principal.insert(entry));
+    }
+
+    /// Removes one, if it is there.
+    pub fn remove(&mut self, acl: &Acl) {
+        let Some(names) = self.by_type.get_mut(&(acl.resource_type, acl.pattern)) else {
+            return;
+        };
+        let Some(entries) = names.entries.get_mut(&acl.name).map(Arc::make_mut) else {
+            return;
+        };
+        let Some(of_principal) = entries.get_mut(&acl.principal) else {
+            return;
+        };
+        let entry = Entry {
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission: acl.permission,
+        };
+        self.count -= usize::from(of_principal.remove(&entry));
+        if of_principal.is_empty() {
+            entries.remove(&acl.principal);
+        }
+        if entries.is_empty() {
+            names.entries.remove(&acl.name);
+            let same = names.lengths.get_mut(&acl.name.len());
+            let same = same.expect("the length of each name is counted");
+            *same -= 1;
+            if *same == 0 {
+                names.lengths.remove(&acl.name.len());
+            }
+        }
+    }
+
+    /// All of them, in order.
+    pub fn iter(&self) -> impl Iterator<Item = Acl> {
+        let mut all = Vec::with_capacity(self.count);
+        for ((of, pattern), names) in &self.by_type {
+            for (name, entries) in &names.entries {
+                for (principal, said) in entries.iter() {
+                    let found = |entry| Found {
+                        resource_type: *of,
+                        pattern: *pattern,
+                        name,
+                        principal,
+                        entry,
+                    };
+                    all.extend(said.iter().map(|entry| found(entry).to_acl()));
+                }
+            }
+        }
+        all.sort_unstable();
+        all.into_iter()
+    }
+
+    /// Names in patterns that are about a resource, with their ACLs.
+    fn about<'a>(
+        &'a self,
+        of: ResourceType,
+        name: &str,
+    ) -> impl Iterator<Item = (PatternType, &'a str, &'a Entries)> {
+        let names = |pattern| self.by_type.get(&(of, pattern)).into_iter();
+        let literal = names(PatternType::Literal);
+        let literal = literal.flat_map(move |names| [name, ANY].map(|name| names.get(name)));
+        let literal = literal.flatten().map(|it| (PatternType::Literal, it));
+        let prefixed = names(PatternType::Prefixed).flat_map(move |names| names.prefixes(name));
+        let prefixed = prefixed.map(|it| (PatternType::Prefixed, it));
+        (literal.chain(prefixed)).map(|(pattern, (name, entries))| (pattern, name, entries))
+    }
+
+    /// Decides as Kafka does: one that denies is stronger than all that allow.
+    pub fn decide(
+        &self,
+        subject: &Subject,
+        roles: &[String],
+        operation: Operation,
+        (resource_type, resource): (ResourceType, &str),
+    ) -> Answer<'_> {
+        let mut has_any = false;
+        let mut allowed = None;
+        for (pattern, name, entries) in self.about(resource_type, resource) {
+            has_any = true;
+            for principal in subject.names(roles) {
+                let Some((principal, said)) = entries.get_key_value(principal) else {
+                    continue;
+                };
+                for entry in said {
+                    if !entry.is_about(subject.host, operation) {
+                        continue;
+                    }
+                    let found = Found {
+                        resource_type,
+                        pattern,
+                        name,
+                        principal,
+                        entry,
+                    };
+                    match entry.permission {
+                        Permission::Deny => return Answer::Denied(found),
+                        Permission::Allow => allowed = allowed.or(Some(found)),
+                    }
+                }
+            }
+        }
+        match allowed {
+            Some(found) => Answer::Allowed(found),
+            None if has_any => Answer::Unmentioned,
+            None => Answer::WithoutAcls,
+        }
+    }
+
+    /// Whether the operation is allowed to every resource of the type, whatever its name.
+    pub fn allow_every(
+        &self,
+        subject: &Subject,
+        roles: &[String],
+        operation: Operation,
+        of: ResourceType,
+    ) -> bool {
+        let is_denied = |entries: &Arc<Entries>| {
+            let mut said = subject
+                .names(roles)
+                .filter_map(|it| entries.get(it))
+                .flatten();
+            said.any(|it| it.permission == Permission::Deny && it.is_about(subject.host, operation))
+        };
+        let patterns = [PatternType::Literal, PatternType::Prefixed].into_iter();
+        let names = patterns.filter_map(|pattern| self.by_type.get(&(of, pattern)));
+        let wildcard = self.by_type.get(&(of, PatternType::Literal));
+        let wildcard = wildcard.and_then(|names| names.get(ANY));
+        let is_allowed = wildcard.is_some_and(|(_, entries)| {
+            let mut said = subject
+                .names(roles)
+                .filter_map(|it| entries.get(it))
+                .flatten();
+            said.any(|it| it.is_about(subject.host, operation))
+        });
+        is_allowed && !names.flat_map(|it| it.entries.values()).any(is_denied)
+    }
+
+    /// Whether there may be a resource of the type to which the operation is allowed.
+    pub fn allow_any(
+        &self,
+        subject: &Subject,
+        roles: &[String],
+        operation: Operation,
+        of: ResourceType,
+    ) -> bool {
+        let said = |pattern: PatternType, permission: Permission| {
+            let names = self.by_type.get(&(of, pattern)).into_iter();
+            let names = names.flat_map(|names| &names.entries);
+            let principals = subject.names(roles);
+            names.filter_map(move |(name, entries)| {
+                let mut said = (principals.clone())
+                    .filter_map(|it| entries.get(it))
+                    .flatten();
+                let is_said = said.any(|entry| {
+                    let operations = [operation, Operation::All];
+                    entry.permission == permission
+                        && operations.contains(&entry.operation)
+                        && hosts::covers(&entry.host, subject.host)
+                });
+                is_said.then_some(&name[..])
+            })
+        };
+        let denied: BTreeSet<&str> = said(PatternType::Literal, Permission::Deny).collect();
+        let denied_prefixes: BTreeSet<&str> =
+            said(PatternType::Prefixed, Permission::Deny).collect();
+        if denied.contains(ANY) {
+            return false;
+        }
+        let is_free = |name: &str| {
+            !denied_prefixes
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+        };
+        let mut literal = said(PatternType::Literal, Permission::Allow);
+        let mut prefixed = said(PatternType::Prefixed, Permission::Allow);
+        literal.any(|name| name == ANY || !denied.contains(name) && is_free(name))
+            || prefixed.any(is_free)
+    }
+}
+
+impl FromIterator<Acl> for Acls {
+    fn from_iter<I: IntoIterator<Item = Acl>>(all: I) -> Acls {
+        let mut acls = Acls::default();
+        for acl in all {
+            acls.insert(acl);
+        }
+        acls
+    }
+}
+
+#[cfg(test)]
+mod tests;

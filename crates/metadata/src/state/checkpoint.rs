@@ -1,0 +1,504 @@
+//! The contents and the encoding of the metadata state machine's checkpoint.
+//!
+//! Checkpoints are persisted as [`codec`] records. Older formats remain readable, and the types
+//! that describe them never change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_raft::codec::{FieldsReader, FieldsWriter};
+use drave_raft::{FormatError, ReplicaId, codec};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::state::acls::{Acl, Acls};
+use crate::state::clients::Clients;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::image::{
+    BrokerRegistration, COORDINATOR_GROUP_MIN, Endpoint, GroupNumber, Image, Move,
+    PARTITION_GROUP_MIN, Placement, Topic,
+};
+use crate::state::tokens::{Secret, Token};
+
+/// The fields of a checkpoint, and the version that each came with. A checkpoint has those that are used, and all before them.
+/// (The first version is [`format1`].)
+mod version {
+    /// A [`super::State`].
+    pub(super) const STATE: u8 = 2;
+    /// The feature level, unless it is 1.
+    pub(super) const LEVEL: u8 = 3;
+    /// Configs of groups.
+    pub(super) const GROUP_CONFIGS: u8 = 4;
+    /// Moves that have not ended.
+    pub(super) const MOVES: u8 = 5;
+    /// ACLs.
+    pub(super) const ACLS: u8 = 6;
+    /// Listeners of the brokers.
+    pub(super) const ENDPOINTS: u8 = 7;
+    /// Delegation tokens.
+    pub(super) const TOKENS: u8 = 8;
+    /// Configs of roles.
+    pub(super) const ROLES: u8 = 9;
+    /// The cluster's secret.
+    pub(super) const SECRET: u8 = 10;
+}
+
+/// Configs by name of their owner.
+type Configs = BTreeMap<String, BTreeMap<String, String>>;
+/// Moves by Raft group.
+type Moves = BTreeMap<GroupNumber, Move>;
+/// Endpoints by broker.
+type Endpoints = BTreeMap<u32, Vec<Endpoint>>;
+
+/// Contents of a checkpoint. Persisted: a new field needs a new format.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct State {
+    pub(crate) image: Arc<Image>,
+    /// Raft group id of the next partition. Only grows: ids are never reused.
+    pub(crate) next_group: u64,
+    /// First producer id that was never allocated.
+    pub(crate) next_producer_id: i64,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self {
+            image: Arc::default(),
+            next_group: PARTITION_GROUP_MIN,
+            next_producer_id: 0,
+        }
+    }
+}
+
+pub(crate) fn encode(state: &State) -> Bytes {
+    let mut state = state.clone();
+    let stored = Arc::make_mut(&mut state.image);
+    stored.clients.store(&mut stored.broker_configs);
+    let image = &state.image;
+    let groups: BTreeMap<_, _> = image.group_configs.iter().collect();
+    let moving = image.placements();
+    let moving = moving.filter_map(|placed| Some((placed.group, placed.moving.as_ref()?)));
+    let moving: BTreeMap<_, _> = moving.collect();
+    let acls: Vec<Acl> = image.acls.iter().collect();
+    let endpoints = image.brokers.iter();
+    let endpoints = endpoints.map(|(id, broker)| (id, &broker.endpoints));
+    let endpoints: BTreeMap<_, _> = endpoints.filter(|(_, it)| !it.is_empty()).collect();
+    let tokens: Vec<&Token> = image.tokens.iter().collect();
+    let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
+    let version = match image.feature_level {
+        _ if image.secret.is_some() => version::SECRET,
+        _ if !roles.is_empty() => version::ROLES,
+        _ if !tokens.is_empty() => version::TOKENS,
+        _ if !endpoints.is_empty() => version::ENDPOINTS,
+        _ if !acls.is_empty() => version::ACLS,
+        _ if !moving.is_empty() => version::MOVES,
+        _ if !groups.is_empty() => version::GROUP_CONFIGS,
+        level if level != FeatureLevel::default() => version::LEVEL,
+        _ => version::STATE,
+    };
+    FieldsWriter::new(version)
+        .field(version::STATE, &state)
+        .field(version::LEVEL, &image.feature_level)
+        .field(version::GROUP_CONFIGS, &groups)
+        .field(version::MOVES, &moving)
+        .field(version::ACLS, &acls)
+        .field(version::ENDPOINTS, &endpoints)
+        .field(version::TOKENS, &tokens)
+        .field(version::ROLES, &roles)
+        .field(version::SECRET, &image.secret)
+        .finish()
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
+    if codec::version_of(bytes)? == format1::FORMAT {
+        let state: format1::State = codec::decode(format1::FORMAT, bytes)?;
+        let mut state = State::from(state);
+        let image = Arc::make_mut(&mut state.image);
+        image.clients = Clients::restore(&mut image.broker_configs);
+        return Ok(state);
+    }
+    let mut fields = FieldsReader::new(version::STATE..=version::SECRET, bytes)?;
+    let mut state: State = fields.first()?;
+    let image = Arc::make_mut(&mut state.image);
+    image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
+    let groups: Option<Configs> = fields.field(version::GROUP_CONFIGS)?;
+    image.group_configs = groups.unwrap_or_default().into();
+    if let Some(moves) = fields.field(version::MOVES)? {
+        restore_moves(image, moves);
+    }
+    let acls: Option<Vec<Acl>> = fields.field(version::ACLS)?;
+    image.acls = acls.into_iter().flatten().collect();
+    let endpoints: Option<Endpoints> = fields.field(version::ENDPOINTS)?;
+    for (broker, endpoints) in endpoints.unwrap_or_default() {
+        if let Some(broker) = image.brokers.get_mut(&broker) {
+            Arc::make_mut(broker).endpoints = endpoints;
+        }
+    }
+    let tokens: Option<Vec<Token>> = fields.field(version::TOKENS)?;
+    image.tokens = tokens.into_iter().flatten().collect();
+    let roles: Option<Configs> = fields.field(version::ROLES)?;
+    image.roles = roles.unwrap_or_default().into();
+    let secret: Option<Option<Secret>> = fields.field(version::SECRET)?;
+    image.secret = secret.flatten();
+    fields.finish()?;
+    image.clients = Clients::restore(&mut image.broker_configs);
+    Ok(state)
+}
+
+fn restore_moves(image: &mut Image, mut moves: Moves) {
+    for placement in Arc::make_mut(&mut image.coordinators) {
+        placement.moving = moves.remove(&placement.group);
+    }
+    let topics = image.topics.iter();
+    let moving = topics.filter(|(_, topic)| {
+        let mut partitions = topic.partitions.iter();
+        partitions.any(|placed| moves.contains_key(&placed.group))
+    });
+    let moving: Vec<String> = moving.map(|(name, _)| name.clone()).collect();
+    for name in moving {
+        if let Some(topic) = image.topics.get_mut(&name) {
+            for placement in &mut Arc::make_mut(topic).partitions {
+                placement.moving = moves.remove(&placement.group);
+            }
+        }
+    }
+}
+
+/// The first format. It has one list of replicas per placement, the founders, since placements never changed.
+mod format1 {
+    use super::*;
+
+    pub(crate) const FORMAT: u8 = 1;
+
+    #[derive(Deserialize)]
+    #[cfg_attr(test, derive(Serialize))]
+    pub(crate) struct State {
+        pub(crate) image: ImageRecord,
+        pub(crate) next_group: u64,
+        pub(crate) next_producer_id: i64,
+    }
+
+    #[derive(Deserialize)]
+    #[cfg_attr(test, derive(Serialize))]
+    pub(crate) struct ImageRecord {
+        pub(crate) cluster_id: Uuid,
+        pub(crate) brokers: BTreeMap<u32, Arc<BrokerRegistration>>,
+        pub(crate) topics: BTreeMap<String, TopicRecord>,
+        pub(crate) topic_names: BTreeMap<Uuid, String>,
+        pub(crate) coordinators: Vec<Vec<ReplicaId>>,
+        pub(crate) broker_configs: BTreeMap<String, BTreeMap<String, String>>,
+        pub(crate) applied_index: u64,
+    }
+
+    #[derive(Deserialize)]
+    #[cfg_attr(test, derive(Serialize))]
+    pub(crate) struct TopicRecord {
+        pub(crate) id: Uuid,
+        pub(crate) name: String,
+        pub(crate) partitions: Vec<PlacementRecord>,
+        pub(crate) configs: BTreeMap<String, String>,
+    }
+
+    #[derive(Deserialize)]
+    #[cfg_attr(test, derive(Serialize))]
+    pub(crate) struct PlacementRecord {
+        pub(crate) group: GroupNumber,
+        pub(crate) replicas: Vec<ReplicaId>,
+    }
+
+    impl From<State> for super::State {
+        fn from(old: State) -> Self {
+            let topic = |(name, old): (String, TopicRecord)| {
+                let partitions = old.partitions.into_iter();
+                let topic = Topic {
+                    id: old.id,
+                    name: old.name,
+                    partitions: partitions
+                        .map(|old| Placement::new(old.group, old.replicas))
+                        .collect(),
+                    configs: old.configs,
+                };
+                (name, Arc::new(topic))
+            };
+            let coordinators = (COORDINATOR_GROUP_MIN..).zip(old.image.coordinators);
+            let mut image = Image {
+                acls: Acls::default(),
+                tokens: Default::default(),
+                roles: Default::default(),
+                secret: None,
+                cluster_id: old.image.cluster_id,
+                brokers: old.image.brokers.into(),
+                topics: old.image.topics.into_iter().map(topic).collect(),
+                topic_names: old.image.topic_names.into(),
+                coordinators: Arc::new(
+                    coordinators
+                        .map(|(group, replicas)| Placement::new(group, replicas))
+                        .collect(),
+                ),
+                broker_configs: old.image.broker_configs.into(),
+                clients: Default::default(),
+                group_configs: Default::default(),
+                applied_index: old.image.applied_index,
+                feature_level: FeatureLevel::default(),
+                offsets_topic: None,
+                elsewhere: Default::default(),
+            };
+            // The version that wrote this format did not change placements when a broker registered another
+            // directory. Replicas that applied the same entries with a later version did.
+            image.update_placements();
+            Self {
+                image: Arc::new(image),
+                next_group: old.next_group,
+                next_producer_id: old.next_producer_id,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use imbl::OrdMap;
+
+    use super::*;
+    use crate::state::acls::{Operation, PatternType, Permission, ResourceType};
+    use crate::state::tokens::tests::token;
+
+    fn replica(broker: u32, directory: u128) -> ReplicaId {
+        ReplicaId { broker, directory }
+    }
+
+    fn broker(id: u32, directory: u128) -> (u32, Arc<BrokerRegistration>) {
+        let registration = BrokerRegistration {
+            replica: replica(id, directory),
+            incarnation: 2,
+            host: "h".into(),
+            port: 9092,
+            peer_address: "127.0.0.1:9093".parse().expect("an address"),
+            rack: None,
+            fenced: false,
+            endpoints: Vec::new(),
+        };
+        (id, Arc::new(registration))
+    }
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Broker 1 was on directory 7 when the partitions were placed, and is on 9 now.
+    fn state() -> State {
+        let founders = vec![replica(1, 7), replica(2, 8)];
+        let placement = |group| Placement {
+            group,
+            replicas: vec![replica(1, 9), replica(2, 8)],
+            founders: Some(founders.clone()),
+            moving: None,
+        };
+        let id = Uuid::from_u128(5);
+        let topic = Topic {
+            id,
+            name: "t".into(),
+            partitions: vec![placement(1024)],
+            configs: BTreeMap::from([("k".into(), "v".into())]),
+        };
+        let image = Image {
+            acls: Acls::default(),
+            tokens: Default::default(),
+            roles: Default::default(),
+            secret: None,
+            cluster_id: Uuid::from_u128(3),
+            brokers: [broker(1, 9), broker(2, 8)].into_iter().collect(),
+            topics: OrdMap::unit("t".into(), Arc::new(topic)),
+            topic_names: OrdMap::unit(id, "t".into()),
+            coordinators: Arc::new(vec![placement(COORDINATOR_GROUP_MIN)]),
+            broker_configs: OrdMap::new(),
+            clients: Default::default(),
+            group_configs: OrdMap::new(),
+            applied_index: 6,
+            feature_level: FeatureLevel::default(),
+            offsets_topic: None,
+            elsewhere: Default::default(),
+        };
+        State {
+            image: Arc::new(image),
+            next_group: 1025,
+            next_producer_id: 4,
+        }
+    }
+
+    /// The same state in the first format.
+    fn old_state() -> format1::State {
+        let new = state();
+        let image = &new.image;
+        let founders = vec![replica(1, 7), replica(2, 8)];
+        let topic = |(name, topic): (&String, &Arc<Topic>)| {
+            let partition = format1::PlacementRecord {
+                group: 1024,
+                replicas: founders.clone(),
+            };
+            let record = format1::TopicRecord {
+                id: topic.id,
+                name: name.clone(),
+                partitions: vec![partition],
+                configs: topic.configs.clone(),
+            };
+            (name.clone(), record)
+        };
+        format1::State {
+            image: format1::ImageRecord {
+                cluster_id: image.cluster_id,
+                brokers: image.brokers.clone().into_iter().collect(),
+                topics: image.topics.iter().map(topic).collect(),
+                topic_names: image.topic_names.clone().into_iter().collect(),
+                coordinators: vec![founders.clone()],
+                broker_configs: image.broker_configs.clone().into_iter().collect(),
+                applied_index: image.applied_index,
+            },
+            next_group: new.next_group,
+            next_producer_id: new.next_producer_id,
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_a_checkpoint_are_fixed() {
+        assert_eq!(hex(&encode(&state())), GOLDEN);
+        assert_eq!(decode(&encode(&state())).expect("our own bytes"), state());
+    }
+
+    #[test]
+    fn a_later_feature_level_follows_the_state() {
+        let mut raised = state();
+        Arc::make_mut(&mut raised.image).feature_level = FeatureLevel(258);
+        assert_eq!(hex(&encode(&raised)), format!("03{}fb0201", &GOLDEN[2..]));
+        assert_eq!(decode(&encode(&raised)).expect("our own bytes"), raised);
+    }
+
+    #[test]
+    fn configs_of_groups_follow_the_level() {
+        let mut with_groups = state();
+        let image = Arc::make_mut(&mut with_groups.image);
+        image.feature_level = FeatureLevel(4);
+        let configs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
+        image.group_configs = OrdMap::unit("g".into(), configs);
+        let bytes = encode(&with_groups);
+        assert_eq!(
+            hex(&bytes),
+            format!("04{}04010167010 16b0176", &GOLDEN[2..]).replace(' ', "")
+        );
+        assert_eq!(decode(&bytes).expect("our own bytes"), with_groups);
+    }
+
+    #[test]
+    fn moves_follow_the_configs() {
+        let mut moving = state();
+        let image = Arc::make_mut(&mut moving.image);
+        image.feature_level = FeatureLevel(5);
+        let topic = Arc::make_mut(image.topics.get_mut("t").expect("a topic"));
+        topic.partitions[0].moving = Some(Move {
+            since: 3,
+            leaving: vec![replica(4, 5)],
+            origin: None,
+        });
+        let bytes = encode(&moving);
+        let tail = "0500 01fb0004 03 010405 00".replace(' ', "");
+        assert_eq!(hex(&bytes), format!("05{}{tail}", &GOLDEN[2..]));
+        assert_eq!(decode(&bytes).expect("our own bytes"), moving);
+    }
+
+    #[test]
+    fn acls_follow_the_moves() {
+        let mut with_acls = state();
+        let image = Arc::make_mut(&mut with_acls.image);
+        image.feature_level = FeatureLevel(7);
+        let acl = Acl {
+            resource_type: ResourceType::Cluster,
+            pattern: PatternType::Literal,
+            name: "kafka-cluster".into(),
+            principal: "User:a".into(),
+            host: "*".into(),
+            operation: Operation::Alter,
+            permission: Permission::Deny,
+        };
+        image.acls = [acl].into_iter().collect();
+        let bytes = encode(&with_acls);
+        let tail = "07 00 00 01 02 00 0d6b61666b612d636c7573746572 06557365723a61 012a 05 00";
+        assert_eq!(
+            hex(&bytes),
+            format!("06{}{tail}", &GOLDEN[2..]).replace(' ', "")
+        );
+        assert_eq!(decode(&bytes).expect("our own bytes"), with_acls);
+    }
+
+    #[test]
+    fn listeners_of_brokers_follow_the_acls() {
+        let mut several = state();
+        let image = Arc::make_mut(&mut several.image);
+        image.feature_level = FeatureLevel(7);
+        let broker = Arc::make_mut(image.brokers.get_mut(&2).expect("a broker"));
+        broker.endpoints = vec![Endpoint::of("h:9092".parse().expect("an address"))];
+        let bytes = encode(&several);
+        let tail = "07 00 00 00 01 02 01 09504c41494e54455854 00 020168fb8423".replace(' ', "");
+        assert_eq!(hex(&bytes), format!("07{}{tail}", &GOLDEN[2..]));
+        assert_eq!(decode(&bytes).expect("our own bytes"), several);
+    }
+
+    #[test]
+    fn tokens_follow_the_listeners() {
+        let mut with_token = state();
+        let image = Arc::make_mut(&mut with_token.image);
+        image.feature_level = FeatureLevel(7);
+        image.tokens = [token("t")].into_iter().collect();
+        let bytes = encode(&with_token);
+        let tail = "07 00 00 00 00 01 0174 0a557365723a616c696365 0a557365723a6361726f6c 01 08557365723a626f62 02 14 28 02 0708";
+        let tail = tail.replace(' ', "");
+        assert_eq!(hex(&bytes), format!("08{}{tail}", &GOLDEN[2..]));
+        assert_eq!(decode(&bytes).expect("our own bytes"), with_token);
+    }
+
+    #[test]
+    fn roles_follow_the_tokens() {
+        let mut with_role = state();
+        let image = Arc::make_mut(&mut with_role.image);
+        image.feature_level = FeatureLevel(7);
+        let configs = BTreeMap::from([("member.User:a".to_owned(), String::new())]);
+        image.roles = BTreeMap::from([("r".to_owned(), configs)]).into();
+        let bytes = encode(&with_role);
+        let tail = "07 00 00 00 00 00 01 0172 01 0d6d656d6265722e557365723a61 00";
+        let tail = tail.replace(' ', "");
+        assert_eq!(hex(&bytes), format!("09{}{tail}", &GOLDEN[2..]));
+        let restored = decode(&bytes).expect("our own bytes");
+        assert_eq!(restored.image.roles.of("User:a"), ["Role:r"]);
+        assert_eq!(restored, with_role);
+    }
+
+    #[test]
+    fn the_secret_follows_the_roles() {
+        let mut with_secret = state();
+        let image = Arc::make_mut(&mut with_secret.image);
+        image.feature_level = FeatureLevel(7);
+        image.secret = Some(Secret(vec![7, 8]));
+        let bytes = encode(&with_secret);
+        let tail = "07 00 00 00 00 00 00 01 02 0708".replace(' ', "");
+        assert_eq!(hex(&bytes), format!("0a{}{tail}", &GOLDEN[2..]));
+        assert_eq!(decode(&bytes).expect("our own bytes"), with_secret);
+    }
+
+    #[test]
+    fn the_first_format_is_read_and_brought_up_to_date() {
+        let bytes = codec::encode(format1::FORMAT, &old_state());
+        assert_eq!(hex(&bytes), GOLDEN_1);
+        assert_eq!(decode(&bytes).expect("the first format"), state());
+    }
+
+    const GOLDEN: &str = "\
+        02100000000000000000000000000000000302010109020168fb8423007f000001fb852300000202\
+        08020168fb8423007f000001fb852300000101741000000000000000000000000000000005017401\
+        fb0004020109020801020107020801016b0176011000000000000000000000000000000005017401\
+        1002010902080102010702080006fb010408";
+    const GOLDEN_1: &str = "\
+        01100000000000000000000000000000000302010109020168fb8423007f000001fb852300000202\
+        08020168fb8423007f000001fb852300000101741000000000000000000000000000000005017401\
+        fb0004020107020801016b0176011000000000000000000000000000000005017401020107020800\
+        06fb010408";
+}

@@ -1,0 +1,275 @@
+//! Client quotas ([`drave_auth::quotas`]) and the SCRAM credentials of users ([`drave_auth`]).
+//!
+//! Commands and checkpoints store both as dynamic broker configs, so they work at every feature
+//! level. The key is the entity as JSON, which can't collide with a broker id. The image has
+//! separate fields for them.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use drave_base::limits::CLIENT_ENTITIES_MAX;
+use imbl::OrdMap;
+
+/// Kafka's entity types.
+pub const USER: &str = "user";
+pub const CLIENT_ID: &str = "client-id";
+pub const IP: &str = "ip";
+/// Not one of Kafka's: the members of a role, who share its quota. From feature level 7 on.
+pub const ROLE: &str = "role";
+
+/// All of them.
+pub const TYPES: [&str; 4] = [USER, CLIENT_ID, IP, ROLE];
+
+/// A quota or credential entity: a name for each entity type. `None` is the default entity.
+pub type Entity = BTreeMap<String, Option<String>>;
+/// Quotas of an entity by name.
+pub type Quotas = BTreeMap<&'static str, f64>;
+/// Credentials of a user by SCRAM mechanism.
+pub(crate) type Credentials = BTreeMap<String, String>;
+type Configs = BTreeMap<String, String>;
+
+/// The client quotas and SCRAM credentials of the cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Clients {
+    pub quotas: OrdMap<Entity, Quotas>,
+    /// Users who have credentials.
+    pub users: OrdMap<String, Credentials>,
+}
+
+/// A quota of users and clients, or of addresses.
+struct Quota {
+    name: &'static str,
+    of_ip: bool,
+    /// Largest whole number; `None` if fractions are allowed.
+    whole_max: Option<f64>,
+}
+
+const fn quota(name: &'static str, of_ip: bool, whole_max: Option<f64>) -> Quota {
+    Quota {
+        name,
+        of_ip,
+        whole_max,
+    }
+}
+
+const QUOTAS: &[Quota] = &[
+    quota("connection_creation_rate", true, Some(i32::MAX as f64)),
+    quota("consumer_byte_rate", false, Some(i64::MAX as f64)),
+    quota("controller_mutation_rate", false, None),
+    quota("producer_byte_rate", false, Some(i64::MAX as f64)),
+    quota("request_percentage", false, None),
+];
+
+/// Validates a quota entity.
+pub fn check_entity(entity: &Entity) -> Result<(), String> {
+    if let Some(other) = (entity.keys()).find(|kind| !TYPES.contains(&kind.as_str())) {
+        return Err(format!("Unknown entity type {other}."));
+    }
+    let mut names = entity.values().flatten();
+    if entity.is_empty() || names.any(String::is_empty) {
+        return Err("An entity needs a type and a name.".to_owned());
+    }
+    if entity.contains_key(IP) && entity.len() > 1 {
+        Err("An IP address can't be combined with a user or client.".to_owned())
+    } else if entity.contains_key(ROLE) && entity.len() > 1 {
+        Err("A role can't be combined with a user or client.".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the canonical form of an IP address; `None` if `name` is not an address.
+pub fn address(name: &str) -> Option<String> {
+    let address: IpAddr = name.parse().ok()?;
+    Some(address.to_canonical().to_string())
+}
+
+/// Checks a quota of an entity that has passed [`check_entity`].
+pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), String> {
+    let of_ip = entity.contains_key(IP);
+    if let Some(Some(name)) = entity.get(IP)
+        && address(name).is_none()
+    {
+        return Err(format!("{name} is not a valid IP address."));
+    }
+    let mut quotas = QUOTAS.iter();
+    let Some(quota) = quotas.find(|quota| quota.name == name && quota.of_ip == of_ip) else {
+        return Err(format!(
+            "Quota {name} is not supported for this entity type."
+        ));
+    };
+    let is_valid = match quota.whole_max {
+        Some(max) => value <= max && value.fract() == 0.0,
+        None => value.is_finite(),
+    };
+    if is_valid && value > 0.0 {
+        Ok(())
+    } else {
+        Err(format!("Invalid value {value} for quota {name}."))
+    }
+}
+
+/// The entity of a user, which has the SCRAM credentials.
+pub fn user(name: &str) -> Entity {
+    [(USER.to_owned(), Some(name.to_owned()))].into()
+}
+
+/// The entity's key in the dynamic broker configs.
+pub fn key(entity: &Entity) -> String {
+    serde_json::to_string(entity).expect("an entity serializes to JSON")
+}
+
+/// The entity of a name among the configs of brokers, unless it is a broker's.
+pub(crate) fn entity_of(key: &str) -> Option<Entity> {
+    serde_json::from_str(key).ok()
+}
+
+/// The user who is all that the entity names.
+fn user_of(entity: &Entity) -> Option<&String> {
+    let user = entity.get(USER).filter(|_| entity.len() == 1);
+    user.and_then(Option::as_ref)
+}
+
+impl Clients {
+    /// Whether configs can be stored for an entity: it already has some, or the limit on entities
+    /// is not reached.
+    pub fn has_room_for(&self, entity: &Entity) -> bool {
+        self.quotas.len() + self.users.len() < CLIENT_ENTITIES_MAX
+            || !self.configs_of(entity).is_empty()
+    }
+
+    /// All that a command can change for an entity.
+    fn configs_of(&self, entity: &Entity) -> Configs {
+        let quotas = self.quotas.get(entity).into_iter().flatten();
+        let quotas = quotas.map(|(name, value)| ((*name).to_owned(), value.to_string()));
+        let credentials = user_of(entity).and_then(|user| self.users.get(user));
+        let credentials = credentials.into_iter().flatten();
+        let credentials = credentials.map(|(name, value)| (name.clone(), value.clone()));
+        quotas.chain(credentials).collect()
+    }
+
+    /// Changes what an entity has. Returns the user who has no credentials any more.
+    pub(crate) fn alter(
+        &mut self,
+        entity: Entity,
+        change: impl FnOnce(&mut Configs),
+    ) -> Option<String> {
+        let mut credentials = self.configs_of(&entity);
+        change(&mut credentials);
+        let mut quotas = Quotas::new();
+        credentials.retain(|name, value| {
+            let quota = QUOTAS.iter().find(|quota| quota.name == name);
+            quotas.extend(quota.and_then(|quota| Some((quota.name, value.parse().ok()?))));
+            quota.is_none()
+        });
+        let mut deleted = None;
+        if let Some(user) = user_of(&entity) {
+            let before = self.users.remove(user);
+            if !credentials.is_empty() {
+                self.users.insert(user.clone(), credentials);
+            } else if before.is_some() {
+                deleted = Some(user.clone());
+            }
+        }
+        self.quotas.remove(&entity);
+        if !quotas.is_empty() {
+            self.quotas.insert(entity, quotas);
+        }
+        deleted
+    }
+
+    /// Adds them to the configs of brokers, where checkpoints have them.
+    pub fn store(&self, configs: &mut OrdMap<String, Configs>) {
+        let users = self.users.keys().map(|name| user(name));
+        for entity in self.quotas.keys().cloned().chain(users) {
+            configs.insert(key(&entity), self.configs_of(&entity));
+        }
+    }
+
+    /// Takes them from there.
+    pub(crate) fn restore(configs: &mut OrdMap<String, Configs>) -> Clients {
+        let mut clients = Clients::default();
+        let names = configs.keys();
+        let stored = names.filter_map(|key| Some((key.clone(), entity_of(key)?)));
+        for (key, entity) in stored.collect::<Vec<_>>() {
+            let stored = configs.remove(&key).unwrap_or_default();
+            clients.alter(entity, |configs| *configs = stored);
+        }
+        clients
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entity(parts: &[(&str, Option<&str>)]) -> Entity {
+        let parts = parts.iter();
+        let parts = parts.map(|(kind, name)| ((*kind).to_owned(), name.map(str::to_owned)));
+        parts.collect()
+    }
+
+    #[test]
+    fn what_clients_have_is_stored_among_the_configs_of_brokers() {
+        let mut clients = Clients::default();
+        let set = |name: &str, value: &str| {
+            let (name, value) = (name.to_owned(), value.to_owned());
+            move |configs: &mut Configs| drop(configs.insert(name, value))
+        };
+        let everyone = entity(&[(USER, None), (CLIENT_ID, Some("a\"b"))]);
+        clients.alter(everyone.clone(), set("producer_byte_rate", "1024"));
+        clients.alter(user("alice"), set("request_percentage", "0.5"));
+        clients.alter(user("alice"), set("SCRAM-SHA-256", "secret"));
+        let (of_everyone, of_alice) = (&clients.quotas[&everyone], &clients.quotas[&user("alice")]);
+        assert_eq!(*of_everyone, [("producer_byte_rate", 1024.0)].into());
+        assert_eq!(*of_alice, [("request_percentage", 0.5)].into());
+        assert_eq!(clients.users["alice"]["SCRAM-SHA-256"], "secret");
+
+        let of_brokers = ["", "1"].map(|broker| (broker.to_owned(), Configs::new()));
+        let of_brokers: OrdMap<String, Configs> = of_brokers.into_iter().collect();
+        let mut configs = of_brokers.clone();
+        clients.store(&mut configs);
+        let of_alice = configs[r#"{"user":"alice"}"#].iter();
+        let expected = [("SCRAM-SHA-256", "secret"), ("request_percentage", "0.5")];
+        assert!(
+            of_alice
+                .map(|(name, value)| (&name[..], &value[..]))
+                .eq(expected)
+        );
+        assert_eq!(Clients::restore(&mut configs), clients);
+        assert_eq!(configs, of_brokers);
+
+        let deleted = clients.alter(user("alice"), Configs::clear);
+        assert_eq!(deleted.as_deref(), Some("alice"));
+        assert!(clients.users.is_empty() && clients.quotas.len() == 1);
+    }
+
+    #[test]
+    fn only_what_kafka_takes_is_a_quota() {
+        let (alice, ip) = (user("alice"), entity(&[(IP, Some("10.0.0.1"))]));
+        let host = entity(&[(IP, Some("localhost"))]);
+        let is_valid = |entity, name, value| check_quota(entity, name, value).is_ok();
+        assert!(is_valid(&alice, "request_percentage", 0.5));
+        assert!(is_valid(&ip, "connection_creation_rate", 3.0));
+        for (entity, name, value) in [
+            (&alice, "producer_byte_rate", 0.5),
+            (&alice, "producer_byte_rate", 0.0),
+            (&alice, "request_percentage", f64::NAN),
+            (&alice, "connection_creation_rate", 3.0),
+            (&ip, "connection_creation_rate", 3e9),
+            (&ip, "producer_byte_rate", 1.0),
+            (&host, "connection_creation_rate", 3.0),
+        ] {
+            assert!(!is_valid(entity, name, value), "{name} {value}");
+        }
+        for bad in [
+            entity(&[]),
+            entity(&[("group", Some("g"))]),
+            entity(&[(USER, Some(""))]),
+            entity(&[(USER, None), (IP, None)]),
+            entity(&[(USER, None), (ROLE, Some("r"))]),
+        ] {
+            assert!(check_entity(&bad).is_err(), "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,460 @@
+//! The commands and replies of the metadata group, and their encoding in the log and between
+//! brokers.
+//!
+//! They are persisted as [`codec`] records. An enum variant is encoded as its position, so the
+//! order of variants is part of the format: add variants at the end, and never reorder or remove
+//! one. The golden bytes in the tests check this.
+
+use bytes::Bytes;
+use drave_raft::{FormatError, ReplicaId, codec};
+use kafka_protocol::ResponseError;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::state::acls::Acl;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::image::{BrokerRegistration, Endpoint, Place, PlacementChange};
+use crate::state::tokens::{Secret, Token};
+
+/// Version of the format; anything else is refused.
+const FORMAT: u8 = 1;
+/// Tag of the metadata group's commands in its log.
+const COMMAND_TAG: u8 = 16;
+/// Producer ids in the block that a broker allocates at a time.
+pub(crate) const PRODUCER_ID_BLOCK: u32 = 1_000;
+
+/// A change to the metadata. The proposer has chosen ids and placement, and has validated configs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Command {
+    /// Sets the cluster id, once.
+    FormCluster { cluster_id: Uuid },
+    /// Registers a broker that has started, unfenced.
+    RegisterBroker(BrokerRegistration),
+    /// Marks a broker as dead.
+    FenceBroker {
+        broker: u32,
+        /// Of the dead process. If the broker has registered with another one, the command is refused.
+        incarnation: u64,
+    },
+    /// Marks a broker as alive again.
+    UnfenceBroker { broker: u32, incarnation: u64 },
+    /// Creates topics; each is accepted or refused on its own.
+    CreateTopics(Vec<TopicToCreate>),
+    /// Deletes a topic and its partitions' groups.
+    DeleteTopic { id: Uuid },
+    /// Adds partitions at the end of a topic.
+    CreatePartitions {
+        topic: Uuid,
+        /// Index of the first new partition, which is the number of partitions that the proposer saw.
+        first: u32,
+        /// Replicas of each new partition, preferred leader first.
+        placements: Vec<Vec<ReplicaId>>,
+    },
+    /// Sets and removes configs.
+    AlterConfigs {
+        resource: ConfigResource,
+        /// New value of each key; `None` resets it to the default.
+        changes: Vec<(String, Option<String>)>,
+        /// Resets all keys that are not in `changes`.
+        replace_all: bool,
+    },
+    /// Allocates a block of producer ids.
+    AllocateProducerIds { count: u32 },
+    /// Places the coordinator groups, once.
+    CreateCoordinators {
+        /// Replicas of each group, preferred leader first.
+        replicas: Vec<Vec<ReplicaId>>,
+    },
+    /// Removes a fenced broker without replicas from the cluster.
+    ForgetBroker {
+        broker: u32,
+        /// Of the dead process. If the broker has registered with another one, the command is refused.
+        incarnation: u64,
+    },
+    /// As `DeleteTopic`, but succeeds again if the same request is repeated.
+    DeleteTopicOnce {
+        id: Uuid,
+        /// Random id of the request.
+        request: Uuid,
+    },
+    /// Raises the feature level, which every broker supports.
+    RaiseFeatureLevel(FeatureLevel),
+    /// Moves the replicas of groups to other brokers, or cancels that; each change is accepted or refused on
+    /// its own. From feature level 5 on.
+    MoveReplicas(Vec<PlacementChange>),
+    /// Ends a move: the group has the members that are placed, and no others. From feature level 5 on.
+    EndMove {
+        place: Place,
+        /// See `Move::since` of the image.
+        since: u64,
+    },
+    /// Adds and removes ACLs. From feature level 7 on.
+    AlterAcls { add: Vec<Acl>, remove: Vec<Acl> },
+    /// As `RegisterBroker`, with the listeners for clients. From feature level 7 on.
+    RegisterListeners(BrokerRegistration, Vec<Endpoint>),
+    /// Makes a delegation token. From feature level 7 on.
+    CreateToken(Token),
+    /// Has a delegation token end at another time, or now. From feature level 7 on.
+    EndToken {
+        id: String,
+        expires_at_ms: Option<i64>,
+    },
+    /// Removes the delegation tokens that have ended. From feature level 7 on.
+    RemoveEndedTokens { now_ms: i64 },
+    /// Sets the cluster's secret, once. From feature level 7 on.
+    SetSecret(Secret),
+}
+
+/// A topic with its placement and validated configs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TopicToCreate {
+    pub name: String,
+    /// Random id. A command with the id of an existing topic is a repetition of the one that created it.
+    pub id: Uuid,
+    /// Replicas of each partition, preferred leader first.
+    pub placements: Vec<Vec<ReplicaId>>,
+    pub configs: Vec<(String, String)>,
+}
+
+/// Owner of dynamic configs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConfigResource {
+    /// Topic id.
+    Topic(Uuid),
+    /// Broker id as text; empty for the default of all brokers.
+    Broker(String),
+    /// Id of a consumer group. From feature level 4 on.
+    Group(String),
+    /// Name of a role. From feature level 7 on.
+    Role(String),
+}
+
+/// Reply to a command.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Reply {
+    /// The command took effect, or had done so before.
+    Done,
+    /// Nothing changed.
+    Refused(Refusal),
+    /// One outcome for each topic of `CreateTopics`.
+    Topics(Vec<Result<TopicCreated, Refusal>>),
+    /// `count` producer ids from `first` on.
+    ProducerIds { first: i64, count: u32 },
+    /// One outcome for each change of `MoveReplicas`.
+    Moves(Vec<Result<(), Refusal>>),
+}
+
+/// A topic that was created, or would have been by a request that only validates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicCreated {
+    pub id: Uuid,
+    /// Number of partitions.
+    pub partitions: u32,
+    /// Number of replicas of the first partition.
+    pub replication_factor: u16,
+}
+
+/// Error for the client whose change was refused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    /// Kafka's error code.
+    pub code: i16,
+    /// One sentence for people.
+    pub message: String,
+}
+
+impl Refusal {
+    /// Creates a refusal from Kafka's error and one sentence.
+    pub fn new(error: ResponseError, message: impl Into<String>) -> Self {
+        Self {
+            code: error.code(),
+            message: message.into(),
+        }
+    }
+
+    /// The controller's reply has the wrong type, because it runs another version.
+    pub fn unexpected(reply: &Reply) -> Self {
+        Self::new(
+            ResponseError::UnknownServerError,
+            format!("unexpected response from the controller: {reply:?}"),
+        )
+    }
+}
+
+impl drave_raft::Command for Command {
+    fn encode(self) -> (u8, Bytes) {
+        (COMMAND_TAG, encode(&self))
+    }
+
+    fn decode(tag: u8, payload: &Bytes) -> Result<Command, FormatError> {
+        match tag {
+            COMMAND_TAG => decode(payload),
+            tag => Err(FormatError::Tag(tag)),
+        }
+    }
+}
+
+/// Encodes a type of this module, or a request or response between brokers.
+pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
+    codec::encode(FORMAT, value)
+}
+
+/// Decodes the output of [`encode`]; refuses trailing bytes.
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
+    codec::decode(FORMAT, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_config::protocol::SecurityProtocol;
+
+    use super::*;
+    use crate::state::acls::{Operation, PatternType, Permission, ResourceType};
+    use crate::state::tokens::tests::token;
+
+    fn replica(broker: u32) -> ReplicaId {
+        ReplicaId {
+            broker,
+            directory: 7,
+        }
+    }
+
+    fn acl() -> Acl {
+        Acl {
+            resource_type: ResourceType::Topic,
+            pattern: PatternType::Prefixed,
+            name: "t".into(),
+            principal: "User:a".into(),
+            host: "*".into(),
+            operation: Operation::ClusterAction,
+            permission: Permission::Allow,
+        }
+    }
+
+    fn hex(bytes: &[u8]) -> String {
+        bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// Every command, with the bytes that all later versions must read.
+    fn golden() -> Vec<(Command, &'static str)> {
+        let id = Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
+        let uuid_hex = "100102030405060708090a0b0c0d0e0f10";
+        assert_eq!(hex(&encode(&id)), format!("01{uuid_hex}"));
+        vec![
+            (
+                Command::FormCluster { cluster_id: id },
+                "0100100102030405060708090a0b0c0d0e0f10",
+            ),
+            (
+                Command::RegisterBroker(BrokerRegistration {
+                    replica: replica(1),
+                    incarnation: 2,
+                    host: "h".into(),
+                    port: 9092,
+                    peer_address: "127.0.0.1:9093".parse().unwrap(),
+                    rack: Some("r".into()),
+                    fenced: false,
+                    endpoints: Vec::new(),
+                }),
+                "01010107020168fb8423007f000001fb852301017200",
+            ),
+            (
+                Command::FenceBroker {
+                    broker: 1,
+                    incarnation: 2,
+                },
+                "01020102",
+            ),
+            (
+                Command::UnfenceBroker {
+                    broker: 1,
+                    incarnation: 2,
+                },
+                "01030102",
+            ),
+            (
+                Command::CreateTopics(vec![TopicToCreate {
+                    name: "t".into(),
+                    id,
+                    placements: vec![vec![replica(1), replica(2)]],
+                    configs: vec![("k".into(), "v".into())],
+                }]),
+                "0104010174100102030405060708090a0b0c0d0e0f100102010702070101 6b0176",
+            ),
+            (
+                Command::DeleteTopic { id },
+                "0105100102030405060708090a0b0c0d0e0f10",
+            ),
+            (
+                Command::CreatePartitions {
+                    topic: id,
+                    first: 1,
+                    placements: vec![vec![replica(3)]],
+                },
+                "0106100102030405060708090a0b0c0d0e0f100101010307",
+            ),
+            (
+                Command::AlterConfigs {
+                    resource: ConfigResource::Broker("1".into()),
+                    changes: vec![("k".into(), None)],
+                    replace_all: true,
+                },
+                "010701013101016b0001",
+            ),
+            (
+                Command::AlterConfigs {
+                    resource: ConfigResource::Group("g".into()),
+                    changes: vec![("k".into(), Some("v".into()))],
+                    replace_all: false,
+                },
+                "0107020167 01016b010176 00",
+            ),
+            (
+                Command::AlterConfigs {
+                    resource: ConfigResource::Role("r".into()),
+                    changes: vec![("k".into(), Some("v".into()))],
+                    replace_all: false,
+                },
+                "0107030172 01016b010176 00",
+            ),
+            (Command::AllocateProducerIds { count: 1000 }, "0108fbe803"),
+            (
+                Command::CreateCoordinators {
+                    replicas: vec![vec![replica(1)]],
+                },
+                "010901010107",
+            ),
+            (
+                Command::ForgetBroker {
+                    broker: 1,
+                    incarnation: 2,
+                },
+                "010a0102",
+            ),
+            (
+                Command::DeleteTopicOnce { id, request: id },
+                "010b100102030405060708090a0b0c0d0e0f10100102030405060708090a0b0c0d0e0f10",
+            ),
+            (Command::RaiseFeatureLevel(FeatureLevel(2)), "010c02"),
+            (
+                Command::MoveReplicas(vec![
+                    PlacementChange {
+                        place: Place::Partition {
+                            topic: id,
+                            index: 1,
+                        },
+                        replicas: Some(vec![replica(3)]),
+                    },
+                    PlacementChange {
+                        place: Place::Coordinator(2),
+                        replicas: None,
+                    },
+                ]),
+                "010d0200100102030405060708090a0b0c0d0e0f100101010307010200",
+            ),
+            (
+                Command::EndMove {
+                    place: Place::Coordinator(2),
+                    since: 9,
+                },
+                "010e010209",
+            ),
+            (
+                Command::AlterAcls {
+                    add: vec![acl()],
+                    remove: vec![],
+                },
+                "010f 01 0001 0174 06557365723a61 012a 0701 00",
+            ),
+            (
+                Command::RegisterListeners(
+                    BrokerRegistration {
+                        replica: replica(1),
+                        incarnation: 2,
+                        host: "h".into(),
+                        port: 9092,
+                        peer_address: "127.0.0.1:9093".parse().unwrap(),
+                        rack: None,
+                        fenced: false,
+                        endpoints: Vec::new(),
+                    },
+                    vec![Endpoint {
+                        listener: "A".into(),
+                        protocol: SecurityProtocol::SaslSsl,
+                        address: "h:9094".parse().unwrap(),
+                    }],
+                ),
+                "0110 0107020168fb8423007f000001fb85230000 01 0141 03 020168fb8623",
+            ),
+            (
+                Command::CreateToken(token("t")),
+                "0111 0174 0a557365723a616c696365 0a557365723a6361726f6c 01 08557365723a626f62 02 14 28 02 0708",
+            ),
+            (
+                Command::EndToken {
+                    id: "t".into(),
+                    expires_at_ms: Some(3),
+                },
+                "0112 0174 01 06",
+            ),
+            (Command::RemoveEndedTokens { now_ms: 3 }, "0113 06"),
+            (Command::SetSecret(Secret(vec![7, 8])), "0114 02 0708"),
+        ]
+    }
+
+    #[test]
+    fn the_bytes_of_every_command_are_fixed() {
+        for (command, bytes) in golden() {
+            let bytes = bytes.replace(' ', "");
+            assert_eq!(hex(&encode(&command)), bytes, "{command:?}");
+            assert_eq!(decode::<Command>(&encode(&command)), Ok(command));
+        }
+    }
+
+    #[test]
+    fn hostile_bytes_are_refused_without_allocating_what_they_claim() {
+        // CreateTopics with 2^63 topics, in 12 bytes.
+        let bytes = [&[FORMAT, 4, 0xfd][..], &(1u64 << 63).to_le_bytes()].concat();
+        assert!(matches!(
+            decode::<Command>(&bytes),
+            Err(FormatError::Malformed(_))
+        ));
+        assert_eq!(decode::<Command>(&[9, 0]), Err(FormatError::Version(9)));
+        assert!(decode::<Command>(&[]).is_err());
+        assert!(
+            decode::<Command>(&[FORMAT, 200]).is_err(),
+            "an unknown command"
+        );
+        let mut long = encode(&Command::AllocateProducerIds { count: 1 }).to_vec();
+        long.push(0);
+        assert!(decode::<Command>(&long).is_err(), "trailing bytes");
+    }
+
+    #[test]
+    fn replies_round_trip() {
+        for reply in [
+            Reply::Done,
+            Reply::Refused(Refusal::new(ResponseError::InvalidConfig, "no")),
+            Reply::Topics(vec![
+                Ok(TopicCreated {
+                    id: Uuid::from_u128(5),
+                    partitions: 3,
+                    replication_factor: 2,
+                }),
+                Err(Refusal::new(ResponseError::TopicAlreadyExists, "there")),
+            ]),
+            Reply::ProducerIds {
+                first: 1000,
+                count: 1000,
+            },
+            Reply::Moves(vec![
+                Ok(()),
+                Err(Refusal::new(ResponseError::InvalidRequest, "no")),
+            ]),
+        ] {
+            assert_eq!(decode::<Reply>(&encode(&reply)), Ok(reply));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Feature levels: the commands and formats that every broker of the cluster can read.
+//!
+//! A newer binary must not write anything that the other brokers can't read. Each binary supports a
+//! range of levels and sends it in the peer handshake. The metadata image has the cluster's level,
+//! and a command or format is written only once the cluster has reached the level that introduced
+//! it. A new cluster starts at the highest level that all of its brokers support.
+//!
+//! To upgrade, an operator does a rolling restart with the new binary and then raises the level
+//! with `drave cluster upgrade finalize`. A rollback is possible until then; raising the level
+//! can't be undone.
+//!
+//! | level | adds |
+//! | --- | --- |
+//! | 1 | everything that predates feature levels |
+//! | 2 | the command that raises the level; one checkpoint part per group in coordinators |
+//! | 3 | transactions; compaction |
+//! | 4 | consumer groups with broker-side assignment (KIP-848) |
+//! | 5 | partition reassignment; share groups; streams groups |
+//! | 6 | dead-letter queues of share groups (KIP-1191) |
+//! | 7 | a new replica id for each reassignment to a broker; log entries that mark records as held back for `min.insync.replicas`; ACLs; broker listeners; delegation tokens; roles and tenants; the cluster's secret |
+//! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds |
+
+use drave_raft::Levels;
+use serde::{Deserialize, Serialize};
+
+/// Levels that this program supports.
+pub const KNOWN: Levels = Levels { min: 1, max: 8 };
+/// From this level on there are transactions.
+pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
+/// From this level on logs are compacted.
+pub const COMPACTION: FeatureLevel = FeatureLevel(3);
+/// From this level on there are groups with the consumer protocol.
+pub const CONSUMER_PROTOCOL: FeatureLevel = FeatureLevel(4);
+/// From this level on the replicas of a group can be changed.
+pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
+/// From this level on a replica that is moved to a broker has the id of its arrival
+/// ([`drave_raft::ReplicaId::arrived_at`]). Before it none is moved to another broker by this program: it could return
+/// under the id that it had.
+pub const ARRIVALS: FeatureLevel = FeatureLevel(7);
+/// From this level on the log of a partition says what its leaders withhold from readers.
+pub const NOTED_WITHHELD: FeatureLevel = FeatureLevel(7);
+/// A broker that supports this level is sent the group ids of the partitions in a transaction.
+pub const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);
+/// From this level on there are ACLs.
+pub const ACLS: FeatureLevel = FeatureLevel(7);
+/// From this level on there are delegation tokens.
+pub const TOKENS: FeatureLevel = FeatureLevel(7);
+/// From this level on the cluster has a secret.
+pub(crate) const SECRET: FeatureLevel = FeatureLevel(7);
+/// From this level on there are roles.
+pub const ROLES: FeatureLevel = FeatureLevel(7);
+/// From this level on brokers register all their listeners for clients.
+pub const LISTENERS: FeatureLevel = FeatureLevel(7);
+/// From this level on there are share groups.
+pub const SHARE_GROUPS: FeatureLevel = FeatureLevel(5);
+/// From this level on share groups have dead-letter queues.
+pub const DEAD_LETTERS: FeatureLevel = FeatureLevel(6);
+/// From this level on there are streams groups.
+pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
+/// From this level on a round of compaction may rewrite less of the log than it reads.
+pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
+/// From this level on offsets expire of topics that their group no longer subscribes to.
+pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
+/// Name of the level in Kafka's ApiVersions and UpdateFeatures.
+pub const FEATURE: &str = "drave.version";
+
+/// A cluster's feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FeatureLevel(pub u16);
+
+impl Default for FeatureLevel {
+    fn default() -> FeatureLevel {
+        FeatureLevel(KNOWN.min)
+    }
+}

@@ -1,0 +1,162 @@
+//! Fuzz tests: arbitrary bytes from another broker or from disk never make the metadata group
+//! panic.
+
+use drave_raft::{Applied, ReplicaId, StateMachine};
+use proptest::prelude::*;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::controller::request::Request;
+use crate::corpus::{config, edited, edits, known, noise};
+use crate::state::command::{Command, ConfigResource, Reply, TopicToCreate, decode, encode};
+use crate::state::image::{BrokerRegistration, Place, PlacementChange};
+use crate::state::machine::MetadataMachine;
+use crate::state::tokens::tests::token;
+
+fn machine() -> MetadataMachine {
+    MetadataMachine::new(watch::channel(Default::default()).0)
+}
+
+fn apply(machine: &mut MetadataMachine, command: Command) {
+    let entry = Applied {
+        index: 10,
+        term: 1,
+        stamp: 1,
+    };
+    machine.apply(entry, command);
+}
+
+fn commands() -> Vec<Command> {
+    let replica = ReplicaId {
+        broker: 1,
+        directory: 7,
+    };
+    vec![
+        Command::FormCluster {
+            cluster_id: Uuid::from_u128(1),
+        },
+        Command::RegisterBroker(BrokerRegistration {
+            replica,
+            incarnation: 2,
+            host: "host".into(),
+            port: 9092,
+            peer_address: "127.0.0.1:9093".parse().expect("an address"),
+            rack: Some("rack".into()),
+            fenced: false,
+            endpoints: Vec::new(),
+        }),
+        Command::CreateTopics(vec![TopicToCreate {
+            name: "orders".into(),
+            id: Uuid::from_u128(5),
+            placements: vec![vec![replica]],
+            configs: vec![("retention.ms".into(), "1".into())],
+        }]),
+        Command::CreatePartitions {
+            topic: Uuid::from_u128(5),
+            first: 1,
+            placements: vec![vec![replica]],
+        },
+        Command::MoveReplicas(vec![PlacementChange {
+            place: Place::Partition {
+                topic: Uuid::from_u128(5),
+                index: 0,
+            },
+            replicas: Some(vec![ReplicaId {
+                broker: 2,
+                directory: 8,
+            }]),
+        }]),
+        Command::EndMove {
+            place: Place::Coordinator(0),
+            since: 10,
+        },
+        Command::AllocateProducerIds { count: 1000 },
+        Command::CreateCoordinators {
+            replicas: vec![vec![replica]],
+        },
+        Command::DeleteTopic {
+            id: Uuid::from_u128(6),
+        },
+        Command::CreateToken(token("t")),
+        Command::EndToken {
+            id: "t".into(),
+            expires_at_ms: Some(12),
+        },
+        Command::AlterConfigs {
+            resource: ConfigResource::Role("acme".into()),
+            changes: vec![("member.User:alice".into(), Some(String::new()))],
+            replace_all: false,
+        },
+    ]
+}
+
+fn checkpoint() -> Vec<u8> {
+    let mut machine = machine();
+    for command in commands() {
+        apply(&mut machine, command);
+    }
+    machine.checkpoint().to_vec()
+}
+
+/// Restores a checkpoint, if it is valid, and stores it again.
+fn judge(bytes: &[u8]) -> bool {
+    let mut machine = machine();
+    let restored = machine.restore(9, bytes).is_ok();
+    if restored {
+        let again = machine.checkpoint();
+        machine.restore(9, &again).expect("its own checkpoint");
+    }
+    restored
+}
+
+/// Applies the bytes, if they are a command, to an empty machine and to one with topics.
+fn judge_record(bytes: &[u8], restored: &[u8]) {
+    decode::<Request>(bytes).ok();
+    decode::<Reply>(bytes).ok();
+    if let Ok(command) = decode::<Command>(bytes) {
+        let mut other = machine();
+        other.restore(9, restored).expect("our own checkpoint");
+        for mut machine in [machine(), other] {
+            apply(&mut machine, command.clone());
+            judge(&machine.checkpoint());
+        }
+    }
+}
+
+#[test]
+fn what_did_harm_once_does_none() {
+    for (name, bytes) in known("metadata_checkpoint") {
+        println!("{name}");
+        assert!(!judge(&bytes), "{name}");
+    }
+}
+
+#[test]
+fn what_is_edited_below_is_good_as_it_is() {
+    assert!(judge(&checkpoint()));
+}
+
+proptest! {
+    #![proptest_config(config(3_000))]
+
+    #[test]
+    fn noise_is_judged_without_panic(bytes in noise(200)) {
+        let good = checkpoint();
+        judge(&bytes);
+        judge(&[&[1], &bytes[..]].concat());
+        judge(&[&[2], &bytes[..]].concat());
+        judge_record(&bytes, &good);
+        judge_record(&[&[1], &bytes[..]].concat(), &good);
+    }
+
+    #[test]
+    fn edited_records_are_judged_without_panic(edits in edits()) {
+        let good = checkpoint();
+        judge(&edited(&good, &edits));
+        for command in commands() {
+            judge_record(&edited(&encode(&command), &edits), &good);
+            let request = encode(&Request::Submit(command));
+            decode::<Request>(&edited(&request, &edits)).ok();
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Per-group configs, for consumer groups with broker-side assignment, share groups and streams
+//! groups.
+
+mod bounds;
+mod offset_reset;
+
+use kafka_protocol::ResponseError;
+
+pub use self::bounds::Bounds;
+pub use self::offset_reset::OffsetReset;
+use crate::state::command::Refusal;
+use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel};
+use crate::state::image::Image;
+
+/// `consumer.session.timeout.ms`
+pub const SESSION_TIMEOUT_MS: &str = "consumer.session.timeout.ms";
+/// `consumer.heartbeat.interval.ms`
+pub const HEARTBEAT_INTERVAL_MS: &str = "consumer.heartbeat.interval.ms";
+/// `errors.deadletterqueue.topic.name`
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// `errors.deadletterqueue.copy.record.enable`
+pub const DEAD_LETTER_COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+/// `share.session.timeout.ms`
+pub const SHARE_SESSION_TIMEOUT_MS: &str = "share.session.timeout.ms";
+/// `share.heartbeat.interval.ms`
+pub const SHARE_HEARTBEAT_INTERVAL_MS: &str = "share.heartbeat.interval.ms";
+/// `share.record.lock.duration.ms`
+pub const SHARE_LOCK_MS: &str = "share.record.lock.duration.ms";
+/// `share.delivery.count.limit`
+pub const SHARE_DELIVERIES_MAX: &str = "share.delivery.count.limit";
+/// `share.partition.max.record.locks`
+pub const SHARE_LOCKS_MAX: &str = "share.partition.max.record.locks";
+/// `share.auto.offset.reset`
+pub const SHARE_OFFSET_RESET: &str = "share.auto.offset.reset";
+/// `share.isolation.level`
+pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
+/// `streams.session.timeout.ms`
+pub const STREAMS_SESSION_TIMEOUT_MS: &str = "streams.session.timeout.ms";
+/// `streams.heartbeat.interval.ms`
+pub const STREAMS_HEARTBEAT_INTERVAL_MS: &str = "streams.heartbeat.interval.ms";
+/// `streams.task.offset.interval.ms`
+pub const STREAMS_OFFSET_INTERVAL_MS: &str = "streams.task.offset.interval.ms";
+/// `streams.num.standby.replicas`
+pub const STREAMS_STANDBYS: &str = "streams.num.standby.replicas";
+/// `streams.initial.rebalance.delay.ms`
+pub const STREAMS_INITIAL_DELAY_MS: &str = "streams.initial.rebalance.delay.ms";
+/// `streams.rack.aware.assignment.tags`
+pub const STREAMS_TAGS: &str = "streams.rack.aware.assignment.tags";
+/// The isolation level that leaves out what was aborted.
+pub const READ_COMMITTED: &str = "read_committed";
+
+/// The source of a config's default value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupDefault {
+    /// A setting of the broker. The values are numbers.
+    Setting(&'static str),
+    /// This text.
+    Text(&'static str),
+    /// It is true or false.
+    Switch(bool),
+}
+
+/// A config of a group.
+pub struct GroupConfig {
+    pub name: &'static str,
+    pub default: GroupDefault,
+    pub doc: &'static str,
+}
+
+/// All configs of groups, in order of their names.
+pub const GROUP_CONFIGS: &[GroupConfig] = &[
+    GroupConfig {
+        name: HEARTBEAT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.consumer.heartbeat.interval.ms"),
+        doc: "Heartbeat interval for the members of the consumer group.",
+    },
+    GroupConfig {
+        name: SESSION_TIMEOUT_MS,
+        default: GroupDefault::Setting("group.consumer.session.timeout.ms"),
+        doc: "Session timeout: a member of the consumer group that sends no heartbeat for this \
+            long is removed.",
+    },
+    GroupConfig {
+        name: DEAD_LETTER_COPIES,
+        default: GroupDefault::Switch(false),
+        doc: "Whether dead-letter records include the key and value of the original record. If \
+            false, they only identify the original.",
+    },
+    GroupConfig {
+        name: DEAD_LETTER_TOPIC,
+        default: GroupDefault::Text(""),
+        doc: "Dead-letter queue topic for records that the share group can't process. If empty, \
+            such records are dropped.",
+    },
+    GroupConfig {
+        name: SHARE_OFFSET_RESET,
+        default: GroupDefault::Text("latest"),
+        doc: "Initial offset of the share group: earliest, latest, or by_duration: followed by an \
+            ISO 8601 duration.",
+    },
+    GroupConfig {
+        name: SHARE_DELIVERIES_MAX,
+        default: GroupDefault::Setting("group.share.delivery.count.limit"),
+        doc: "Maximum number of delivery attempts for a record in the share group.",
+    },
+    GroupConfig {
+        name: SHARE_HEARTBEAT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.share.heartbeat.interval.ms"),
+        doc: "Heartbeat interval for the members of the share group.",
+    },
+    GroupConfig {
+        name: SHARE_ISOLATION_LEVEL,
+        default: GroupDefault::Text("read_uncommitted"),
+        doc: "Isolation level of the share group: read_uncommitted delivers records of open and \
+            aborted transactions, and read_committed does not.",
+    },
+    GroupConfig {
+        name: SHARE_LOCKS_MAX,
+        default: GroupDefault::Setting("group.share.partition.max.record.locks"),
+        doc: "Maximum number of records per partition that the share group's members can have \
+            acquired at the same time.",
+    },
+    GroupConfig {
+        name: SHARE_LOCK_MS,
+        default: GroupDefault::Setting("group.share.record.lock.duration.ms"),
+        doc: "Duration of a share group member's acquisition lock on a record.",
+    },
+    GroupConfig {
+        name: SHARE_SESSION_TIMEOUT_MS,
+        default: GroupDefault::Setting("group.share.session.timeout.ms"),
+        doc: "Session timeout: a member of the share group that sends no heartbeat for this long \
+            is removed.",
+    },
+    GroupConfig {
+        name: STREAMS_HEARTBEAT_INTERVAL_MS,
+        default: GroupDefault::Setting("group.streams.heartbeat.interval.ms"),
+        doc: "Heartbeat interval for the members of the streams group.",
+    },
+    GroupConfig {
+        name: STREAMS_INITIAL_DELAY_MS,
+        default: GroupDefault::Setting("group.streams.initial.rebalance.delay.ms"),
+        doc: "How long a previously empty streams group waits for more members before it assigns \
+            tasks.",
+    },
+    GroupConfig {
+        name: STREAMS_STANDBYS,
+        default: GroupDefault::Setting("group.streams.num.standby.replicas"),
+        doc: "Number of standby replicas of each stateful task. They run on other instances than \
+            the active task.",
+    },
+    GroupConfig {
+        name: STREAMS_TAGS,
+        default: GroupDefault::Text(""),
+        doc: "Comma-separated client tags for rack-aware assignment. A task and its standby \
+            replicas are spread over different values of these tags.",
+    },
+    GroupConfig {
+        name: STREAMS_SESSION_TIMEOUT_MS,
+        default: GroupDefault::Setting("group.streams.session.timeout.ms"),
+        doc: "Session timeout: a member of the streams group that sends no heartbeat for this \
+            long is removed.",
+    },
+    GroupConfig {
+        name: STREAMS_OFFSET_INTERVAL_MS,
+        default: GroupDefault::Setting("group.streams.task.offset.interval.ms"),
+        doc: "Interval at which the members of the streams group report their task offsets.",
+    },
+];
+
+/// Returns the value that is set for a group's config.
+pub fn text<'a>(image: &'a Image, group: &str, name: &str) -> Option<&'a str> {
+    let configs = image.group_configs.get(group)?;
+    configs.get(name).map(String::as_str)
+}
+
+/// Whether any group has its own value for a config.
+pub fn is_set_anywhere(image: &Image, name: &str) -> bool {
+    let mut groups = image.group_configs.values();
+    groups.any(|configs| configs.contains_key(name))
+}
+
+/// Whether a config is true for a group. It is false unless it is set.
+pub fn is_on(image: &Image, group: &str, name: &str) -> bool {
+    text(image, group, name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// Rejects a config that the cluster's feature level does not support.
+pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
+    let is_too_new = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPIES].contains(&name);
+    if is_too_new && level < DEAD_LETTERS {
+        let message = format!(
+            "Group config {name} can't be set until the upgrade is finalized: see `drave cluster \
+             upgrade`"
+        );
+        Err(Refusal::new(ResponseError::InvalidConfig, message))
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks the name of a config and its value.
+pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
+    let invalid = |message: String| Err(Refusal::new(ResponseError::InvalidConfig, message));
+    if !GROUP_CONFIGS.iter().any(|config| config.name == name) {
+        return invalid(format!("Unknown group config name: {name}"));
+    }
+    let (is_valid, rule) = match name {
+        SHARE_OFFSET_RESET => (
+            OffsetReset::parse(value).is_some(),
+            "must be earliest, latest, or by_duration: followed by a duration such as PT1H",
+        ),
+        SHARE_ISOLATION_LEVEL => (
+            [READ_COMMITTED, "read_uncommitted"].contains(&value),
+            "must be read_committed or read_uncommitted",
+        ),
+        STREAMS_TAGS => (true, ""),
+        DEAD_LETTER_TOPIC => (
+            !value.starts_with("__"),
+            "the topic name must not start with __",
+        ),
+        DEAD_LETTER_COPIES => (
+            ["true", "false"].contains(&value.to_ascii_lowercase().as_str()),
+            "must be true or false",
+        ),
+        STREAMS_STANDBYS | STREAMS_INITIAL_DELAY_MS => (
+            value.parse::<i32>().is_ok_and(|number| number >= 0),
+            "must be an integer of at least 0",
+        ),
+        _ => (
+            value.parse::<i32>().is_ok_and(|number| number >= 1),
+            "must be an integer of at least 1",
+        ),
+    };
+    if is_valid {
+        Ok(())
+    } else {
+        invalid(format!("Invalid value {value} for {name}: {rule}."))
+    }
+}

@@ -1,0 +1,432 @@
+//! An immutable snapshot of the cluster's metadata. Each broker replaces its image after it has
+//! applied entries of the metadata group.
+//!
+//! A copy is cheap because it shares all unchanged parts with the original.
+//! [`crate::state::changes`] skips the shared parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use drave_config::protocol::{ClientListener, SecurityProtocol};
+use drave_raft::{GroupId, HostPort, ReplicaId};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::state::acls::Acls;
+use crate::state::clients::Clients;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::names::summarize;
+use crate::state::roles::Roles;
+use crate::state::shared_map;
+use crate::state::tokens::{Secret, Tokens};
+
+/// Raft group of the metadata.
+pub const METADATA_GROUP: GroupId = GroupId(1);
+/// First Raft group id of the coordinators; see [`Image::coordinators`].
+pub const COORDINATOR_GROUP_MIN: u64 = 16;
+/// First Raft group id of partitions, whose ids are never reused.
+pub const PARTITION_GROUP_MIN: u64 = 1024;
+
+/// Registered brokers by id.
+pub(crate) type Brokers = OrdMap<u32, Arc<BrokerRegistration>>;
+
+/// A snapshot of the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Image {
+    /// Nil until the cluster is formed.
+    pub cluster_id: Uuid,
+    /// Registered brokers by id.
+    #[serde(with = "shared_map")]
+    pub brokers: Brokers,
+    /// Topics that clients have created, by name. [`Image::topic`] finds the internal one too.
+    #[serde(with = "shared_map")]
+    pub topics: OrdMap<String, Arc<Topic>>,
+    /// Names of topics by their id.
+    #[serde(with = "shared_map")]
+    pub topic_names: OrdMap<Uuid, String>,
+    /// Coordinator groups. The group id is `COORDINATOR_GROUP_MIN` + position.
+    pub coordinators: Arc<Vec<Placement>>,
+    /// Dynamic configs by broker id; `""` has the default of all brokers.
+    #[serde(with = "shared_map")]
+    pub broker_configs: OrdMap<String, BTreeMap<String, String>>,
+    /// Quotas and users; [`crate::state::clients`] says where they are stored.
+    #[serde(skip)]
+    pub clients: Clients,
+    /// Stored beside the image, from level 7 on.
+    #[serde(skip)]
+    pub acls: Acls,
+    /// Delegation tokens. Stored beside the image, from level 7 on.
+    #[serde(skip)]
+    pub tokens: Tokens,
+    /// Stored beside the image, from level 7 on.
+    #[serde(skip)]
+    pub roles: Roles,
+    /// What only brokers know. Stored beside the image, from level 7 on.
+    #[serde(skip)]
+    pub secret: Option<Secret>,
+    /// Configs by consumer group. Stored beside the image, from level 4 on.
+    #[serde(skip)]
+    pub group_configs: OrdMap<String, BTreeMap<String, String>>,
+    /// Index of the last applied entry of the metadata group.
+    pub applied_index: u64,
+    /// Commands and formats that every broker can read. Stored beside the image from level 2 on.
+    #[serde(skip)]
+    pub feature_level: FeatureLevel,
+    /// The coordinators as a topic ([`crate::state::internal_topic`]); only in published images.
+    #[serde(skip)]
+    pub offsets_topic: Option<Arc<Topic>>,
+    /// Brokers that have registered where this data directory was copied from, and not here since; only in published images.
+    #[serde(skip)]
+    pub elsewhere: BTreeSet<u32>,
+}
+
+impl Image {
+    /// Placements of all coordinators and partitions.
+    pub fn placements(&self) -> impl Iterator<Item = &Placement> {
+        let partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        self.coordinators.iter().chain(partitions)
+    }
+
+    /// A broker, unless its address is that of another cluster, which no client is to be told.
+    pub fn broker_here(&self, broker: u32) -> Option<&Arc<BrokerRegistration>> {
+        let known = self.brokers.get(&broker);
+        known.filter(|_| !self.elsewhere.contains(&broker))
+    }
+
+    /// The brokers that are not fenced, at addresses of this cluster.
+    pub fn brokers_here(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
+        let known = self.brokers.iter();
+        known
+            .filter(|(id, broker)| !broker.fenced && !self.elsewhere.contains(id))
+            .map(|(_, broker)| broker)
+    }
+
+    /// Partitions of all topics whose names begin so.
+    pub(crate) fn partitions_below(&self, prefix: &str) -> usize {
+        let topics = self.topics.range(prefix.to_owned()..);
+        let topics = topics.take_while(|(name, _)| name.starts_with(prefix));
+        topics.map(|(_, topic)| topic.partitions.len()).sum()
+    }
+
+    /// Whether the topic exists and has a partition with this index.
+    pub fn has_partition(&self, topic: &str, index: i32) -> bool {
+        let topic = self.topics.get(topic);
+        topic.is_some_and(|topic| topic.has_partition(index))
+    }
+
+    /// The same, with what each is the placement of.
+    pub(crate) fn places(&self) -> impl Iterator<Item = (Place, &Placement)> {
+        let topics = self.topics.values().flat_map(|topic| {
+            let place = |index| Place::Partition {
+                topic: topic.id,
+                index,
+            };
+            (0..).map(place).zip(&topic.partitions)
+        });
+        let coordinators = (0..).map(Place::Coordinator);
+        coordinators.zip(self.coordinators.iter()).chain(topics)
+    }
+
+    /// Describes a group for people, for example `orders-0`. Searches all partitions.
+    pub fn describe(&self, group: GroupId) -> String {
+        if group == METADATA_GROUP {
+            return "the metadata".to_owned();
+        }
+        for topic in self.topics.values() {
+            let mut partitions = topic.partitions.iter();
+            if let Some(index) = partitions.position(|placed| placed.group == group.0) {
+                return format!("{}-{index}", topic.name);
+            }
+        }
+        format!("coordinator group {}", group.0)
+    }
+
+    /// Explains that the broker still has replicas, and of which partitions; `None` if it has none.
+    pub fn replicas_fault(&self, broker: u32) -> Option<String> {
+        let partitions = self.topics.values().flat_map(|topic| {
+            let placements = topic.partitions.iter().enumerate();
+            let held = placements.filter(move |(_, placement)| placement.is_on(broker));
+            held.map(|(index, _)| format!("{}-{index}", topic.name))
+        });
+        let (partitions, mut names) = summarize(partitions);
+        let coordinators = self.coordinators.iter();
+        let coordinators = coordinators.filter(|placed| placed.is_on(broker)).count();
+        if coordinators > 0 {
+            let comma = if partitions > 0 { ", " } else { "" };
+            names += &format!("{comma}{coordinators} coordinator groups");
+        }
+        let replicas = partitions + coordinators;
+        (replicas > 0).then(|| format!("broker {broker} still holds {replicas} replicas: {names}"))
+    }
+
+    /// Replaces the replicas of brokers that are on another directory now, in all placements. Only needed
+    /// when a broker registers as new or with another directory.
+    pub(crate) fn update_placements(&mut self) {
+        let brokers = &self.brokers;
+        let is_outdated = |placed: &[Placement]| placed.iter().any(|it| it.is_outdated(brokers));
+        if is_outdated(&self.coordinators) {
+            for placement in Arc::make_mut(&mut self.coordinators) {
+                placement.update(brokers);
+            }
+        }
+        let outdated = (self.topics.iter()).filter(|(_, topic)| is_outdated(&topic.partitions));
+        let outdated: Vec<String> = outdated.map(|(name, _)| name.clone()).collect();
+        for name in outdated {
+            if let Some(topic) = self.topics.get_mut(&name) {
+                for placement in &mut Arc::make_mut(topic).partitions {
+                    placement.update(brokers);
+                }
+            }
+        }
+    }
+}
+
+/// Registration of a broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerRegistration {
+    /// Broker id and directory id.
+    pub replica: ReplicaId,
+    /// Identifies the process; every start has another one ([`drave_storage::incarnations`]).
+    pub incarnation: u64,
+    /// Host that clients of the first listener connect to.
+    pub host: String,
+    /// Port that clients of the first listener connect to.
+    pub port: u16,
+    /// Address that other brokers connect to.
+    pub peer_address: HostPort,
+    pub rack: Option<String>,
+    /// Dead according to the controller: it gets no new replicas and is not in Metadata responses.
+    pub fenced: bool,
+    /// Of each listener for clients, the first one too; none below feature level 7. Stored beside the image.
+    #[serde(skip)]
+    pub endpoints: Vec<Endpoint>,
+}
+
+impl BrokerRegistration {
+    /// Host and port for clients that came in by a listener, here or on another broker. While brokers get other listeners one by
+    /// one, some lack that one: then another will do on which clients speak the same.
+    pub fn endpoint(&self, listener: &ClientListener) -> Option<(&str, u16)> {
+        if self.endpoints.is_empty() {
+            return (listener.is_like_first).then_some((&self.host, self.port));
+        }
+        let usable = self.endpoints.iter();
+        let mut usable = usable.filter(|it| it.protocol == listener.protocol);
+        let named = usable.clone().find(|it| it.listener == listener.name);
+        let found = named.or_else(|| usable.next())?;
+        Some((&found.address.host, found.address.port))
+    }
+}
+
+/// Where clients of a listener connect. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// The listener's name, in capitals.
+    pub listener: String,
+    /// What clients speak there.
+    pub protocol: SecurityProtocol,
+    /// What they are told.
+    pub address: HostPort,
+}
+
+impl Endpoint {
+    /// Where a broker without such settings has its clients connect.
+    pub fn of(address: HostPort) -> Endpoint {
+        let ClientListener { name, protocol, .. } = ClientListener::default();
+        Endpoint {
+            listener: name,
+            protocol,
+            address,
+        }
+    }
+}
+
+/// A topic. One that is created again under the same name has another id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topic {
+    pub id: Uuid,
+    pub name: String,
+    pub partitions: Vec<Placement>,
+    pub configs: BTreeMap<String, String>,
+}
+
+impl Topic {
+    /// Whether the topic has a partition with this index.
+    pub fn has_partition(&self, index: i32) -> bool {
+        usize::try_from(index).is_ok_and(|index| index < self.partitions.len())
+    }
+}
+
+/// Replicas of a partition or a coordinator.
+///
+/// A replica is a broker on one data directory, since it was placed there. When the broker comes back on another
+/// directory, which is empty, the new replica takes the old one's place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    pub group: GroupNumber,
+    /// Preferred leader first.
+    pub replicas: Vec<ReplicaId>,
+    /// The replicas at its creation, if they have changed since. Only founders may write the group's first
+    /// entry, the same one on each.
+    pub founders: Option<Vec<ReplicaId>>,
+    /// A move to other brokers that has not ended. Stored beside the image.
+    #[serde(skip)]
+    pub moving: Option<Move>,
+}
+
+impl Placement {
+    /// Creates the placement of a new group.
+    pub fn new(group: GroupNumber, replicas: Vec<ReplicaId>) -> Self {
+        Self {
+            group,
+            replicas,
+            founders: None,
+            moving: None,
+        }
+    }
+
+    /// The replicas at the group's creation.
+    pub fn founders(&self) -> &[ReplicaId] {
+        self.founders.as_ref().unwrap_or(&self.replicas)
+    }
+
+    /// The replica on this node, which may be leaving.
+    pub fn replica_on(&self, node: ReplicaId) -> Option<ReplicaId> {
+        self.holders().find(|replica| replica.is_on(node)).copied()
+    }
+
+    /// Initial voters if `replica` opens the group while it is empty; none unless it is a founder.
+    pub fn first_voters(&self, replica: ReplicaId) -> Vec<ReplicaId> {
+        match self.founders() {
+            founders if founders.contains(&replica) => founders.to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Whether the broker has a replica, on any directory, or one that is leaving.
+    pub fn is_on(&self, broker: u32) -> bool {
+        self.holders().any(|replica| replica.broker == broker)
+    }
+
+    /// Whether the broker of any replica is on another directory now.
+    pub fn is_outdated(&self, brokers: &Brokers) -> bool {
+        let origin = self.origin().into_iter().flatten();
+        (self.holders().chain(origin)).any(|it| registered_replica(*it, brokers) != *it)
+    }
+
+    /// Replaces the replicas whose brokers are on another directory now.
+    pub fn update(&mut self, brokers: &Brokers) {
+        if let Some(moving) = &mut self.moving {
+            let origin = moving.origin.iter_mut().flatten();
+            for replica in moving.leaving.iter_mut().chain(origin) {
+                *replica = registered_replica(*replica, brokers);
+            }
+        }
+        let replicas = self.replicas.iter();
+        let replicas: Vec<_> = replicas
+            .map(|replica| registered_replica(*replica, brokers))
+            .collect();
+        if replicas == self.replicas {
+            return;
+        }
+        let before = std::mem::replace(&mut self.replicas, replicas);
+        self.founders.get_or_insert(before);
+    }
+}
+
+/// A group whose replicas can be moved. Persisted: never reorder the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Place {
+    /// A partition of the topic with this id.
+    Partition { topic: Uuid, index: u32 },
+    /// Position among the coordinators.
+    Coordinator(u32),
+}
+
+/// A move that has not ended. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// Index of the entry that began or changed it. A leader can end only the move that it has seen.
+    pub since: u64,
+    /// Replicas that go when the move ends. Until then they keep their data, and may vote.
+    pub leaving: Vec<ReplicaId>,
+    /// The replicas before the move; `None` once it was cancelled, and they are placed again.
+    pub origin: Option<Vec<ReplicaId>>,
+}
+
+/// New replicas of a group. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacementChange {
+    pub place: Place,
+    /// Preferred leader first; `None` cancels the move.
+    pub replicas: Option<Vec<ReplicaId>>,
+}
+
+/// The replica on the directory with which the broker is registered now.
+fn registered_replica(replica: ReplicaId, brokers: &Brokers) -> ReplicaId {
+    let known = brokers.get(&replica.broker);
+    known.map_or(replica, |known| replica.moved_to(known.replica))
+}
+
+/// Raft group id as persisted.
+pub(crate) type GroupNumber = u64;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn broker(endpoints: &[(&str, SecurityProtocol, &str)]) -> BrokerRegistration {
+        let endpoints = endpoints
+            .iter()
+            .map(|(listener, protocol, address)| Endpoint {
+                listener: (*listener).to_owned(),
+                protocol: *protocol,
+                address: address.parse().unwrap(),
+            });
+        BrokerRegistration {
+            replica: ReplicaId {
+                broker: 1,
+                directory: 1,
+            },
+            incarnation: 1,
+            host: "first".to_owned(),
+            port: 1,
+            peer_address: "127.0.0.1:1".parse().unwrap(),
+            rack: None,
+            fenced: false,
+            endpoints: endpoints.collect(),
+        }
+    }
+
+    #[test]
+    fn clients_are_told_the_listener_that_they_came_in_by() {
+        use SecurityProtocol::{Plaintext, SaslSsl};
+        let told = |broker: &BrokerRegistration, name: &str, protocol, is_like_first| {
+            let name = name.to_owned();
+            let listener = ClientListener {
+                name,
+                protocol,
+                is_like_first,
+            };
+            let endpoint = broker.endpoint(&listener);
+            endpoint.map(|(host, port)| format!("{host}:{port}"))
+        };
+        let at = |address: &str| Some(address.to_owned());
+        let both = broker(&[
+            ("OUTSIDE", SaslSsl, "o:2"),
+            ("INSIDE", Plaintext, "i:3"),
+            ("TOOLS", Plaintext, "t:4"),
+        ]);
+        assert_eq!(told(&both, "OUTSIDE", SaslSsl, true), at("o:2"));
+        assert_eq!(told(&both, "TOOLS", Plaintext, false), at("t:4"));
+        // Names may change while the brokers restart, but nobody is sent where another protocol is spoken.
+        assert_eq!(told(&both, "PLAINTEXT", Plaintext, true), at("i:3"));
+        assert_eq!(told(&both, "INSIDE", SecurityProtocol::Ssl, true), None);
+        let before_levels = broker(&[]);
+        assert_eq!(
+            told(&before_levels, "SASL_SSL", SaslSsl, true),
+            at("first:1")
+        );
+        assert_eq!(told(&before_levels, "SASL_SSL", SaslSsl, false), None);
+    }
+}

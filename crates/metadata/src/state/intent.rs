@@ -1,0 +1,59 @@
+//! What the operator and the balancer intend for a broker, recorded in its dynamic configs so that
+//! every controller knows it.
+//!
+//! | config | set by | meaning |
+//! | --- | --- | --- |
+//! | `cordoned.log.dirs=*` | drain | the broker gets no new replicas at all |
+//! | `balancer.fill=true` | the balancer | the broker is new or lost its replicas while it was down |
+//! | `balancer.fill=false` | a reassignment that empties the broker | the balancer leaves it empty |
+
+use crate::state::command::{Command, ConfigResource};
+use crate::state::image::Image;
+use crate::state::topic_configs::{CORDONED, FILL};
+
+impl Image {
+    /// Whether a broker gets no new replicas.
+    pub fn is_cordoned(&self, broker: u32) -> bool {
+        let of = |name: &str| self.broker_configs.get(name)?.get(CORDONED);
+        let value = of(&broker.to_string()).or_else(|| of(""));
+        value.is_some_and(|value| !value.is_empty())
+    }
+
+    /// The broker's own `balancer.fill`, if it is set.
+    pub fn fill(&self, broker: u32) -> Option<bool> {
+        let value = self.broker_configs.get(&broker.to_string())?.get(FILL)?;
+        Some(value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Whether an operator has emptied the broker, and it has got no partition since.
+    pub fn is_emptied(&self, broker: u32) -> bool {
+        self.fill(broker) == Some(false) && !self.is_assigned_partitions(broker)
+    }
+
+    /// Whether any partition is assigned to the broker. Replicas that are leaving don't count.
+    pub fn is_assigned_partitions(&self, broker: u32) -> bool {
+        let mut partitions = self.topics.values().flat_map(|topic| &topic.partitions);
+        partitions.any(|placed| placed.replicas.iter().any(|it| it.broker == broker))
+    }
+}
+
+impl Command {
+    /// Sets or deletes a broker's `balancer.fill`.
+    pub fn set_fill(broker: u32, fill: Option<bool>) -> Command {
+        Command::AlterConfigs {
+            resource: ConfigResource::Broker(broker.to_string()),
+            changes: vec![(FILL.to_owned(), fill.map(|fill| fill.to_string()))],
+            replace_all: false,
+        }
+    }
+
+    /// Cordons a broker or lifts the cordon. Either replaces what `balancer.fill` recorded.
+    pub(crate) fn set_cordon(broker: u32, is_cordoned: bool) -> Command {
+        let cordon = is_cordoned.then(|| "*".to_owned());
+        Command::AlterConfigs {
+            resource: ConfigResource::Broker(broker.to_string()),
+            changes: vec![(CORDONED.to_owned(), cordon), (FILL.to_owned(), None)],
+            replace_all: false,
+        }
+    }
+}

@@ -1,0 +1,544 @@
+//! The state machine of the metadata group: applies commands and publishes [`Image`]s.
+//!
+//! Pure: it uses no clock, no randomness and no I/O. It does not validate configs either. The set
+//! of valid configs differs between versions, so the proposer validates them.
+//!
+//! Owned by the group's apply task. Readers get a new image through a watch channel after each
+//! batch of applied entries.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_base::limits::DELETIONS_REMEMBERED_MAX;
+use drave_raft::{Applied, FormatError, HostPort, ReplicaId, StateMachine};
+use drave_storage::incarnations::start_number;
+use imbl::OrdMap;
+use kafka_protocol::ResponseError;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::state::checkpoint::{self, State};
+use crate::state::clients;
+use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
+use crate::state::internal_topic;
+use crate::state::names;
+
+pub(crate) struct MetadataMachine {
+    state: State,
+    /// Topic names by [`names::collision_key`], derived from the image.
+    collisions: BTreeMap<String, String>,
+    /// Newest deletions as (topic, request). Only the reply to a repeated request depends on it, no state
+    /// does, so it is not in checkpoints.
+    deleted: VecDeque<(Uuid, Uuid)>,
+    published: watch::Sender<Arc<Image>>,
+    /// Whether another cluster is at an address, of which this one is a copy.
+    is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
+}
+
+impl MetadataMachine {
+    /// Creates an empty machine that publishes its images to `published`.
+    pub(crate) fn new(published: watch::Sender<Arc<Image>>) -> Self {
+        Self {
+            state: State::default(),
+            collisions: BTreeMap::new(),
+            deleted: VecDeque::new(),
+            published,
+            is_left_behind: Box::new(|_| false),
+        }
+    }
+
+    /// Sets the predicate on addresses by which published images mark brokers as left behind.
+    pub(crate) fn leaving_behind(
+        self,
+        is_left_behind: impl Fn(&HostPort) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            is_left_behind: Box::new(is_left_behind),
+            ..self
+        }
+    }
+
+    fn image(&mut self) -> &mut Image {
+        Arc::make_mut(&mut self.state.image)
+    }
+
+    fn execute(&mut self, index: u64, command: Command) -> Reply {
+        let outcome = match command {
+            Command::FormCluster { cluster_id } => self.form_cluster(cluster_id),
+            Command::RegisterBroker(registration) => self.register(registration),
+            Command::RegisterListeners(registration, endpoints) => {
+                self.register(BrokerRegistration {
+                    endpoints,
+                    ..registration
+                })
+            }
+            Command::FenceBroker {
+                broker,
+                incarnation,
+            } => self.fence(broker, incarnation, true),
+            Command::UnfenceBroker {
+                broker,
+                incarnation,
+            } => self.fence(broker, incarnation, false),
+            Command::CreateTopics(topics) => {
+                return Reply::Topics(topics.into_iter().map(|t| self.create_topic(t)).collect());
+            }
+            Command::DeleteTopic { id } => self.delete_topic(id),
+            Command::DeleteTopicOnce { id, request } => self.delete_topic_once(id, request),
+            Command::CreatePartitions {
+                topic,
+                first,
+                placements,
+            } => self.create_partitions(topic, first, placements),
+            Command::AlterConfigs {
+                resource,
+                changes,
+                replace_all,
+            } => self.alter_configs(resource, changes, replace_all),
+            Command::AllocateProducerIds { count } => return self.allocate_producer_ids(count),
+            Command::CreateCoordinators { replicas } => self.create_coordinators(replicas),
+            Command::ForgetBroker {
+                broker,
+                incarnation,
+            } => self.forget_broker(broker, incarnation),
+            Command::RaiseFeatureLevel(level) => self.raise_feature_level(level),
+            Command::MoveReplicas(changes) => {
+                let image = self.image();
+                let changes = changes.into_iter();
+                let outcomes = changes.map(|change| image.change_placement(change, index));
+                return Reply::Moves(outcomes.collect());
+            }
+            Command::EndMove { place, since } => self.image().end_move(place, since),
+            Command::AlterAcls { add, remove } => {
+                let acls = &mut self.image().acls;
+                remove.iter().for_each(|acl| acls.remove(acl));
+                add.into_iter().for_each(|acl| acls.insert(acl));
+                Ok(())
+            }
+            Command::CreateToken(token) => {
+                self.image().tokens.insert(token);
+                Ok(())
+            }
+            Command::EndToken { id, expires_at_ms } => {
+                if self.image().tokens.set_end(&id, expires_at_ms) {
+                    Ok(())
+                } else {
+                    let message = "The token does not exist.";
+                    refuse(ResponseError::DelegationTokenNotFound, message)
+                }
+            }
+            Command::RemoveEndedTokens { now_ms } => {
+                self.image().tokens.retain(|token| !token.is_over(now_ms));
+                Ok(())
+            }
+            Command::SetSecret(secret) => {
+                self.image().secret.get_or_insert(secret);
+                Ok(())
+            }
+        };
+        match outcome {
+            Ok(()) => Reply::Done,
+            Err(refusal) => Reply::Refused(refusal),
+        }
+    }
+
+    fn form_cluster(&mut self, cluster_id: Uuid) -> Result<(), Refusal> {
+        let image = self.image();
+        if image.cluster_id == cluster_id && !cluster_id.is_nil() {
+            return Ok(());
+        }
+        if !image.cluster_id.is_nil() || cluster_id.is_nil() {
+            return refuse(
+                ResponseError::InvalidRequest,
+                "the cluster already has an id",
+            );
+        }
+        image.cluster_id = cluster_id;
+        Ok(())
+    }
+
+    fn register(&mut self, mut registration: BrokerRegistration) -> Result<(), Refusal> {
+        let broker = registration.replica.broker;
+        registration.fenced = false;
+        let replica = registration.replica;
+        // The request is from an earlier process, or from one that runs on a copy of the directory.
+        if let Some(known) = self.state.image.brokers.get(&broker)
+            && known.replica == replica
+            && known.incarnation != registration.incarnation
+            && start_number(registration.incarnation) > 0
+            && start_number(registration.incarnation) <= start_number(known.incarnation)
+        {
+            return refuse(
+                ResponseError::StaleBrokerEpoch,
+                format!("a newer process of broker {broker} has registered"),
+            );
+        }
+        let before = self.image().brokers.insert(broker, Arc::new(registration));
+        if before.is_none_or(|before| before.replica != replica) {
+            self.image().update_placements();
+        }
+        Ok(())
+    }
+
+    fn fence(&mut self, broker: u32, incarnation: u64, fenced: bool) -> Result<(), Refusal> {
+        let Some(registration) = self.image().brokers.get_mut(&broker) else {
+            return refuse(
+                ResponseError::BrokerIdNotRegistered,
+                format!("broker {broker} is not registered"),
+            );
+        };
+        if registration.incarnation != incarnation {
+            return refuse(
+                ResponseError::StaleBrokerEpoch,
+                format!("another process of broker {broker} has registered"),
+            );
+        }
+        if registration.fenced != fenced {
+            Arc::make_mut(registration).fenced = fenced;
+        }
+        Ok(())
+    }
+
+    fn forget_broker(&mut self, broker: u32, incarnation: u64) -> Result<(), Refusal> {
+        let image = self.image();
+        let Some(known) = image.brokers.get(&broker) else {
+            return Ok(()); // A repeated request.
+        };
+        if !known.fenced || known.incarnation != incarnation {
+            return refuse(
+                ResponseError::PolicyViolation,
+                format!("broker {broker} is alive"),
+            );
+        }
+        if let Some(fault) = image.replicas_fault(broker) {
+            return refuse(ResponseError::PolicyViolation, fault);
+        }
+        image.brokers.remove(&broker);
+        Ok(())
+    }
+
+    fn raise_feature_level(&mut self, level: FeatureLevel) -> Result<(), Refusal> {
+        let image = self.image();
+        if level < image.feature_level {
+            return refuse(
+                ResponseError::InvalidUpdateVersion,
+                format!(
+                    "the cluster is already at feature level {}",
+                    image.feature_level.0
+                ),
+            );
+        }
+        image.feature_level = level;
+        Ok(())
+    }
+
+    fn create_topic(&mut self, topic: TopicToCreate) -> Result<TopicCreated, Refusal> {
+        let created = TopicCreated {
+            id: topic.id,
+            partitions: topic.placements.len() as u32,
+            replication_factor: topic.placements.first().map_or(0, |r| r.len() as u16),
+        };
+        if let Some(existing) = self.state.image.topics.get(&topic.name) {
+            if existing.id == topic.id {
+                return Ok(created); // A repeated request whose first reply was lost.
+            }
+            return refuse(
+                ResponseError::TopicAlreadyExists,
+                format!("Topic '{}' already exists.", topic.name),
+            );
+        }
+        if let Some(fault) = names::topic_name_fault(&topic.name) {
+            return refuse(ResponseError::InvalidTopicException, fault);
+        }
+        let collision_key = names::collision_key(&topic.name);
+        if let Some(other) = self.collisions.get(&collision_key) {
+            return refuse(
+                ResponseError::InvalidTopicException,
+                format!(
+                    "Topic '{}' collides with existing topic '{other}'.",
+                    topic.name
+                ),
+            );
+        }
+        if topic.id.is_nil() || self.state.image.topic_names.contains_key(&topic.id) {
+            return refuse(
+                ResponseError::InvalidRequest,
+                "the topic id is already in use",
+            );
+        }
+        check_placements(&topic.placements)?;
+        if topic.placements.is_empty() {
+            return refuse(
+                ResponseError::InvalidPartitions,
+                "a topic must have at least one partition",
+            );
+        }
+        let partitions = self.place_partitions(topic.placements);
+        let image = self.image();
+        image.topic_names.insert(topic.id, topic.name.clone());
+        let configs = topic.configs.into_iter().collect();
+        let topic = Topic {
+            id: topic.id,
+            name: topic.name,
+            partitions,
+            configs,
+        };
+        let name = topic.name.clone();
+        image.topics.insert(name.clone(), Arc::new(topic));
+        self.collisions.insert(collision_key, name);
+        Ok(created)
+    }
+
+    /// Assigns a new Raft group to each partition.
+    fn place_partitions(&mut self, placements: Vec<Vec<ReplicaId>>) -> Vec<Placement> {
+        let first = self.state.next_group;
+        self.state.next_group += placements.len() as u64;
+        self.placements(first, placements)
+    }
+
+    /// Creates placements for the groups from `first` on. Brokers may have registered another directory since
+    /// the replicas were chosen.
+    fn placements(&self, first: u64, placements: Vec<Vec<ReplicaId>>) -> Vec<Placement> {
+        let placed = (first..).zip(placements).map(|(group, replicas)| {
+            let mut placement = Placement::new(group, replicas);
+            placement.update(&self.state.image.brokers);
+            placement
+        });
+        placed.collect()
+    }
+
+    fn delete_topic(&mut self, id: Uuid) -> Result<(), Refusal> {
+        let image = self.image();
+        let Some(name) = image.topic_names.remove(&id) else {
+            return refuse(
+                ResponseError::UnknownTopicId,
+                "this topic id does not exist",
+            );
+        };
+        image.topics.remove(&name);
+        self.collisions.remove(&names::collision_key(&name));
+        Ok(())
+    }
+
+    fn delete_topic_once(&mut self, id: Uuid, request: Uuid) -> Result<(), Refusal> {
+        if self.deleted.contains(&(id, request)) {
+            return Ok(());
+        }
+        self.delete_topic(id)?;
+        self.deleted.truncate(DELETIONS_REMEMBERED_MAX - 1);
+        self.deleted.push_front((id, request));
+        Ok(())
+    }
+
+    fn create_partitions(
+        &mut self,
+        topic: Uuid,
+        first: u32,
+        placements: Vec<Vec<ReplicaId>>,
+    ) -> Result<(), Refusal> {
+        let image = &self.state.image;
+        let existing = image
+            .topic_names
+            .get(&topic)
+            .and_then(|name| image.topics.get(name));
+        let Some(existing) = existing.cloned() else {
+            return refuse(
+                ResponseError::UnknownTopicId,
+                "this topic id does not exist",
+            );
+        };
+        let known = existing
+            .partitions
+            .iter()
+            .skip(first as usize)
+            .map(Placement::founders);
+        if !placements.is_empty()
+            && existing.partitions.len() == first as usize + placements.len()
+            && known.eq(placements.iter().map(Vec::as_slice))
+        {
+            return Ok(()); // A repeated request whose first reply was lost.
+        }
+        if existing.partitions.len() != first as usize {
+            return refuse(
+                ResponseError::InvalidPartitions,
+                format!("the topic now has {} partitions", existing.partitions.len()),
+            );
+        }
+        check_placements(&placements)?;
+        let new = self.place_partitions(placements);
+        if let Some(topic) = self.image().topics.get_mut(&existing.name) {
+            Arc::make_mut(topic).partitions.extend(new);
+        }
+        Ok(())
+    }
+
+    fn alter_configs(
+        &mut self,
+        resource: ConfigResource,
+        changes: Vec<(String, Option<String>)>,
+        replace_all: bool,
+    ) -> Result<(), Refusal> {
+        let alter = |configs: &mut BTreeMap<String, String>| {
+            if replace_all {
+                configs.clear();
+            }
+            for (key, value) in changes {
+                match value {
+                    Some(value) => configs.insert(key, value),
+                    None => configs.remove(&key),
+                };
+            }
+        };
+        let image = self.image();
+        match resource {
+            ConfigResource::Topic(id) => {
+                let name = image.topic_names.get(&id);
+                let Some(topic) = name.and_then(|name| image.topics.get_mut(name)) else {
+                    return refuse(ResponseError::UnknownTopicId, "the topic does not exist");
+                };
+                alter(&mut Arc::make_mut(topic).configs);
+            }
+            ConfigResource::Broker(name) => match clients::entity_of(&name) {
+                Some(client) => {
+                    if let Some(user) = image.clients.alter(client, alter) {
+                        // Who can't log in any more can't do it by a token either.
+                        let owner = format!("User:{user}");
+                        image.tokens.retain(|token| token.owner != owner);
+                    }
+                }
+                None => alter_in(&mut image.broker_configs, name, alter),
+            },
+            ConfigResource::Group(name) => alter_in(&mut image.group_configs, name, alter),
+            ConfigResource::Role(name) => image.roles.alter(name, alter),
+        }
+        Ok(())
+    }
+
+    fn allocate_producer_ids(&mut self, count: u32) -> Reply {
+        let first = self.state.next_producer_id;
+        match first.checked_add(i64::from(count)) {
+            Some(next) if count > 0 => {
+                self.state.next_producer_id = next;
+                Reply::ProducerIds { first, count }
+            }
+            _ => Reply::Refused(Refusal::new(
+                ResponseError::InvalidRequest,
+                format!("can't allocate {count} producer ids"),
+            )),
+        }
+    }
+
+    fn create_coordinators(&mut self, replicas: Vec<Vec<ReplicaId>>) -> Result<(), Refusal> {
+        check_placements(&replicas)?;
+        if !self.state.image.coordinators.is_empty() || replicas.is_empty() {
+            return refuse(
+                ResponseError::InvalidRequest,
+                "coordinator groups must be created exactly once, with at least one group",
+            );
+        }
+        self.image().coordinators = Arc::new(self.placements(COORDINATOR_GROUP_MIN, replicas));
+        Ok(())
+    }
+
+    /// Whether the cluster has an id.
+    pub(crate) fn has_cluster(&self) -> bool {
+        !self.state.image.cluster_id.is_nil()
+    }
+
+    /// Gives the cluster another id, which no command does.
+    pub(crate) fn rename_cluster(&mut self, cluster_id: Uuid) {
+        self.image().cluster_id = cluster_id;
+    }
+
+    fn publish(&self) {
+        let mut image = Image::clone(&self.state.image);
+        image.offsets_topic = internal_topic::derive(&image, &self.published.borrow());
+        let elsewhere = (image.brokers.iter())
+            .filter(|(_, broker)| (self.is_left_behind)(&broker.peer_address))
+            .map(|(id, _)| *id);
+        image.elsewhere = elsewhere.collect();
+        let before = self.published.send_replace(Arc::new(image));
+        assert!(
+            before.applied_index <= self.state.image.applied_index,
+            "the index of the metadata image decreased"
+        );
+    }
+}
+
+/// Alters the configs of one name, which has none if they are all at their defaults.
+fn alter_in(
+    all: &mut OrdMap<String, BTreeMap<String, String>>,
+    name: String,
+    alter: impl FnOnce(&mut BTreeMap<String, String>),
+) {
+    let mut configs = all.remove(&name).unwrap_or_default();
+    alter(&mut configs);
+    if !configs.is_empty() {
+        all.insert(name, configs);
+    }
+}
+
+fn refuse<T>(error: ResponseError, message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal::new(error, message))
+}
+
+/// Each partition needs at least one replica, and a broker can have only one of a partition.
+fn check_placements(placements: &[Vec<ReplicaId>]) -> Result<(), Refusal> {
+    for replicas in placements {
+        let brokers: BTreeSet<u32> = replicas.iter().map(|replica| replica.broker).collect();
+        if replicas.is_empty() || brokers.len() != replicas.len() {
+            return refuse(
+                ResponseError::InvalidReplicaAssignment,
+                "a partition needs at least one replica, and its replicas must be on different \
+                 brokers",
+            );
+        }
+    }
+    Ok(())
+}
+
+impl StateMachine for MetadataMachine {
+    type Command = Command;
+    type Reply = Reply;
+
+    fn apply(&mut self, entry: Applied, command: Command) -> Reply {
+        let reply = self.execute(entry.index, command);
+        self.pass(entry);
+        reply
+    }
+
+    fn pass(&mut self, entry: Applied) {
+        let image = self.image();
+        assert!(
+            entry.index >= image.applied_index,
+            "the applied index of the metadata group decreased"
+        );
+        image.applied_index = entry.index;
+    }
+
+    fn applied_batch(&mut self) {
+        self.publish();
+    }
+
+    fn checkpoint(&self) -> Bytes {
+        checkpoint::encode(&self.state)
+    }
+
+    fn restore(&mut self, index: u64, bytes: &[u8]) -> Result<(), FormatError> {
+        let mut state = checkpoint::decode(bytes)?;
+        Arc::make_mut(&mut state.image).applied_index = index;
+        self.collisions = (state.image.topics.keys())
+            .map(|name| (names::collision_key(name), name.clone()))
+            .collect();
+        self.state = state;
+        self.publish();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[path = "machine_tests.rs"]
+mod tests;

@@ -1,0 +1,23 @@
+//! The replicated metadata: the state machine of the metadata group, the image that it publishes,
+//! and the types in both.
+
+pub mod acls;
+pub mod changes;
+pub(crate) mod checkpoint;
+pub mod clients;
+pub mod command;
+pub mod feature_level;
+#[cfg(test)]
+mod fuzz_tests;
+pub mod group_configs;
+pub mod image;
+pub(crate) mod intent;
+pub mod internal_topic;
+pub(crate) mod machine;
+pub(crate) mod moves;
+pub mod names;
+pub mod roles;
+pub(crate) mod shared_map;
+pub mod stored_image;
+pub mod tokens;
+pub mod topic_configs;

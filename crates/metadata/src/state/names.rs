@@ -1,0 +1,122 @@
+//! Topic names and cluster ids in Kafka's format. `apply` validates topic names, so the rules must
+//! never change.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use drave_base::limits::TOPIC_NAME_BYTES_MAX;
+use uuid::Uuid;
+
+/// Kafka's name of the metadata log.
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// Topics in which Kafka's coordinators keep their state, which are never created: the first is derived ([`crate::state::internal_topic`]), and
+/// whoever looks for one of the others must not be given an empty one.
+pub(crate) const COORDINATOR_TOPICS: [&str; 3] = [
+    "__consumer_offsets",
+    "__share_group_state",
+    "__transaction_state",
+];
+
+/// Explains why a topic name is invalid; `None` if it is valid.
+pub fn topic_name_fault(name: &str) -> Option<String> {
+    if name.is_empty() {
+        return Some("a topic name can't be empty".into());
+    }
+    if name == "." || name == ".." {
+        return Some(format!("a topic name can't be '{name}'"));
+    }
+    if name.len() > TOPIC_NAME_BYTES_MAX {
+        return Some(format!(
+            "a topic name can't be longer than {TOPIC_NAME_BYTES_MAX} characters, but this one \
+             has {}",
+            name.len()
+        ));
+    }
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    if name.chars().all(allowed) {
+        None
+    } else {
+        Some(format!(
+            "topic name {:?} contains characters other than ASCII letters, digits, '.', '_' and \
+             '-'",
+            name
+        ))
+    }
+}
+
+/// Two topics can't have names with equal keys, since `.` and `_` are the same in Kafka's metric names.
+pub(crate) fn collision_key(name: &str) -> String {
+    name.replace('.', "_")
+}
+
+/// Returns the number of names, and the first ones separated by commas.
+pub fn summarize(names: impl IntoIterator<Item = String>) -> (usize, String) {
+    const SHOWN: usize = 3;
+    let names: Vec<String> = names.into_iter().collect();
+    let mut text = names[..names.len().min(SHOWN)].join(", ");
+    if names.len() > SHOWN {
+        text += ", …";
+    }
+    (names.len(), text)
+}
+
+/// Formats a UUID as Kafka's cluster ids: 22 characters of URL-safe base64.
+pub fn kafka_uuid(id: Uuid) -> String {
+    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    // 128 bits and four zero bits to fill the last character.
+    let bits = id.as_u128();
+    (0..22)
+        .map(|at| match at {
+            21 => (bits << 4) & 63,
+            at => (bits >> (122 - 6 * at)) & 63,
+        })
+        .map(|index| char::from(ALPHABET[index as usize]))
+        .collect()
+}
+
+/// Parses the format of [`kafka_uuid`].
+pub fn uuid_of(text: &str) -> Option<Uuid> {
+    let bytes = BASE64_URL_SAFE_NO_PAD.decode(text).ok()?;
+    Some(Uuid::from_bytes(bytes.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_kafka_refuses_are_refused() {
+        let longest = "x".repeat(TOPIC_NAME_BYTES_MAX);
+        for name in [
+            "a",
+            "a.b",
+            "A_b-9",
+            "...",
+            "__consumer_offsets",
+            longest.as_str(),
+        ] {
+            assert_eq!(topic_name_fault(name), None, "{name}");
+        }
+        let too_long = "x".repeat(TOPIC_NAME_BYTES_MAX + 1);
+        for name in ["", ".", "..", "a b", "ä", "a/b", "a\0", too_long.as_str()] {
+            assert!(topic_name_fault(name).is_some(), "{name}");
+        }
+        assert_eq!(collision_key("a.b"), collision_key("a_b"));
+    }
+
+    #[test]
+    fn cluster_ids_look_as_kafka_writes_them() {
+        assert_eq!(kafka_uuid(Uuid::nil()), "A".repeat(22));
+        let id = Uuid::from_u128(0x0011_2233_4455_6677_8899_aabb_ccdd_eeff);
+        assert_eq!(kafka_uuid(id), "ABEiM0RVZneImaq7zN3u_w");
+        assert_eq!(uuid_of("ABEiM0RVZneImaq7zN3u_w"), Some(id));
+        for other in [
+            "",
+            "ABEiM0RVZneImaq7zN3u",
+            "ABEiM0RVZneImaq7zN3u_x",
+            "ABEi M0RVZneImaq7zN3u_",
+        ] {
+            assert_eq!(uuid_of(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Roles: sets of users that share ACLs and quotas. Pure.
+//!
+//! An ACL for a principal such as `Role:billing` applies to every member of the role. A tenant is a
+//! role that owns a name prefix and can have a limit on the partitions under that prefix.
+//!
+//! A role is stored as configs, with one config per member, so that concurrent changes don't
+//! overwrite each other.
+
+use std::collections::BTreeMap;
+
+use imbl::{HashMap, OrdMap};
+/// What the names of a tenant's topics, groups and transactional ids begin with.
+pub const PREFIX: &str = "prefix";
+/// Partitions of all topics whose names begin so.
+pub const PARTITIONS_MAX: &str = "partitions.max";
+/// With a principal behind it: that is a member.
+pub const MEMBER: &str = "member.";
+/// Kafka's type of principals, as there would be one for roles.
+const ROLE: &str = "Role:";
+
+type Configs = BTreeMap<String, String>;
+
+/// The principal of a role in ACLs.
+pub fn principal(role: &str) -> String {
+    format!("{ROLE}{role}")
+}
+
+/// Returns the role name of a `Role:` principal.
+pub fn name(principal: &str) -> Option<&str> {
+    principal.strip_prefix(ROLE)
+}
+
+/// Validates a role config.
+pub fn check(name: &str, value: &str) -> Result<(), String> {
+    let is_valid = match name {
+        PREFIX => !value.is_empty(),
+        PARTITIONS_MAX => value.parse::<u32>().is_ok(),
+        _ => {
+            let member = name.strip_prefix(MEMBER);
+            let member = member.and_then(|it| it.strip_prefix("User:"));
+            if member.is_none_or(str::is_empty) {
+                return Err(format!("Unknown role config {name}."));
+            }
+            value.is_empty()
+        }
+    };
+    is_valid
+        .then_some(())
+        .ok_or_else(|| format!("Invalid value `{value}` for role config {name}."))
+}
+
+/// All roles of the cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Roles {
+    configs: OrdMap<String, Configs>,
+    /// Principals of the roles that a member has, by the member's.
+    of_members: HashMap<String, Vec<String>>,
+}
+
+impl Roles {
+    /// The configs of each role by its name.
+    pub fn configs(&self) -> &OrdMap<String, Configs> {
+        &self.configs
+    }
+
+    /// Returns the principals of the roles that `principal` is a member of.
+    pub fn of(&self, principal: &str) -> &[String] {
+        if self.of_members.is_empty() {
+            return &[];
+        }
+        self.of_members.get(principal).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether the roles are unchanged since `earlier`.
+    pub fn are_as(&self, earlier: &Roles) -> bool {
+        self.configs.ptr_eq(&earlier.configs)
+    }
+
+    /// Changes a role, which is gone when it has no configs any more.
+    pub(crate) fn alter(&mut self, role: String, change: impl FnOnce(&mut Configs)) {
+        let before = self.configs.remove(&role).unwrap_or_default();
+        let mut now = before.clone();
+        change(&mut now);
+        let of_role = principal(&role);
+        for member in members(&before).filter(|it| !now.contains_key(&format!("{MEMBER}{it}"))) {
+            let mut others = self.of_members.remove(member).unwrap_or_default();
+            others.retain(|other| *other != of_role);
+            if !others.is_empty() {
+                self.of_members.insert(member.to_owned(), others);
+            }
+        }
+        for member in members(&now).filter(|it| !before.contains_key(&format!("{MEMBER}{it}"))) {
+            let roles = self.of_members.entry(member.to_owned()).or_default();
+            roles.push(of_role.clone());
+            // All replicas have them in one order, however they came to be.
+            roles.sort_unstable();
+        }
+        if !now.is_empty() {
+            self.configs.insert(role, now);
+        }
+    }
+
+    /// Returns the first tenant whose limit the added partitions would exceed, with its partition
+    /// count and its limit. `existing` counts the partitions of the topics with a given prefix.
+    pub(crate) fn full_tenant(
+        &self,
+        topic: &str,
+        added: usize,
+        existing: impl Fn(&str) -> usize,
+    ) -> Option<(&str, usize, usize)> {
+        self.configs.iter().find_map(|(name, configs)| {
+            let prefix = configs.get(PREFIX).filter(|it| topic.starts_with(&***it))?;
+            let most: usize = configs.get(PARTITIONS_MAX)?.parse().ok()?;
+            let existing = existing(prefix);
+            (existing + added > most).then_some((&name[..], existing, most))
+        })
+    }
+}
+
+/// Principals of the members in a role's configs.
+pub fn members(configs: &Configs) -> impl Iterator<Item = &str> {
+    configs.keys().filter_map(|key| key.strip_prefix(MEMBER))
+}
+
+impl From<BTreeMap<String, Configs>> for Roles {
+    fn from(stored: BTreeMap<String, Configs>) -> Roles {
+        let mut roles = Roles::default();
+        for (role, stored) in stored {
+            roles.alter(role, |configs| *configs = stored);
+        }
+        roles
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn tenant(most: &str) -> Configs {
+        let configs = [(PREFIX, "acme."), (PARTITIONS_MAX, most)];
+        configs
+            .map(|(key, value)| (key.into(), value.into()))
+            .into()
+    }
+
+    #[test]
+    fn a_tenant_has_no_more_partitions_than_it_may_have() {
+        let roles: Roles = BTreeMap::from([("acme".to_owned(), tenant("8"))]).into();
+        let full = |topic, added| roles.full_tenant(topic, added, |prefix| prefix.len());
+        assert_eq!(full("acme.c", 3), None);
+        assert_eq!(full("acme.c", 4), Some(("acme", 5, 8)));
+        assert_eq!(full("acmes", 100), None);
+    }
+
+    #[test]
+    fn roles_have_members_a_prefix_and_a_limit() {
+        for (name, value) in [
+            ("member.User:alice", ""),
+            ("member.User:CN=a, O=b", ""),
+            (PREFIX, "acme."),
+            (PARTITIONS_MAX, "0"),
+        ] {
+            assert_eq!(check(name, value), Ok(()), "{name}");
+        }
+        for (name, value) in [
+            ("member.alice", ""),
+            ("member.User:", ""),
+            ("member.Role:b", ""),
+            ("member.User:alice", "x"),
+            (PREFIX, ""),
+            (PARTITIONS_MAX, "-1"),
+            ("retention.ms", "1"),
+        ] {
+            assert!(check(name, value).is_err(), "{name}");
+        }
+    }
+
+    proptest! {
+        /// Each change puts a member into a role or takes it out.
+        #[test]
+        fn members_have_the_roles_that_name_them(changes in proptest::collection::vec((0..4u8, 0..4u8, any::<bool>()), 0..40)) {
+            let mut roles = Roles::default();
+            for (role, member, is_in) in changes {
+                let key = format!("{MEMBER}User:{member}");
+                roles.alter(role.to_string(), |configs| {
+                    if is_in {
+                        configs.insert(key, String::new());
+                    } else {
+                        configs.remove(&key);
+                    }
+                });
+            }
+            for member in 0..4 {
+                let member = format!("User:{member}");
+                let expected = roles.configs().iter().filter(|(_, it)| members(it).any(|it| it == member));
+                let expected: Vec<String> = expected.map(|(role, _)| principal(role)).collect();
+                prop_assert_eq!(roles.of(&member), expected);
+            }
+            let stored: BTreeMap<String, Configs> = roles.configs().clone().into_iter().collect();
+            prop_assert_eq!(Roles::from(stored), roles);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Reads the metadata from the store of a stopped broker, and changes its cluster id there.
+
+use std::sync::Arc;
+
+use drave_raft::{GroupId, ReplicaId, quorum_loss, rewrite};
+use drave_storage::SharedStore;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::state::image::{Image, METADATA_GROUP};
+use crate::state::machine::MetadataMachine;
+
+/// Reads the image up to the end of the log, which may include changes that were never committed.
+pub fn read(store: &SharedStore) -> Result<Arc<Image>, String> {
+    let (published, image) = watch::channel(Arc::default());
+    let machine = MetadataMachine::new(published);
+    quorum_loss::replay(store, METADATA_GROUP, machine)?;
+    Ok(image.borrow().clone())
+}
+
+/// Gives the cluster of a stopped broker another id.
+pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), String> {
+    let (published, _image) = watch::channel(Arc::default());
+    rewrite::rewrite(
+        store,
+        METADATA_GROUP,
+        MetadataMachine::new(published),
+        MetadataMachine::has_cluster,
+        |machine| machine.rename_cluster(cluster_id),
+    )
+}
+
+/// Every Raft group with a description for people, the metadata group first.
+pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
+    let others = image.placements().map(|placed| GroupId(placed.group));
+    let groups = std::iter::once(METADATA_GROUP).chain(others);
+    groups.map(|group| (group, image.describe(group)))
+}
+
+/// The replica of a node in a group of which nobody has any data: it is on a new disk, and so is or was every other
+/// replica. Such a group can only begin anew.
+pub fn left_with_nothing(
+    image: &Image,
+    store: &SharedStore,
+    group: GroupId,
+    node: ReplicaId,
+    lost: &[u32],
+) -> Result<Option<ReplicaId>, String> {
+    let placement = image.placements().find(|placed| placed.group == group.0);
+    let replica = placement.and_then(|placed| {
+        let replica = placed.replica_on(node)?;
+        let is_lost = |it: &ReplicaId| it.broker == node.broker || lost.contains(&it.broker);
+        // A founder begins the group by itself.
+        let waits = placed.first_voters(replica).is_empty();
+        (waits && placed.holders().all(is_lost)).then_some(replica)
+    });
+    let log = store.log(group).map_err(|error| error.to_string())?;
+    let state = log.state();
+    Ok(replica.filter(|_| state.last.is_none() && state.checkpoints.is_empty()))
+}

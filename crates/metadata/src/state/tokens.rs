@@ -1,0 +1,164 @@
+//! Delegation tokens (KIP-48): expiring credentials with which an application authenticates on
+//! behalf of a user. Pure.
+//!
+//! Each token has its own random secret, whereas Kafka derives all secrets from one key in the
+//! broker configuration. There is therefore no key to configure or rotate, and a leaked token
+//! reveals nothing about other tokens.
+
+use std::fmt;
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time;
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+/// As long as Kafka's, which are HMACs with SHA-512.
+pub const SECRET_BYTES: usize = 64;
+
+/// What proves a token. Clients get it once it is made, and use it, in base64, as a password.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret(pub Vec<u8>);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// One token. Persisted. Principals have their type, as `User:alice`; times are in milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    pub id: String,
+    /// For whom one logs in with it.
+    pub owner: String,
+    /// Who had it made.
+    pub requester: String,
+    /// Who may renew it and have it end, besides its owner.
+    pub renewers: Vec<String>,
+    pub issued_at_ms: i64,
+    /// It ends then unless it is renewed …
+    pub expires_at_ms: i64,
+    /// … which moves that to no later than this.
+    pub expires_at_ms_max: i64,
+    pub secret: Secret,
+}
+
+impl Token {
+    pub fn is_over(&self, now_ms: i64) -> bool {
+        self.expires_at_ms < now_ms
+    }
+
+    /// Whether somebody may renew it and have it end.
+    pub fn is_renewed_by(&self, principal: &str) -> bool {
+        self.owner == principal || self.renewers.iter().any(|it| it == principal)
+    }
+
+    /// Whether somebody may see it, whatever ACLs say.
+    pub fn is_known_to(&self, principal: &str) -> bool {
+        self.requester == principal || self.is_renewed_by(principal)
+    }
+}
+
+/// All tokens of the cluster, by id.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Tokens(OrdMap<String, Arc<Token>>);
+
+impl Tokens {
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Token> {
+        self.0.values().map(Arc::as_ref)
+    }
+
+    pub fn get(&self, id: &str) -> Option<&Token> {
+        self.0.get(id).map(Arc::as_ref)
+    }
+
+    /// The one that somebody has shown the secret of.
+    pub fn by_secret(&self, secret: &[u8]) -> Option<&Token> {
+        self.iter()
+            .find(|it| constant_time::verify_slices_are_equal(&it.secret.0, secret).is_ok())
+    }
+
+    pub fn insert(&mut self, token: Token) {
+        self.0.insert(token.id.clone(), Arc::new(token));
+    }
+
+    /// Has a token end at another time, or now. Returns `false` if it is not there.
+    pub(crate) fn set_end(&mut self, id: &str, expires_at_ms: Option<i64>) -> bool {
+        match expires_at_ms {
+            None => self.0.remove(id).is_some(),
+            Some(expires_at_ms) => {
+                let token = self.0.get_mut(id).map(Arc::make_mut);
+                let is_known = token.is_some();
+                if let Some(token) = token {
+                    token.expires_at_ms = expires_at_ms.min(token.expires_at_ms_max);
+                }
+                is_known
+            }
+        }
+    }
+
+    pub fn retain(&mut self, is_kept: impl Fn(&Token) -> bool) {
+        let gone = self.iter().filter(|token| !is_kept(token));
+        let gone: Vec<String> = gone.map(|token| token.id.clone()).collect();
+        for id in gone {
+            self.0.remove(&id);
+        }
+    }
+}
+
+impl FromIterator<Token> for Tokens {
+    fn from_iter<I: IntoIterator<Item = Token>>(all: I) -> Tokens {
+        let all = all.into_iter();
+        Tokens(all.map(|it| (it.id.clone(), Arc::new(it))).collect())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// One of alice, which bob may renew, and which ends at 10 unless he does.
+    pub(crate) fn token(id: &str) -> Token {
+        Token {
+            id: id.to_owned(),
+            owner: "User:alice".to_owned(),
+            requester: "User:carol".to_owned(),
+            renewers: vec!["User:bob".to_owned()],
+            issued_at_ms: 1,
+            expires_at_ms: 10,
+            expires_at_ms_max: 20,
+            secret: Secret(vec![7, 8]),
+        }
+    }
+
+    #[test]
+    fn a_token_lives_until_it_ends_and_never_beyond_its_life() {
+        let mut tokens: Tokens = [token("a"), token("b")].into_iter().collect();
+        assert!(!token("a").is_over(10) && token("a").is_over(11));
+        assert!(tokens.set_end("a", Some(99)) && !tokens.set_end("c", Some(99)));
+        assert_eq!(tokens.get("a").unwrap().expires_at_ms, 20);
+        tokens.retain(|it| !it.is_over(11));
+        assert!(tokens.get("a").is_some() && tokens.get("b").is_none());
+        assert!(tokens.set_end("a", None) && tokens.len() == 0);
+    }
+
+    #[test]
+    fn who_has_to_do_with_a_token_knows_it() {
+        let tokens: Tokens = [token("a")].into_iter().collect();
+        let token = tokens.by_secret(&[7, 8]).unwrap();
+        assert!(tokens.by_secret(&[7]).is_none() && tokens.by_secret(&[]).is_none());
+        let may = |user| (token.is_renewed_by(user), token.is_known_to(user));
+        assert_eq!(may("User:alice"), (true, true));
+        assert_eq!(may("User:bob"), (true, true));
+        assert_eq!(may("User:carol"), (false, true));
+        assert_eq!(may("User:eve"), (false, false));
+        assert!(
+            !format!("{token:?}").contains('8'),
+            "secrets stay out of logs"
+        );
+    }
+}

@@ -1,0 +1,242 @@
+//! Kafka's topic configs: their valid values, drave's support for them, and a topic's effective
+//! settings.
+//!
+//! A config is handled in one of three ways:
+//!
+//! - It behaves as in Kafka.
+//! - It has no meaning in drave and is accepted without effect. The table gives the reason.
+//! - Only one value describes drave's behaviour, and any other value is rejected.
+//!
+//! Unknown names are rejected. Configs are validated before a change is proposed, never in `apply`.
+
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use drave_config::dynamic::split;
+pub use drave_config::dynamic::{
+    BROKER_CONFIGS, CORDONED, DEAD_LETTERS_ENABLE, FILL, Kind, Support, TOPIC_CONFIGS, TopicConfig,
+    VOTERS_FOLLOW, by_broker_name,
+};
+use drave_config::{Config, SETTINGS, Setting};
+use kafka_protocol::ResponseError;
+
+pub use self::settings::{Compaction, TimestampType, TopicSettings};
+use crate::state::command::Refusal;
+use crate::state::feature_level::{COMPACTION, DEAD_LETTERS, FeatureLevel};
+use crate::state::image::{Image, Topic};
+
+/// The word of `cleanup.policy` that has a log compacted.
+const COMPACT: &str = "compact";
+
+/// Finds a topic config by its name.
+pub fn topic_config(name: &str) -> Option<&'static TopicConfig> {
+    TOPIC_CONFIGS.iter().find(|config| config.name == name)
+}
+
+/// Validates a topic config; the refusal is for the client.
+pub fn check_topic_config(name: &str, value: &str) -> Result<(), Refusal> {
+    match topic_config(name) {
+        Some(row) => check(row, name, value),
+        None => Err(invalid(format!("Unknown topic config name: {name}"))),
+    }
+}
+
+/// Validates a dynamic broker config.
+pub fn check_broker_config(name: &str, value: &str) -> Result<(), Refusal> {
+    match by_broker_name(name) {
+        Some(row) => check(row, name, value),
+        None => Err(not_dynamic(name)),
+    }
+}
+
+/// Rejects a config of the internal topic that would act on records. The topic's partitions are
+/// coordinators, which retain their state by other rules. `now` holds its current configs.
+pub fn check_internal(
+    now: &BTreeMap<String, String>,
+    name: &str,
+    value: &str,
+) -> Result<(), Refusal> {
+    let Some(row) = topic_config(name) else {
+        return Ok(());
+    };
+    let is_about_replicas = row.kind == Kind::Replicas;
+    let does_nothing = matches!(row.support, Support::NoMeaning(_));
+    let is_so_now = now.get(name).map_or(row.default, String::as_str) == value;
+    if is_about_replicas || does_nothing || is_so_now {
+        Ok(())
+    } else {
+        Err(invalid(format!(
+            "Configuration {name} can't be '{value}': this internal topic represents the group \
+             coordinators and stores no records"
+        )))
+    }
+}
+
+/// Refuses configs of a topic that contradict each other. A config that the topic lacks has its default on this broker.
+pub fn check_together(
+    own: &BTreeMap<String, String>,
+    image: &Image,
+    config: &Config,
+) -> Result<(), Refusal> {
+    let lags = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
+    if !lags.iter().any(|name| own.contains_key(*name)) {
+        return Ok(());
+    }
+    let [min, max] = lags.map(|name| {
+        let row = topic_config(name).expect("the config is in the table");
+        let defaults = broker_values(row, image, config).into_iter();
+        let values = own.get(name).cloned().into_iter();
+        let mut values = values.chain(defaults.map(|(_, value, _)| value));
+        values.find_map(|value| value.parse::<i64>().ok())
+    });
+    if min > max {
+        Err(invalid(format!(
+            "{} ({}) must not be greater than {} ({})",
+            lags[0],
+            min.unwrap_or_default(),
+            lags[1],
+            max.unwrap_or_default()
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+/// Rejects a value that the cluster's feature level does not support. `name` is a topic or broker
+/// config.
+pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), Refusal> {
+    let compacts = ["cleanup.policy", "log.cleanup.policy"].contains(&name)
+        && split(value).any(|word| word == COMPACT);
+    let is_too_new =
+        (compacts && level < COMPACTION) || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS);
+    if is_too_new {
+        Err(invalid(format!(
+            "Configuration {name} can't be '{value}' until the upgrade is finalized: see `drave \
+             cluster upgrade`"
+        )))
+    } else {
+        Ok(())
+    }
+}
+
+/// The refusal for a broker config that is not dynamic, or does not exist.
+pub fn not_dynamic(name: &str) -> Refusal {
+    if drave_config::is_setting(name) {
+        Refusal::new(
+            ResponseError::InvalidRequest,
+            format!(
+                "Cannot update {name} dynamically: it is read from the broker's configuration at \
+                 startup"
+            ),
+        )
+    } else {
+        invalid(format!("Unknown broker config name: {name}"))
+    }
+}
+
+fn check(row: &TopicConfig, name: &str, value: &str) -> Result<(), Refusal> {
+    if let Some(fault) = row.kind.fault(value) {
+        return Err(invalid(format!(
+            "Invalid value {value} for configuration {name}: {fault}"
+        )));
+    }
+    match row.support {
+        Support::OnlyDefault(reason) if !value.eq_ignore_ascii_case(row.default) => {
+            Err(invalid(format!(
+                "Configuration {name} can only be '{}' in drave, not '{value}': {reason}",
+                row.default
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn invalid(message: String) -> Refusal {
+    Refusal::new(ResponseError::InvalidConfig, message)
+}
+
+/// Source of a value, with Kafka's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum Source {
+    /// Dynamic config of the topic.
+    Topic = 1,
+    /// Dynamic config of the broker.
+    Broker = 2,
+    /// Dynamic default of all brokers.
+    Cluster = 3,
+    /// Configuration of the broker.
+    Static = 4,
+    /// Not set.
+    Default = 5,
+    /// Level of the broker's log.
+    BrokerLogger = 6,
+    /// Config of the consumer group.
+    Group = 8,
+}
+
+/// All values that are set for a topic config, as (name, value, source). The effective one is first.
+pub fn topic_values(
+    row: &TopicConfig,
+    topic: Option<&Topic>,
+    image: &Image,
+    config: &Config,
+) -> Vec<(&'static str, String, Source)> {
+    let mut values = Vec::new();
+    if let Some(value) = topic.and_then(|topic| topic.configs.get(row.name)) {
+        values.push((row.name, value.clone(), Source::Topic));
+    }
+    values.extend(broker_values(row, image, config));
+    values
+}
+
+/// As [`topic_values`], for the broker config that is the default.
+pub fn broker_values(
+    row: &TopicConfig,
+    image: &Image,
+    config: &Config,
+) -> Vec<(&'static str, String, Source)> {
+    let name = row.broker_name;
+    let mut values = Vec::new();
+    if !image.broker_configs.is_empty() {
+        for (of, source) in [
+            (config.node_id.to_string(), Source::Broker),
+            (String::new(), Source::Cluster),
+        ] {
+            if let Some(value) = image.broker_configs.get(&of).and_then(|set| set.get(name)) {
+                values.push((name, value.clone(), source));
+            }
+        }
+    }
+    let configured = setting(row).map(|setting| setting.value(config));
+    let configured = configured.or_else(|| config.topic_defaults.get(name).map(str::to_owned));
+    if let Some(value) = configured.filter(|value| value != row.default) {
+        values.push((name, value, Source::Static));
+    }
+    values.push((name, row.default.to_owned(), Source::Default));
+    values
+}
+
+/// Setting of the broker's configuration with the same name.
+fn setting(row: &TopicConfig) -> Option<&'static Setting> {
+    SETTINGS
+        .iter()
+        .find(|setting| setting.key == row.broker_name)
+}
+
+/// This broker's configuration with the dynamic configs applied.
+pub fn config_in_force(image: &Image, config: &Config) -> Config {
+    let mut in_force = config.clone();
+    for row in &*BROKER_CONFIGS {
+        let mut values = broker_values(row, image, config).into_iter();
+        let valid = values.find(|(_, value, _)| row.kind.fault(value).is_none());
+        if let (Some(setting), Some((_, value, _))) = (setting(row), valid) {
+            // What does not fit changes nothing.
+            drop(setting.set(&mut in_force, &value));
+        }
+    }
+    in_force
+}

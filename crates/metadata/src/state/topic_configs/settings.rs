@@ -1,0 +1,132 @@
+//! Effective configs of a topic.
+
+use drave_config::Config;
+use drave_protocol::pack::Compression;
+
+use super::{COMPACT, split, topic_config, topic_values};
+use crate::state::image::{Image, Topic};
+
+/// `message.timestamp.type`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimestampType {
+    /// The producer sets the timestamp.
+    CreateTime,
+    /// The leader sets the timestamp when it appends the batch.
+    LogAppendTime,
+}
+
+/// Configs of a compacted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// `min.cleanable.dirty.ratio`, in millionths.
+    pub dirty_millionths_min: u64,
+    /// `min.compaction.lag.ms`
+    pub lag_ms_min: i64,
+    /// `max.compaction.lag.ms`
+    pub lag_ms_max: i64,
+    /// `delete.retention.ms`
+    pub delete_retention_ms: i64,
+    /// `segment.bytes`
+    pub segment_bytes: u64,
+    /// `segment.ms`
+    pub segment_ms: i64,
+}
+
+/// Effective configs of a topic. Valid until the topic's configs or the brokers' dynamic configs change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicSettings {
+    /// `max.message.bytes`
+    pub max_message_bytes: usize,
+    /// `max.decompressed.message.bytes`
+    pub max_unpacked_record_bytes: u64,
+    /// `compression.type` with its level; `None` for `producer`.
+    pub compression: Option<Compression>,
+    /// `message.timestamp.type`
+    pub timestamp_type: TimestampType,
+    /// Greatest difference of a record's timestamp before the broker's clock, ms.
+    pub timestamp_before_max_ms: i64,
+    /// Greatest difference of a record's timestamp after the broker's clock, ms.
+    pub timestamp_after_max_ms: i64,
+    /// How the log is compacted, if it is.
+    pub compaction: Option<Compaction>,
+    /// Whether `cleanup.policy` has `delete`.
+    pub deletes: bool,
+    /// Age in ms above which records are deleted; `None` for no limit.
+    pub retention_ms: Option<i64>,
+    /// Size of a partition above which records are deleted; `None` for no limit.
+    pub retention_bytes: Option<i64>,
+    /// `min.insync.replicas`
+    pub min_insync_replicas: usize,
+}
+
+impl TopicSettings {
+    /// How many replicas of a partition must be alive for acks=all: `min.insync.replicas`, but never more than there are.
+    pub fn replicas_needed(&self, replicas: usize) -> usize {
+        self.min_insync_replicas.min(replicas)
+    }
+
+    /// How many replicas have to sync a record before it is shown; 0 where a majority is enough, which Raft waits for.
+    pub fn replicas_awaited(&self, replicas: usize) -> usize {
+        let needed = self.replicas_needed(replicas);
+        if needed > replicas / 2 + 1 { needed } else { 0 }
+    }
+
+    /// Resolves each config: topic, then broker, then all brokers, then configuration, then default.
+    pub fn of(topic: &Topic, image: &Image, config: &Config) -> Self {
+        let text = |name: &str| {
+            let row = topic_config(name).expect("the config is in the table");
+            let values = topic_values(row, Some(topic), image, config);
+            values
+                .into_iter()
+                .find(|(_, value, _)| row.kind.fault(value).is_none())
+        };
+        let number = |name: &str| -> i64 {
+            text(name)
+                .and_then(|(_, value, _)| value.parse().ok())
+                .unwrap_or_default()
+        };
+        let word = text("compression.type").map(|(_, value, _)| value);
+        let compression = match word.as_deref() {
+            Some("uncompressed") => Some(Compression::Uncompressed),
+            Some("gzip") => Some(Compression::Gzip(
+                number("compression.gzip.level").try_into().ok(),
+            )),
+            Some("snappy") => Some(Compression::Snappy),
+            Some("lz4") => Some(Compression::Lz4(number("compression.lz4.level") as u32)),
+            Some("zstd") => Some(Compression::Zstd(number("compression.zstd.level") as i32)),
+            _ => None,
+        };
+        let append_time =
+            text("message.timestamp.type").is_some_and(|(_, value, _)| value == "LogAppendTime");
+        let policy = text("cleanup.policy").map_or_else(String::new, |(_, value, _)| value);
+        let has = |word| split(&policy).any(|policy| policy == word);
+        let dirty_ratio = text("min.cleanable.dirty.ratio");
+        let dirty_ratio = dirty_ratio.and_then(|(_, value, _)| value.parse::<f64>().ok());
+        let compaction = has(COMPACT).then(|| Compaction {
+            dirty_millionths_min: (dirty_ratio.unwrap_or_default() * 1e6) as u64,
+            lag_ms_min: number("min.compaction.lag.ms"),
+            lag_ms_max: number("max.compaction.lag.ms"),
+            delete_retention_ms: number("delete.retention.ms"),
+            segment_bytes: number("segment.bytes") as u64,
+            segment_ms: number("segment.ms"),
+        });
+        let limit = |name| Some(number(name)).filter(|limit| *limit >= 0 && has("delete"));
+        Self {
+            max_message_bytes: number("max.message.bytes") as usize,
+            max_unpacked_record_bytes: number("max.decompressed.message.bytes") as u64,
+            compression,
+            timestamp_type: if append_time {
+                TimestampType::LogAppendTime
+            } else {
+                TimestampType::CreateTime
+            },
+            timestamp_before_max_ms: number("message.timestamp.before.max.ms"),
+            timestamp_after_max_ms: number("message.timestamp.after.max.ms"),
+            compaction,
+            deletes: has("delete"),
+            retention_ms: limit("retention.ms"),
+            retention_bytes: limit("retention.bytes"),
+            min_insync_replicas: number("min.insync.replicas") as usize,
+        }
+    }
+}

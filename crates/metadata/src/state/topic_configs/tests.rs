@@ -1,0 +1,258 @@
+//! Values, sources and effective configs of topics.
+
+use std::collections::BTreeMap;
+
+use drave_protocol::pack::Compression;
+use uuid::Uuid;
+
+use super::*;
+use crate::state::group_configs;
+
+fn topic(configs: &[(&str, &str)]) -> Topic {
+    let configs = configs
+        .iter()
+        .map(|(k, v)| (k.to_string(), v.to_string()))
+        .collect();
+    Topic {
+        id: Uuid::nil(),
+        name: "t".into(),
+        partitions: vec![],
+        configs,
+    }
+}
+
+#[test]
+fn every_default_is_a_value_that_is_accepted_and_names_are_sorted_and_unique() {
+    for row in TOPIC_CONFIGS {
+        assert_eq!(
+            check_topic_config(row.name, row.default),
+            Ok(()),
+            "{}",
+            row.name
+        );
+        assert_eq!(check_broker_config(row.broker_name, row.default), Ok(()));
+    }
+    assert!(
+        TOPIC_CONFIGS
+            .windows(2)
+            .all(|pair| pair[0].name < pair[1].name)
+    );
+}
+
+#[test]
+fn what_can_be_altered_at_run_time_has_the_default_of_the_setting() {
+    let config = Config::default();
+    for row in TOPIC_CONFIGS.iter().chain(&*BROKER_CONFIGS) {
+        assert_eq!(check_broker_config(row.broker_name, row.default), Ok(()));
+        if let Some(setting) = setting(row) {
+            assert_eq!(setting.value(&config), row.default, "{}", setting.key);
+        }
+    }
+    assert_eq!(config_in_force(&Image::default(), &config), config);
+}
+
+#[test]
+fn what_drave_does_not_do_is_refused_by_name() {
+    for (name, value) in [
+        ("cleanup.policy", "burn"),
+        ("cleanup.policy", "delete,"),
+        ("cleanup.policy", ""),
+        ("compression.type", "brotli"),
+        ("compression.gzip.level", "0"),
+        ("unclean.leader.election.enable", "true"),
+        ("remote.storage.enable", "true"),
+        ("follower.replication.throttled.replicas", "1"),
+        ("no.such.config", "1"),
+        ("retention.ms", "soon"),
+        ("retention.ms", "-2"),
+        ("max.message.bytes", "2147483647"),
+        ("message.timestamp.type", "createtime"),
+        ("min.insync.replicas", "0"),
+        ("preallocate", "yes"),
+        ("min.cleanable.dirty.ratio", "NaN"),
+    ] {
+        let refusal = check_topic_config(name, value).expect_err(name);
+        assert_eq!(refusal.code, ResponseError::InvalidConfig.code());
+        assert!(refusal.message.contains(name), "{}", refusal.message);
+    }
+    for (name, value) in [
+        ("cleanup.policy", "delete, compact"),
+        ("segment.bytes", "1048576"),
+        ("compression.type", "zstd"),
+        ("compression.gzip.level", "-1"),
+        ("unclean.leader.election.enable", "FALSE"),
+        ("retention.bytes", "-1"),
+        ("leader.replication.throttled.replicas", "0:1,0:2"),
+        ("follower.replication.throttled.replicas", "*"),
+    ] {
+        assert_eq!(check_topic_config(name, value), Ok(()));
+    }
+}
+
+#[test]
+fn no_record_has_to_be_cleaned_before_it_may_be() {
+    let mut image = Image::default();
+    let check = |configs: &[(&str, &str)], image: &Image| {
+        check_together(&topic(configs).configs, image, &Config::default())
+    };
+    let (min, max) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+    assert_eq!(check(&[(min, "100"), (max, "100")], &image), Ok(()));
+    let refusal = check(&[(min, "100"), (max, "99")], &image).unwrap_err();
+    assert_eq!(refusal.code, ResponseError::InvalidConfig.code());
+    assert_eq!(
+        refusal.message,
+        "min.compaction.lag.ms (100) must not be greater than max.compaction.lag.ms (99)"
+    );
+    let default = ("log.cleaner.min.compaction.lag.ms", "500");
+    let all = BTreeMap::from([(default.0.to_owned(), default.1.to_owned())]);
+    image.broker_configs.insert(String::new(), all);
+    assert!(check(&[(max, "499")], &image).is_err());
+    assert_eq!(check(&[(max, "499"), (min, "0")], &image), Ok(()));
+    assert_eq!(check(&[], &image), Ok(()));
+}
+
+#[test]
+fn brokers_take_only_dynamic_configs() {
+    assert_eq!(check_broker_config("log.retention.ms", "5"), Ok(()));
+    let read_only = check_broker_config("num.partitions", "5").unwrap_err();
+    assert!(read_only.message.contains("dynamically"));
+    assert!(
+        check_broker_config("bogus", "5")
+            .unwrap_err()
+            .message
+            .contains("Unknown")
+    );
+}
+
+#[test]
+fn a_configuration_has_defaults_of_topics() {
+    let mut config = Config::default();
+    let set = config.topic_defaults.set("min.insync.replicas", "2");
+    assert_eq!(set, Some(Ok(())));
+    let image = Image::default();
+    let min = |topic: Topic| TopicSettings::of(&topic, &image, &config).min_insync_replicas;
+    assert_eq!(min(topic(&[])), 2);
+    assert_eq!(min(topic(&[("min.insync.replicas", "1")])), 1);
+    let row = topic_config("min.insync.replicas").unwrap();
+    assert_eq!(broker_values(row, &image, &config)[0].2, Source::Static);
+}
+
+#[test]
+fn a_topic_overrides_its_broker_overrides_the_cluster_overrides_the_file() {
+    let mut config = Config {
+        node_id: 1,
+        ..Config::default()
+    };
+    let mut image = Image::default();
+    let defaults = TopicSettings::of(&topic(&[]), &image, &config);
+    assert_eq!(
+        defaults,
+        TopicSettings {
+            max_message_bytes: 1_048_588,
+            max_unpacked_record_bytes: 2_147_483_639,
+            compression: None,
+            timestamp_type: TimestampType::CreateTime,
+            timestamp_before_max_ms: i64::MAX,
+            timestamp_after_max_ms: 3_600_000,
+            compaction: None,
+            deletes: true,
+            retention_ms: Some(604_800_000),
+            retention_bytes: None,
+            min_insync_replicas: 1,
+        }
+    );
+    let largest = |topic: &Topic, image: &Image, config: &Config| {
+        TopicSettings::of(topic, image, config).max_message_bytes
+    };
+    config.message_max_bytes = 2_000;
+    assert_eq!(largest(&topic(&[]), &image, &config), 2_000);
+    for (of, value) in [("", "3000"), ("2", "1"), ("1", "4000")] {
+        let set = BTreeMap::from([("message.max.bytes".to_string(), value.to_string())]);
+        image.broker_configs.insert(of.into(), set);
+        let expected = if of == "1" { 4_000 } else { 3_000 };
+        assert_eq!(largest(&topic(&[]), &image, &config), expected);
+    }
+    let own = topic(&[
+        ("max.message.bytes", "5000"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ]);
+    assert_eq!(largest(&own, &image, &config), 5_000);
+    let settings = TopicSettings::of(&own, &image, &config);
+    assert_eq!(settings.timestamp_type, TimestampType::LogAppendTime);
+}
+
+#[test]
+fn a_compression_has_the_level_of_its_config() {
+    let of = |configs: &[(&str, &str)]| {
+        TopicSettings::of(&topic(configs), &Image::default(), &Config::default()).compression
+    };
+    let kind = |word| of(&[("compression.type", word)]);
+    assert_eq!(kind("producer"), None);
+    assert_eq!(kind("uncompressed"), Some(Compression::Uncompressed));
+    assert_eq!(kind("gzip"), Some(Compression::Gzip(None)));
+    assert_eq!(kind("snappy"), Some(Compression::Snappy));
+    assert_eq!(kind("lz4"), Some(Compression::Lz4(9)));
+    assert_eq!(kind("zstd"), Some(Compression::Zstd(3)));
+    let fast = [
+        ("compression.type", "zstd"),
+        ("compression.zstd.level", "-5"),
+    ];
+    assert_eq!(of(&fast), Some(Compression::Zstd(-5)));
+    let small = [
+        ("compression.type", "gzip"),
+        ("compression.gzip.level", "9"),
+    ];
+    assert_eq!(of(&small), Some(Compression::Gzip(Some(9))));
+}
+
+#[test]
+fn only_logs_with_the_policy_delete_have_a_retention() {
+    let of = |configs: &[(&str, &str)]| {
+        TopicSettings::of(&topic(configs), &Image::default(), &Config::default())
+    };
+    let compacted = of(&[
+        ("cleanup.policy", "compact"),
+        ("retention.bytes", "5"),
+        ("min.cleanable.dirty.ratio", "0.25"),
+        ("segment.ms", "100"),
+    ]);
+    assert_eq!(
+        (compacted.retention_ms, compacted.retention_bytes),
+        (None, None)
+    );
+    let compaction = Compaction {
+        dirty_millionths_min: 250_000,
+        lag_ms_min: 0,
+        lag_ms_max: i64::MAX,
+        delete_retention_ms: 86_400_000,
+        segment_bytes: 1 << 30,
+        segment_ms: 100,
+    };
+    assert_eq!(compacted.compaction, Some(compaction));
+    let both = of(&[("cleanup.policy", "compact, delete"), ("retention.ms", "5")]);
+    assert!(both.compaction.is_some() && both.retention_ms == Some(5));
+}
+
+#[test]
+fn a_cluster_that_is_being_upgraded_compacts_nothing_and_has_no_dead_letters() {
+    let check = |name, value, level| check_level(name, value, FeatureLevel(level)).is_ok();
+    assert!(!check("cleanup.policy", "delete,compact", 2));
+    assert!(!check("log.cleanup.policy", "compact", 2));
+    assert!(check("cleanup.policy", "delete", 2) && check("cleanup.policy", "compact", 3));
+    assert!(!check(DEAD_LETTERS_ENABLE, "true", 5) && check(DEAD_LETTERS_ENABLE, "true", 6));
+    let check = |name, level| group_configs::check_level(name, FeatureLevel(level)).is_ok();
+    assert!(!check(group_configs::DEAD_LETTER_TOPIC, 5));
+    assert!(check(group_configs::DEAD_LETTER_TOPIC, 6) && check("share.auto.offset.reset", 5));
+}
+
+#[test]
+fn of_the_internal_topic_only_what_holds_for_coordinators_is_altered() {
+    let now = topic(&[("cleanup.policy", "compact")]).configs;
+    let is_taken = |name, value| check_internal(&now, name, value).is_ok();
+    assert!(is_taken("follower.replication.throttled.replicas", "0:1"));
+    assert!(is_taken("cleanup.policy", "compact"));
+    assert!(is_taken("retention.ms", "604800000"), "the default");
+    assert!(is_taken("index.interval.bytes", "5"), "has no meaning");
+    assert!(!is_taken("cleanup.policy", "delete"));
+    assert!(!is_taken("retention.ms", "5"));
+}

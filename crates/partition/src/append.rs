@@ -1,0 +1,353 @@
+//! The append queue of a partition: combines concurrently queued batches into one Raft entry.
+//!
+//! Owned by a per-partition task that exists only while there is work. The task keeps a few entries
+//! in flight, so that one is replicated and synced while the next one fills. Replies are sent in
+//! append order. A batch that is alone in the queue is proposed immediately.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::{Bytes, BytesMut};
+use drave_base::limits::{
+    APPEND_COPIED_BYTES_MAX, APPEND_ENTRY_BYTES_FULL, APPEND_ENTRY_BYTES_MAX,
+    APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT, APPENDS_IN_FLIGHT_PROMPT_BUSY,
+    PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
+};
+use drave_raft::{Group, PendingProposal, ProposeError, Proposed};
+use drave_storage::Unpoisoned;
+use tokio::sync::{Notify, oneshot};
+
+use super::appenders::Appenders;
+use super::command::Command;
+use super::machine::{BatchOutcome, PartitionMachine, Reply};
+use super::min_insync::MinInsync;
+use super::producers::BatchRefusal;
+
+/// A committed batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AppendedBatch {
+    pub base_offset: i64,
+    /// Set for a duplicate: the greatest timestamp of the batch when it was first appended.
+    pub duplicate_timestamp: Option<i64>,
+    pub log_start_offset: i64,
+}
+
+/// Why a batch was not appended, or may not have been.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AppendError {
+    /// This replica is not the leader, or is no longer.
+    #[error("this replica is not the partition leader")]
+    NotLeader,
+    /// No quorum acknowledged the batch in time. It may still be committed.
+    #[error("no quorum acknowledged the batch in time")]
+    TimedOut,
+    /// The queue of the partition, or all queues together, are full.
+    #[error("too many bytes are queued for the partition")]
+    Overloaded,
+    /// Refused by the idempotence check.
+    #[error("refused: {0:?}")]
+    Refused(BatchRefusal),
+}
+
+pub(crate) type AppendResult = Result<AppendedBatch, AppendError>;
+
+/// When the sender of a batch gets its answer.
+pub enum Answer {
+    /// acks=0.
+    Never,
+    /// As soon as a majority has synced the batch.
+    Committed(oneshot::Sender<AppendResult>),
+    /// acks=all: as soon as `min.insync.replicas` have synced it too, if that is more.
+    InSync(oneshot::Sender<AppendResult>),
+}
+
+struct QueuedBatch {
+    batch: Bytes,
+    answer: Answer,
+}
+
+impl QueuedBatch {
+    fn is_abandoned(&self) -> bool {
+        match &self.answer {
+            Answer::Never => false,
+            Answer::Committed(reply) | Answer::InSync(reply) => reply.is_closed(),
+        }
+    }
+
+    fn fail(self, error: AppendError) {
+        match self.answer {
+            Answer::Never => {}
+            // The client may have disconnected.
+            Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(Err(error))),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    batches: VecDeque<QueuedBatch>,
+    bytes: usize,
+    in_flight: usize,
+    running: bool,
+}
+
+impl Queue {
+    fn may_send(&self, in_flight_prompt: usize) -> bool {
+        !self.batches.is_empty()
+            && (self.in_flight < in_flight_prompt
+                || (self.in_flight < APPENDS_IN_FLIGHT_MAX
+                    && self.bytes >= APPEND_ENTRY_BYTES_FULL))
+    }
+}
+
+/// The append queue of one partition.
+pub(crate) struct Appender {
+    group: Group<PartitionMachine>,
+    queue: Mutex<Queue>,
+    arrived: Notify,
+    shared: Arc<Appenders>,
+    min_insync: Arc<MinInsync<AppendResult>>,
+}
+
+enum Next {
+    Send(Vec<QueuedBatch>),
+    Wait,
+    Done,
+}
+
+struct InFlight {
+    proposal: PendingProposal<Reply>,
+    batches: Vec<QueuedBatch>,
+}
+
+impl Appender {
+    /// `shared` is the same for all appenders of the broker.
+    pub(crate) fn new(
+        group: Group<PartitionMachine>,
+        min_insync: Arc<MinInsync<AppendResult>>,
+        shared: Arc<Appenders>,
+    ) -> Arc<Appender> {
+        Arc::new(Appender {
+            min_insync,
+            group,
+            shared,
+            queue: Mutex::new(Queue::default()),
+            arrived: Notify::new(),
+        })
+    }
+
+    /// Whether clients may be served in `term`, which this replica leads.
+    pub(crate) fn serves(&self, term: u64) -> bool {
+        self.min_insync.serves(term)
+    }
+
+    /// How many replicas acks=all waits for; 0 where a majority is enough.
+    pub(crate) fn min_insync(&self) -> usize {
+        self.min_insync.needed()
+    }
+
+    pub(crate) fn set_min_insync(&self, needed: usize) {
+        self.min_insync.set_needed(needed);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unpoisoned()
+    }
+
+    fn in_flight_prompt(&self) -> usize {
+        if self.shared.busy_partitions.load(Ordering::Relaxed) < PARTITIONS_BUSY_MIN {
+            APPENDS_IN_FLIGHT_PROMPT
+        } else {
+            APPENDS_IN_FLIGHT_PROMPT_BUSY
+        }
+    }
+
+    /// Queues a validated batch. Batches are appended in the order of these calls. Must be called
+    /// within the runtime.
+    pub(crate) fn push(self: &Arc<Self>, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+        let mut queue = self.lock();
+        let all = self.shared.queued_bytes.load(Ordering::Relaxed) + batch.len();
+        if queue.bytes + batch.len() > PARTITION_QUEUED_BYTES_MAX
+            || all > self.shared.queued_bytes_max
+        {
+            return Err(AppendError::Overloaded);
+        }
+        queue.bytes += batch.len();
+        self.shared
+            .queued_bytes
+            .fetch_add(batch.len(), Ordering::Relaxed);
+        queue.batches.push_back(QueuedBatch { batch, answer });
+        if !queue.running {
+            queue.running = true;
+            drop(queue);
+            self.shared.busy_partitions.fetch_add(1, Ordering::Relaxed);
+            tokio::spawn(Arc::clone(self).run());
+        } else if queue.may_send(self.in_flight_prompt()) {
+            drop(queue);
+            self.arrived.notify_one();
+        }
+        Ok(())
+    }
+
+    /// Fails all queued batches.
+    pub(crate) fn fail_queued(&self, error: AppendError) {
+        let mut queue = self.lock();
+        let bytes = std::mem::take(&mut queue.bytes);
+        self.shared.dequeued(bytes);
+        let batches = std::mem::take(&mut queue.batches);
+        drop(queue);
+        for batch in batches {
+            batch.fail(error);
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+        loop {
+            match self.next(in_flight.len()) {
+                Next::Send(batches) => match self.submit(&batches).await {
+                    Ok(proposal) => in_flight.push_back(InFlight { proposal, batches }),
+                    Err(error) => self.fail(batches, &error),
+                },
+                Next::Wait => {
+                    let Some(oldest) = in_flight.front_mut() else {
+                        continue;
+                    };
+                    tokio::select! {
+                        biased;
+                        outcome = &mut oldest.proposal => {
+                            if let Some(oldest) = in_flight.pop_front() {
+                                self.complete(oldest.batches, outcome);
+                            }
+                        }
+                        () = self.arrived.notified() => {}
+                    }
+                }
+                Next::Done => {
+                    self.shared.busy_partitions.fetch_sub(1, Ordering::Relaxed);
+                    return;
+                }
+            }
+        }
+    }
+
+    async fn submit(
+        &self,
+        batches: &[QueuedBatch],
+    ) -> Result<PendingProposal<Reply>, ProposeError> {
+        if !self.min_insync.prepare() {
+            return Err(ProposeError::NotLeader { leadership: None });
+        }
+        self.group.submit(Self::command_of(batches)).await
+    }
+
+    fn next(&self, in_flight: usize) -> Next {
+        let mut queue = self.lock();
+        assert!(
+            in_flight <= APPENDS_IN_FLIGHT_MAX,
+            "too many entries are in flight"
+        );
+        queue.in_flight = in_flight;
+        if !queue.may_send(self.in_flight_prompt()) {
+            if in_flight > 0 {
+                return Next::Wait;
+            }
+            assert!(queue.batches.is_empty(), "no queued batch is left behind");
+            queue.running = false;
+            return Next::Done;
+        }
+        let mut batches = Vec::new();
+        let mut bytes = 0;
+        while let Some(first) = queue.batches.front() {
+            if !batches.is_empty() && bytes + first.batch.len() > APPEND_ENTRY_BYTES_MAX {
+                break;
+            }
+            let Some(first) = queue.batches.pop_front() else {
+                break;
+            };
+            queue.bytes -= first.batch.len();
+            self.shared.dequeued(first.batch.len());
+            if !first.is_abandoned() {
+                bytes += first.batch.len();
+                batches.push(first);
+            }
+        }
+        drop(queue);
+        if batches.is_empty() {
+            self.next(in_flight)
+        } else {
+            Next::Send(batches)
+        }
+    }
+
+    fn complete(&self, batches: Vec<QueuedBatch>, outcome: Result<Proposed<Reply>, ProposeError>) {
+        let proposed = match outcome {
+            Ok(proposed) => proposed,
+            Err(error) => return self.fail(batches, &error),
+        };
+        let Reply::Appended(appended) = proposed.reply else {
+            unreachable!("the reply to an append has the outcomes of its batches");
+        };
+        let mut outcomes = appended.outcomes.iter();
+        for batch in batches {
+            let result = match outcomes.next() {
+                Some(BatchOutcome::Appended { base_offset }) => Ok((*base_offset, None)),
+                Some(BatchOutcome::Duplicate {
+                    base_offset,
+                    timestamp,
+                }) => Ok((*base_offset, Some(*timestamp))),
+                Some(BatchOutcome::Refused(refusal)) => Err(AppendError::Refused(*refusal)),
+                None => Err(AppendError::Refused(BatchRefusal::Malformed)),
+            };
+            let log_start_offset = appended.log_start_offset;
+            let result = result.map(|(base_offset, duplicate_timestamp)| AppendedBatch {
+                base_offset,
+                duplicate_timestamp,
+                log_start_offset,
+            });
+            match batch.answer {
+                Answer::Never => {}
+                Answer::InSync(reply) if result.is_ok() => {
+                    let (index, term) = (proposed.index, proposed.term);
+                    self.min_insync.send(index, term, reply, result);
+                }
+                // The client may have disconnected.
+                Answer::Committed(reply) | Answer::InSync(reply) => drop(reply.send(result)),
+            }
+        }
+    }
+
+    /// Fails these batches and all queued ones, which were to follow them.
+    fn fail(&self, batches: Vec<QueuedBatch>, error: &ProposeError) {
+        let error = match error {
+            ProposeError::NotLeader { .. } | ProposeError::Closed => AppendError::NotLeader,
+            // The leader has lost its quorum. The next leader knows whether the entry was committed.
+            ProposeError::Unknown if self.group.ready_term().is_none() => AppendError::NotLeader,
+            ProposeError::Unknown => AppendError::TimedOut,
+            ProposeError::TooLarge => AppendError::Overloaded,
+        };
+        for batch in batches {
+            batch.fail(error);
+        }
+        self.fail_queued(error);
+    }
+
+    fn command_of(batches: &[QueuedBatch]) -> Command {
+        Command::Append(match batches {
+            // A slice would keep its whole request in memory as long as it is cached.
+            [only] if only.batch.len() <= APPEND_COPIED_BYTES_MAX => {
+                Bytes::copy_from_slice(&only.batch)
+            }
+            [only] => only.batch.clone(),
+            several => {
+                let bytes = several.iter().map(|queued| queued.batch.len()).sum();
+                let mut payload = BytesMut::with_capacity(bytes);
+                for queued in several {
+                    payload.extend_from_slice(&queued.batch);
+                }
+                payload.freeze()
+            }
+        })
+    }
+}

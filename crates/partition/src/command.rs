@@ -1,0 +1,206 @@
+//! Commands in the log of a partition. Persisted: tags are never reused.
+
+use bytes::Bytes;
+use drave_raft::{COMMAND_TAG_MIN, FormatError, codec};
+
+use super::compaction::round::Order;
+use super::share::stored::ShareUpdate;
+
+/// Tag of [`Command::Append`]: readers find record batches by it.
+pub(crate) const APPEND_TAG: u8 = 16;
+const TRIM_PREFIX_TAG: u8 = 17;
+const BOUND_PRODUCERS_TAG: u8 = 18;
+const CLEAN_TAG: u8 = 19;
+const CONFIRM_ROUND_TAG: u8 = 20;
+const SHARE_TAG: u8 = 21;
+const WITHHOLD_TAG: u8 = 22;
+const CLEAN_PARTIALLY_TAG: u8 = 23;
+
+const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);
+
+/// Version of all payloads but those of appends, which are plain record batches.
+const VERSION: u8 = 1;
+
+/// A command of the partition's state machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Command {
+    /// Record batches of magic 2, one after the other, as received from the producers.
+    Append(Bytes),
+    /// Moves the log start offset up to `offset`.
+    TrimPrefix {
+        /// At most the high watermark.
+        offset: i64,
+    },
+    /// Sets how many idempotent producers are remembered.
+    BoundProducers { producers_max: u32 },
+    /// Begins a round of cleaning. Written from level 3 on, and a partial one from level 8 on.
+    Clean(Order),
+    /// A majority of the replicas has finished a round. Written from level 3 on.
+    ConfirmRound {
+        round: u64,
+        /// Digest of what the round has left.
+        digest: u64,
+    },
+    /// Stores what has become of records that share groups have read. Written from level 5 on.
+    Share(Vec<ShareUpdate>),
+    /// Leaders withhold the records from an offset on from readers, or none any more. Written from level 7 on.
+    Withhold { from: Option<i64> },
+}
+
+/// For [`Command::Withhold`] without an offset.
+const NOTHING: i64 = -1;
+
+impl drave_raft::Command for Command {
+    fn encode(self) -> (u8, Bytes) {
+        let number = |number: i64| codec::encode(VERSION, &number.to_be_bytes());
+        match self {
+            Command::Append(batches) => (APPEND_TAG, batches),
+            Command::TrimPrefix { offset } => (TRIM_PREFIX_TAG, number(offset)),
+            Command::BoundProducers { producers_max } => {
+                (BOUND_PRODUCERS_TAG, number(producers_max.into()))
+            }
+            Command::Clean(order) => match order.keys_end {
+                None => (CLEAN_TAG, codec::encode_fixed(VERSION, &order)),
+                Some(keys_end) => (
+                    CLEAN_PARTIALLY_TAG,
+                    codec::encode_fixed(VERSION, &(order, keys_end)),
+                ),
+            },
+            Command::ConfirmRound { round, digest } => (
+                CONFIRM_ROUND_TAG,
+                codec::encode_fixed(VERSION, &(round, digest)),
+            ),
+            Command::Share(updates) => (SHARE_TAG, codec::encode(VERSION, &updates)),
+            Command::Withhold { from } => (WITHHOLD_TAG, number(from.unwrap_or(NOTHING))),
+        }
+    }
+
+    fn decode(tag: u8, payload: &Bytes) -> Result<Command, FormatError> {
+        let number = || codec::decode(VERSION, payload).map(i64::from_be_bytes);
+        Ok(match tag {
+            APPEND_TAG => Command::Append(payload.clone()),
+            TRIM_PREFIX_TAG => Command::TrimPrefix { offset: number()? },
+            BOUND_PRODUCERS_TAG => Command::BoundProducers {
+                producers_max: (number()?.try_into()).map_err(|_| {
+                    FormatError::Malformed("the producer limit is not a u32".to_owned())
+                })?,
+            },
+            CLEAN_TAG => Command::Clean(codec::decode_fixed(VERSION, payload)?),
+            CLEAN_PARTIALLY_TAG => {
+                let (order, keys_end) = codec::decode_fixed(VERSION, payload)?;
+                Command::Clean(Order {
+                    keys_end: Some(keys_end),
+                    ..order
+                })
+            }
+            CONFIRM_ROUND_TAG => {
+                let (round, digest) = codec::decode_fixed(VERSION, payload)?;
+                Command::ConfirmRound { round, digest }
+            }
+            SHARE_TAG => Command::Share(codec::decode(VERSION, payload)?),
+            WITHHOLD_TAG => Command::Withhold {
+                from: Some(number()?).filter(|offset| *offset != NOTHING),
+            },
+            tag => return Err(FormatError::Tag(tag)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drave_raft::Command as _;
+
+    use super::*;
+    use crate::log::position::Position;
+    use crate::share::ranges::{Ranges, Span};
+    use crate::share::stored::{RecordState, ShareChange};
+
+    #[test]
+    fn tags_and_payloads_never_change() {
+        let spans = [
+            (5, 8, RecordState::Available { deliveries: 1 }),
+            (8, 9, RecordState::Settled),
+        ];
+        let mut records = Ranges::default();
+        for (start, end, state) in spans {
+            records.set(Span { start, end }, state);
+        }
+        let golden: [(Command, u8, &[u8]); 9] = [
+            (
+                Command::Clean(Order {
+                    round: 2,
+                    keys_end: Some(Position::default()),
+                    ..Order::default()
+                }),
+                23,
+                &[&[1, 0, 0, 0, 0, 0, 0, 0, 2][..], &[0; 48]].concat(),
+            ),
+            (
+                Command::Share(vec![ShareUpdate {
+                    group: "g".to_owned(),
+                    change: ShareChange::Store {
+                        revision: 2,
+                        records,
+                    },
+                }]),
+                21,
+                &[1, 1, 1, b'g', 1, 2, 2, 10, 16, 0, 1, 16, 18, 1],
+            ),
+            (
+                Command::Append(Bytes::from_static(b"batches")),
+                16,
+                b"batches",
+            ),
+            (
+                Command::TrimPrefix { offset: 258 },
+                17,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::BoundProducers { producers_max: 258 },
+                18,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Clean(Order {
+                    round: 2,
+                    end: Position::default(),
+                    now_ms: 3,
+                    delete_horizon: 258,
+                    keys_end: None,
+                }),
+                19,
+                &[
+                    1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
+                    0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 1, 2,
+                ],
+            ),
+            (
+                Command::ConfirmRound {
+                    round: 2,
+                    digest: 258,
+                },
+                20,
+                &[1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Withhold { from: Some(258) },
+                22,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Withhold { from: None },
+                22,
+                &[1, 255, 255, 255, 255, 255, 255, 255, 255],
+            ),
+        ];
+        for (command, tag, bytes) in golden {
+            let encoded = command.clone().encode();
+            assert_eq!((encoded.0, &encoded.1[..]), (tag, bytes));
+            assert_eq!(Command::decode(tag, &encoded.1), Ok(command));
+            assert!(tag == APPEND_TAG || Command::decode(tag, &encoded.1.slice(..8)).is_err());
+        }
+        let batches = Bytes::new();
+        assert_eq!(Command::decode(99, &batches), Err(FormatError::Tag(99)));
+    }
+}

@@ -1,0 +1,253 @@
+//! The service by which the replicas of a partition compare and copy their compacted prefixes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::PREFIX_COPY_BYTES;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_raft::{CallError, FormatError, ReplicaId};
+use drave_storage::RunRecord;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::log::ReadError;
+use crate::log::prefix::Prefix;
+use crate::{Partition, Partitions};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A request about one partition.
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    topic: String,
+    index: i32,
+    /// A topic that was created again has other groups.
+    group: u64,
+    question: Question,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Question {
+    /// What has a round left?
+    Digest { round: u64 },
+    /// Which prefix do readers get?
+    Prefix,
+    /// Which batches are in that prefix from a position on? It is kept for the next questions.
+    Batches { round: u64, position: u64 },
+    /// What is the log start offset? Versions without this question respond with `Nothing`.
+    StartOffset,
+    /// Before which offset does no replica need its Raft log? The response is a `StartOffset`.
+    ObsoleteEnd,
+}
+
+/// Sent between brokers: never reorder the variants.
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    /// The broker has no such replica, round or prefix.
+    Nothing,
+    Digest {
+        /// The replica's, in its group.
+        directory: u128,
+        digest: u64,
+    },
+    Prefix(Bytes),
+    /// Positions and batches; none behind the last one.
+    Batches(Vec<(u64, Bytes)>),
+    StartOffset(i64),
+}
+
+impl PeerRequest for Request {
+    type Response = Response;
+    const SERVICE: Service = Service::Compaction;
+
+    fn refuse(_: Option<FormatError>) -> Response {
+        Response::Nothing
+    }
+}
+
+/// Registers the service.
+pub(crate) fn serve(partitions: &Arc<Partitions>) {
+    peer_calls::serve(
+        &partitions.raft,
+        partitions,
+        |partitions, _, request| async move { answer(&partitions, request).await },
+    );
+}
+
+async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
+    let replica = partitions.partition(&request.topic, request.index);
+    let Some(replica) = replica.filter(|replica| replica.group().0 == request.group) else {
+        return Response::Nothing;
+    };
+    let prefix = replica.log.prefix();
+    match request.question {
+        Question::Digest { round } => {
+            let next = replica.compaction.next();
+            let known = [Some(prefix), next].into_iter().flatten();
+            let found = known.into_iter().find(|known| known.round == round);
+            let directory = replica.group.replica().directory;
+            found.map_or(Response::Nothing, |found| Response::Digest {
+                directory,
+                digest: found.digest,
+            })
+        }
+        Question::Prefix => match has_to_adopt(partitions, &replica).await {
+            Ok(false) => Response::Prefix(replica.log.prefix().encode()),
+            // The present prefix does not reach the Raft log, and is about to be replaced.
+            Ok(true) => Response::Nothing,
+            Err(error) => {
+                warn!(%error, "can't describe a compacted log for another replica");
+                Response::Nothing
+            }
+        },
+        Question::StartOffset => {
+            let start = replica.view.log_start_offset();
+            Response::StartOffset(start.max(replica.log.prefix_start()))
+        }
+        Question::ObsoleteEnd => {
+            // Read first: a round that is ordered after the next check starts at this offset or later.
+            let start = replica.view.log_start_offset();
+            match replica.view.read().rounds.unconfirmed() {
+                // A majority has yet to run it, from the log start offset of its time.
+                Some(_) => Response::Nothing,
+                None => Response::StartOffset(start),
+            }
+        }
+        Question::Batches { round, position } => {
+            // Lending blocks purges, so it begins only when batches are copied.
+            if round == prefix.round {
+                replica.compaction.lend(prefix, Instant::now());
+            }
+            let Some(prefix) = replica.compaction.lent(round, Instant::now()) else {
+                return Response::Nothing;
+            };
+            let read = partitions.run_blocking(move || {
+                let store = replica.log.store();
+                Ok(store.read_run(prefix.round, position, PREFIX_COPY_BYTES)?)
+            });
+            match read.await {
+                Ok(records) => {
+                    let records = records.into_iter();
+                    let pairs = records.map(|record| (record.position, record.bytes));
+                    Response::Batches(pairs.collect())
+                }
+                Err(error) => {
+                    warn!(%error, "can't read a compacted log for another replica");
+                    Response::Nothing
+                }
+            }
+        }
+    }
+}
+
+/// Whether the replica has a next prefix that an installed checkpoint needs.
+pub(super) async fn has_to_adopt(
+    partitions: &Partitions,
+    replica: &Partition,
+) -> Result<bool, ReadError> {
+    let Some(next) = replica.compaction.next() else {
+        return Ok(false);
+    };
+    let log = Arc::clone(&replica.log);
+    let checked = partitions.run_blocking(move || log.has_to_adopt(&next));
+    checked.await
+}
+
+/// Asks a broker about a partition. `None` if it did not answer, or not in this format.
+async fn ask(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    question: Question,
+) -> Option<Response> {
+    let request = Request {
+        topic: replica.topic.clone(),
+        index: replica.index,
+        group: replica.group().0,
+        question,
+    };
+    match peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await {
+        // It is still to be upgraded: before that, no log is compacted.
+        Err(CallError::UnknownService(..)) => Some(Response::Prefix(Prefix::default().encode())),
+        response => response.ok(),
+    }
+}
+
+/// Returns what a round has left on another replica, if it has finished the round.
+pub(super) async fn digest(
+    partitions: &Partitions,
+    replica: &Partition,
+    other: ReplicaId,
+    round: u64,
+) -> Option<(ReplicaId, u64)> {
+    let question = Question::Digest { round };
+    match ask(partitions, replica, other.broker, question).await? {
+        Response::Digest { directory, digest } if directory == other.directory => {
+            Some((other, digest))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the prefix of another replica, whose round is 0 if its log was never cleaned.
+pub(super) async fn prefix(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<Prefix> {
+    match ask(partitions, replica, broker, Question::Prefix).await? {
+        Response::Prefix(bytes) => Prefix::decode(&bytes)
+            .inspect_err(
+                |error| warn!(broker, %error, "can't decode a compacted log's description"),
+            )
+            .ok(),
+        _ => None,
+    }
+}
+
+/// Returns the log start offset of another replica: `None` without a response, `Some(None)` if the
+/// broker can't report it.
+pub(super) async fn start_offset(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<Option<i64>> {
+    match ask(partitions, replica, broker, Question::StartOffset).await? {
+        Response::StartOffset(offset) => Some(Some(offset)),
+        _ => Some(None),
+    }
+}
+
+/// Returns the offset before which another replica knows the Raft log to be obsolete.
+pub(crate) async fn obsolete_end(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+) -> Option<i64> {
+    match ask(partitions, replica, broker, Question::ObsoleteEnd).await? {
+        Response::StartOffset(offset) => Some(offset),
+        _ => None,
+    }
+}
+
+/// Returns batches of the prefix that was asked for last, from a position on; none behind its end.
+pub(super) async fn batches(
+    partitions: &Partitions,
+    replica: &Partition,
+    broker: u32,
+    round: u64,
+    position: u64,
+) -> Option<Vec<RunRecord>> {
+    let question = Question::Batches { round, position };
+    match ask(partitions, replica, broker, question).await? {
+        Response::Batches(batches) => {
+            let batches = batches.into_iter();
+            let records = batches.map(|(position, bytes)| RunRecord { position, bytes });
+            Some(records.collect())
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,201 @@
+//! [`Progress`]: the in-memory compaction state of one replica, including the prefixes that its log
+//! does not serve yet or no longer serves.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+use tokio::time::Instant;
+
+use super::dirt::Dirt;
+use crate::log::prefix::Prefix;
+
+/// Another replica that copies a prefix asks for its next part within this time.
+const LENT_FOR: Duration = Duration::from_secs(60);
+/// A replica logs at this interval that its compaction is postponed.
+const POSTPONEMENT_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Result of a dry run.
+#[derive(Clone, Debug)]
+pub(super) struct Estimate {
+    pub prefix: Arc<Prefix>,
+    /// From then on, new records are a reason for another dry run.
+    pub stale_at: Instant,
+}
+
+/// Prefixes of one replica.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// Complete, but not known to be that of a majority.
+    next: Mutex<Option<Arc<Prefix>>>,
+    /// Replaced, and to be deleted when nobody reads it any more.
+    former: Mutex<Vec<Arc<Prefix>>>,
+    /// Copied by other replicas, which may have begun at different rounds, with the time of their last request.
+    lent: Mutex<Vec<(Arc<Prefix>, Instant)>>,
+    /// What there was to clean when this replica last looked, as the leader.
+    dirt: Mutex<Dirt>,
+    /// When a round last began to run.
+    ran_at: Mutex<Option<Instant>>,
+    /// No step begins before then: the last one has failed.
+    retry_at: Mutex<Option<Instant>>,
+    /// Size of the next prefix, if the disk could not spare as much as the round reads.
+    estimate: Mutex<Option<Estimate>>,
+    /// The leader waits for its turn to make a dry run.
+    pub(super) wants_dry_run: AtomicBool,
+    /// When a postponement was last logged.
+    postponement_logged_at: Mutex<Option<Instant>>,
+    /// Brokers whose prefix was corrupt, each with the round of that prefix.
+    corrupt_sources: Mutex<BTreeMap<u32, u64>>,
+    /// Since when only corrupt prefixes were found to copy.
+    corrupt_since: Mutex<Option<Instant>>,
+    /// Held by whoever writes or replaces prefixes.
+    pub busy: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Progress {
+    pub(crate) fn next(&self) -> Option<Arc<Prefix>> {
+        self.next.lock().unpoisoned().clone()
+    }
+
+    pub(crate) fn set_next(&self, next: Option<Arc<Prefix>>) {
+        if next.is_some() {
+            *self.retry_at.lock().unpoisoned() = None;
+            *self.estimate.lock().unpoisoned() = None;
+            self.corrupt_sources.lock().unpoisoned().clear();
+            *self.corrupt_since.lock().unpoisoned() = None;
+        }
+        *self.next.lock().unpoisoned() = next;
+    }
+
+    pub(super) fn is_paused(&self, now: Instant) -> bool {
+        self.retry_at.lock().unpoisoned().is_some_and(|at| now < at)
+    }
+
+    pub(super) fn pause_until(&self, retry_at: Instant) {
+        *self.retry_at.lock().unpoisoned() = Some(retry_at);
+    }
+
+    /// Returns the last estimate if it is for `round`.
+    pub(super) fn estimate(&self, round: u64) -> Option<Estimate> {
+        let estimate = self.estimate.lock().unpoisoned().clone();
+        estimate.filter(|estimate| estimate.prefix.round == round)
+    }
+
+    pub(super) fn set_estimate(&self, estimate: Estimate) {
+        *self.estimate.lock().unpoisoned() = Some(estimate);
+    }
+
+    /// Returns whether a postponement is to be logged now, which then counts as done.
+    pub(super) fn should_log_postponement(&self, now: Instant) -> bool {
+        let mut logged_at = self.postponement_logged_at.lock().unpoisoned();
+        let is_due = logged_at.is_none_or(|at| now >= at + POSTPONEMENT_LOG_INTERVAL);
+        if is_due {
+            *logged_at = Some(now);
+        }
+        is_due
+    }
+
+    pub(super) fn is_corrupt_source(&self, broker: u32, round: u64) -> bool {
+        self.corrupt_sources.lock().unpoisoned().get(&broker) == Some(&round)
+    }
+
+    pub(super) fn add_corrupt_source(&self, broker: u32, round: u64) {
+        (self.corrupt_sources.lock().unpoisoned()).insert(broker, round);
+    }
+
+    /// Notes that only corrupt prefixes were found to copy, and returns for how long that is so.
+    pub(super) fn corrupt_for(&self, now: Instant) -> Duration {
+        now - *self.corrupt_since.lock().unpoisoned().get_or_insert(now)
+    }
+
+    pub(crate) fn ran_at(&self) -> Option<Instant> {
+        *self.ran_at.lock().unpoisoned()
+    }
+
+    pub(crate) fn set_ran_at(&self, now: Instant) {
+        *self.ran_at.lock().unpoisoned() = Some(now);
+    }
+
+    pub(crate) fn dirt(&self) -> Dirt {
+        *self.dirt.lock().unpoisoned()
+    }
+
+    pub(crate) fn set_dirt(&self, dirt: Dirt) {
+        *self.dirt.lock().unpoisoned() = dirt;
+    }
+
+    /// Adds a prefix that is being replaced. That of a log that was never cleaned is empty, but readers of the Raft log hold it.
+    pub(crate) fn add_former(&self, former: Arc<Prefix>) {
+        let mut all = self.former.lock().unpoisoned();
+        // An earlier attempt to replace it may have failed.
+        if !all.iter().any(|known| Arc::ptr_eq(known, &former)) {
+            all.push(former);
+        }
+    }
+
+    /// Takes the former prefixes that nobody reads any more.
+    pub(crate) fn take_unread(&self, now: Instant) -> Vec<Arc<Prefix>> {
+        let mut lent = self.lent.lock().unpoisoned();
+        lent.retain(|(_, asked)| now.duration_since(*asked) <= LENT_FOR);
+        drop(lent);
+        let mut former = self.former.lock().unpoisoned();
+        let is_unread = |prefix: &mut Arc<Prefix>| Arc::strong_count(prefix) == 1;
+        former.extract_if(.., is_unread).collect()
+    }
+
+    /// Keeps a prefix while another replica copies it.
+    pub(crate) fn lend(&self, prefix: Arc<Prefix>, now: Instant) {
+        let mut lent = self.lent.lock().unpoisoned();
+        lent.retain(|(known, _)| known.round != prefix.round);
+        lent.push((prefix, now));
+    }
+
+    /// Returns the lent prefix if it is that of `round`.
+    pub(crate) fn lent(&self, round: u64, now: Instant) -> Option<Arc<Prefix>> {
+        let mut lent = self.lent.lock().unpoisoned();
+        let (prefix, asked) = lent.iter_mut().find(|(prefix, _)| prefix.round == round)?;
+        *asked = now;
+        Some(Arc::clone(prefix))
+    }
+
+    /// Whether somebody may need entries of the Raft log that the present prefix replaces.
+    pub(crate) fn holds_log(&self) -> bool {
+        !self.former.lock().unpoisoned().is_empty() || !self.lent.lock().unpoisoned().is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn prefix(round: u64) -> Arc<Prefix> {
+        Arc::new(Prefix {
+            round,
+            ..Prefix::default()
+        })
+    }
+
+    #[test]
+    fn a_former_prefix_is_kept_while_it_is_read_or_copied() {
+        let (progress, start) = (Progress::default(), Instant::now());
+        let read = prefix(1);
+        progress.add_former(Arc::clone(&read));
+        assert!(progress.take_unread(start).is_empty() && progress.holds_log());
+        drop(read);
+        assert_eq!(progress.take_unread(start), [prefix(1)]);
+        assert!(!progress.holds_log());
+
+        let copied = prefix(2);
+        progress.lend(Arc::clone(&copied), start);
+        // Another replica begins with a later round.
+        progress.lend(prefix(4), start);
+        progress.add_former(copied);
+        let asked = start + LENT_FOR / 2;
+        assert!(progress.lent(3, asked).is_none() && progress.lent(2, asked).is_some());
+        assert!(progress.take_unread(asked + LENT_FOR).is_empty());
+        let late = asked + LENT_FOR + Duration::from_secs(1);
+        assert_eq!(progress.take_unread(late), [prefix(2)]);
+    }
+}

@@ -1,0 +1,152 @@
+//! The input of a compaction round.
+
+use bytes::Bytes;
+use drave_protocol::batches::Batch;
+use drave_raft::{FormatError, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::list::List;
+use crate::log::position::Position;
+
+const VERSION: u8 = 1;
+/// A round is followed by its [`Order::keys_end`].
+const VERSION_PARTIAL: u8 = 2;
+
+/// A round as the leader orders it. Persisted in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// Rounds are numbered from 1.
+    pub round: u64,
+    /// What follows the last batch of the round. Every transaction with records before it has ended.
+    pub end: Position,
+    /// Tombstones and markers go if their delete horizon is not after this time.
+    pub now_ms: i64,
+    /// Delete horizon of tombstones and markers that have none yet.
+    pub delete_horizon: i64,
+    /// In a partial round, records up to here supersede older ones although the round ends earlier.
+    /// Every transaction with records before it has ended. Persisted after the rest, from level 8 on.
+    #[serde(skip)]
+    pub keys_end: Option<Position>,
+}
+
+/// What decides, besides the batches, which records stay. The same on all replicas; stored until they have run it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Round {
+    pub order: Order,
+    /// Log start offset. Batches before it go.
+    pub start_offset: i64,
+    /// Last offset of each batch by which the log still tells the state of an idempotent producer, ascending.
+    #[serde(with = "List::<u32>")]
+    pub producer_offsets: Vec<i64>,
+}
+
+impl Round {
+    /// Offset after the last batch.
+    pub(super) fn end_offset(&self) -> i64 {
+        self.order.end.base_offset.0
+    }
+
+    /// Whether a batch that ends at `end_offset` stays even without records.
+    pub(super) fn keeps_empty(&self, end_offset: i64) -> bool {
+        // The last one tells where the round has ended.
+        end_offset == self.end_offset()
+            || (self.producer_offsets.binary_search(&(end_offset - 1))).is_ok()
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        match self.order.keys_end {
+            None => codec::encode_fixed(VERSION, self),
+            Some(keys_end) => codec::encode_fixed(VERSION_PARTIAL, &(self, keys_end)),
+        }
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Round, FormatError> {
+        if codec::version_of(bytes)? != VERSION_PARTIAL {
+            return codec::decode_fixed(VERSION, bytes);
+        }
+        let (mut round, keys_end): (Round, Position) = codec::decode_fixed(VERSION_PARTIAL, bytes)?;
+        round.order.keys_end = Some(keys_end);
+        Ok(round)
+    }
+}
+
+/// Where a round reads a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// The former round has written it.
+    Compacted,
+    /// It is cleaned for the first time.
+    Log {
+        /// Its transaction was aborted.
+        aborted: bool,
+    },
+}
+
+/// A batch that is to be cleaned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Uncleaned<'a> {
+    pub base_offset: i64,
+    /// Epoch of the leader that appended it.
+    pub leader_epoch: i32,
+    pub batch: Batch<'a>,
+    pub source: Source,
+}
+
+impl Uncleaned<'_> {
+    pub(super) fn end_offset(&self) -> i64 {
+        self.base_offset + self.batch.offset_count()
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.source == Source::Log { aborted: true }
+    }
+
+    /// Time from which on its tombstones, or its marker, may go. Producers can't set one.
+    pub(super) fn delete_horizon(&self) -> Option<i64> {
+        let horizon = self.batch.delete_horizon();
+        horizon.filter(|_| self.source == Source::Compacted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_is_stored_as_it_was_first_defined() {
+        let round = Round {
+            order: Order {
+                round: 2,
+                end: Position::default(),
+                now_ms: 3,
+                delete_horizon: 4,
+                keys_end: None,
+            },
+            start_offset: 5,
+            producer_offsets: vec![6, 7],
+        };
+        let golden = concat!(
+            "01",
+            "0000000000000002",
+            "0000000000000000",
+            "0000000000000000",
+            "0000000000000003",
+            "0000000000000004",
+            "0000000000000005",
+            "00000002",
+            "0000000000000006",
+            "0000000000000007"
+        );
+        let bytes = round.encode();
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, golden);
+        assert_eq!(Round::decode(&bytes), Ok(round));
+        assert!(Round::decode(&bytes[..bytes.len() - 1]).is_err());
+
+        let mut partial = Round::decode(&bytes).expect("our own");
+        partial.order.keys_end = Some(Position::default());
+        let encoded = partial.encode();
+        assert_eq!(encoded, [&[2], &bytes[1..], &[0; 16]].concat());
+        assert_eq!(Round::decode(&encoded), Ok(partial));
+    }
+}

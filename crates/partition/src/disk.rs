@@ -1,0 +1,158 @@
+//! The broker's view of its store's space ledger ([`drave_storage::Ledger`]).
+//!
+//! When free space falls below the reserve (`disk.reserve.bytes`), producers get a retriable error
+//! until free space exceeds the reserve by 25%. All other operations continue, in particular
+//! deletion. One task keeps the ledger up to date.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
+
+use drave_protocol::refusals::DISK_FULL_PREFIX;
+use drave_raft::RaftNode;
+pub(crate) use drave_storage::Reservation;
+use drave_storage::{DiskSpace, Ledger, Priority, SharedStore};
+use tokio::task::JoinHandle;
+use tracing::{info, warn};
+
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while records arrive or the disk is nearly full.
+const MEASURE_INTERVAL_SHORT: Duration = Duration::from_millis(100);
+
+/// Disk that the data directory is on.
+#[derive(Debug)]
+pub struct Disk {
+    ledger: Arc<Ledger>,
+    broker: u32,
+}
+
+impl Disk {
+    pub fn of(ledger: Arc<Ledger>, broker: u32) -> Arc<Disk> {
+        Arc::new(Disk { ledger, broker })
+    }
+
+    /// A disk for a store in memory: the file system of `path`, measured once.
+    pub fn new(
+        path: &std::path::Path,
+        broker: u32,
+        reserve: Option<u64>,
+    ) -> std::io::Result<Arc<Disk>> {
+        let ledger = Ledger::new(reserve);
+        ledger.measure(|| DiskSpace::at(path))?;
+        Ok(Disk::of(ledger, broker))
+    }
+
+    /// Measures the disk at intervals until the task is aborted. Also starts the repair of corrupt
+    /// entries that keep garbage collection from freeing a segment.
+    pub fn watch(self: &Arc<Self>, raft: Arc<RaftNode>, store: SharedStore) -> JoinHandle<()> {
+        let disk = Arc::clone(self);
+        tokio::spawn(async move {
+            let mut was_refusing = false;
+            loop {
+                let is_busy = disk.ledger.has_changed();
+                let measured = store.clone();
+                match tokio::task::spawn_blocking(move || measured.measure_space()).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => warn!(%error, "cannot measure free disk space"),
+                    Err(_) => return,
+                }
+                was_refusing = disk.log_change(was_refusing);
+                (store.take_corrupt_entries().iter()).for_each(|corrupt| raft.repair(corrupt));
+                tokio::time::sleep(if is_busy || disk.is_under_pressure() {
+                    MEASURE_INTERVAL_SHORT
+                } else {
+                    MEASURE_INTERVAL
+                })
+                .await;
+            }
+        })
+    }
+
+    /// Logs when producers are refused or served again. Returns whether they are refused.
+    fn log_change(&self, was_refusing: bool) -> bool {
+        let (free, reserve) = (self.room().free, self.reserve());
+        let refusing = self.ledger.refuses_producers();
+        if refusing && !was_refusing {
+            warn!(
+                free,
+                reserve, "the disk is nearly full: producers are refused until space is freed"
+            );
+        } else if was_refusing && !refusing {
+            info!(
+                free,
+                reserve, "disk space has recovered: producers are accepted again"
+            );
+        }
+        refusing
+    }
+
+    /// Whether less than twice the reserve is free.
+    pub(crate) fn is_under_pressure(&self) -> bool {
+        self.room().free < self.reserve().saturating_mul(2)
+    }
+
+    /// Sets `bytes` aside for the log cleaner, which may use all but an eighth of the reserve.
+    pub(crate) fn reserve_for_cleaning(&self, bytes: u64) -> Option<Reservation> {
+        self.ledger.set_aside(Priority::Cleaning, bytes)
+    }
+
+    /// Bytes that are kept free.
+    pub fn reserve(&self) -> u64 {
+        self.ledger.reserve()
+    }
+
+    /// Free and total bytes. Bytes that the store has still to write don't count as free.
+    pub fn room(&self) -> DiskSpace {
+        self.ledger.space()
+    }
+
+    /// The counter of accepted bytes in the append queues.
+    pub(crate) fn waiting_bytes(&self) -> Arc<AtomicUsize> {
+        self.ledger.waiting_bytes()
+    }
+
+    /// Counts a batch of `bytes` as written, or returns why producers are refused.
+    pub fn accept(&self, bytes: usize) -> Result<(), String> {
+        if self.ledger.take_for_producer(bytes) {
+            return Ok(());
+        }
+        Err(self.describe_refusal())
+    }
+
+    /// Why producers are refused; `None` if they are not.
+    pub fn refusal(&self) -> Option<String> {
+        (self.ledger.refuses_producers()).then(|| self.describe_refusal())
+    }
+
+    fn describe_refusal(&self) -> String {
+        let (broker, free) = (self.broker, mib(self.room().free));
+        let (reserve, served_from) = (mib(self.reserve()), mib(self.ledger.served_from()));
+        format!(
+            "{DISK_FULL_PREFIX}{broker} has {free} free, and its reserve of {reserve} was \
+             reached: writes resume when {served_from} is free; delete topics or records, or add \
+             disk space"
+        )
+    }
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_are_refused_once_the_reserve_is_used() {
+        let ledger = Ledger::new(Some(1_000));
+        let (total, free) = (50_000, 2_000);
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        let disk = Disk::of(ledger, 3);
+        assert_eq!(disk.accept(600), Ok(()));
+        assert_eq!(disk.accept(600), Ok(()));
+        let refusal = disk.accept(1).expect_err("no room");
+        assert!(refusal.starts_with("the disk of broker 3 "), "{refusal}");
+        assert_eq!(disk.refusal(), Some(refusal));
+    }
+}

@@ -1,0 +1,36 @@
+//! Bounds the total record bytes in the broker's responses, from when they are read until they are
+//! sent.
+
+use std::sync::Arc;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// What records take of the budget, until it is dropped.
+pub type BudgetPermit = OwnedSemaphorePermit;
+
+pub struct FetchBudget {
+    /// Its permits are free KiB.
+    kib: Arc<Semaphore>,
+    kib_max: usize,
+}
+
+impl FetchBudget {
+    pub(crate) fn new(bytes: usize) -> FetchBudget {
+        let kib_max = (bytes / 1024).min(u32::MAX as usize);
+        FetchBudget {
+            kib: Arc::new(Semaphore::new(kib_max)),
+            kib_max,
+        }
+    }
+
+    /// A permit for `bytes`. Only a response without a permit may `wait`: two responses
+    /// that wait for each other's bytes would wait forever.
+    pub async fn take(&self, bytes: usize, wait: bool) -> Option<BudgetPermit> {
+        let kib = (bytes / 1024 + 1).min(self.kib_max) as u32;
+        match Arc::clone(&self.kib).try_acquire_many_owned(kib) {
+            Ok(permit) => Some(permit),
+            Err(_) if wait => Arc::clone(&self.kib).acquire_many_owned(kib).await.ok(),
+            Err(_) => None,
+        }
+    }
+}

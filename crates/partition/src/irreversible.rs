@@ -1,0 +1,80 @@
+//! The commands that delete or skip records of a partition. Each is proposed only here, and only
+//! with a [`Confirmed`] decision: see [`drave_metadata::broker::confirmation`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise, Unconfirmed};
+use drave_metadata::state::image::Image;
+use drave_raft::ProposeError;
+
+use super::command::Command;
+use super::compaction::round::Order;
+use super::machine::Reply;
+use super::share::ShareError;
+use super::share::stored::ShareChange;
+use super::{Partition, Partitions};
+
+/// Deletes the records before an offset.
+pub struct Trim {
+    pub offset: i64,
+}
+
+/// Sets where a share group begins to read. The group skips all records before that.
+pub struct ShareStart {
+    pub group: String,
+    pub start_offset: i64,
+}
+
+impl Partitions {
+    /// See [`drave_metadata::Metadata::confirm`].
+    pub async fn confirm<A>(&self, decision: Decision<A>) -> Result<Confirmed<A>, Unconfirmed> {
+        self.metadata.confirm(decision).await
+    }
+}
+
+impl Partition {
+    /// Makes a decision as the leader of this partition, by its configs in `image`.
+    pub fn decide<A>(&self, action: A, image: &Arc<Image>) -> Decision<A> {
+        let partition = Premise::Partition {
+            topic: self.topic.clone(),
+            index: self.index,
+            group: self.group(),
+        };
+        Decision::new(action, Arc::clone(image)).given([partition, Premise::leader(&self.group)])
+    }
+
+    /// Moves the log start offset up on all replicas. Returns the log start offset.
+    pub async fn delete_before(
+        &self,
+        trim: Confirmed<Trim>,
+        timeout: Duration,
+    ) -> Result<i64, ProposeError> {
+        let Trim { offset } = trim.into_action();
+        let trim = Command::TrimPrefix { offset };
+        match self.group.propose(trim, timeout).await?.reply {
+            Reply::LogStart(start) => Ok(start),
+            _ => unreachable!("the reply to a trim is the log start offset"),
+        }
+    }
+
+    /// Orders a round of compaction on all replicas.
+    pub(crate) async fn order_round(
+        &self,
+        order: Confirmed<Order>,
+        timeout: Duration,
+    ) -> Result<(), ProposeError> {
+        let clean = Command::Clean(order.into_action());
+        self.group.propose(clean, timeout).await.map(drop)
+    }
+
+    /// Stores the start offset of a share group, unless the group has one.
+    pub async fn start_sharing(&self, start: Confirmed<ShareStart>) -> Result<(), ShareError> {
+        let ShareStart {
+            group,
+            start_offset,
+        } = start.into_action();
+        let begin = ShareChange::Begin { start_offset };
+        self.shares.change(&group, begin).await
+    }
+}

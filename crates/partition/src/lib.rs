@@ -1,0 +1,560 @@
+//! Partitions. Each partition stores its records in the log of its own Raft group.
+//!
+//! [`Partitions`] owns every replica on this broker. Produce pushes batches into a partition's
+//! [`append::Appender`]. When the entry is committed, the [`machine`] assigns the offsets and
+//! publishes them in the [`view`]. Fetch reads the [`log`], and waits as a [`delayed_fetch`].
+//! Except for fetch and share sessions, this module does not depend on Kafka's request types.
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+pub mod append;
+mod appenders;
+pub(crate) mod command;
+pub mod compaction;
+pub mod confirmations;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
+pub mod delayed_fetch;
+pub mod disk;
+pub mod fetch_budget;
+pub mod fetch_sessions;
+#[cfg(test)]
+mod fuzz_tests;
+pub mod incoming;
+pub mod irreversible;
+pub mod isolation;
+mod list;
+pub mod log;
+pub(crate) mod machine;
+mod manager;
+mod min_insync;
+mod obsolete;
+mod producer_bounds;
+pub mod producers;
+mod purge;
+pub(crate) mod readers;
+mod recent_batches;
+pub mod refused;
+pub mod registry;
+mod retention;
+pub mod share;
+pub mod traffic;
+pub(crate) mod transactions;
+pub mod unread;
+pub mod view;
+mod waiters;
+mod withheld;
+
+#[cfg(test)]
+mod machine_tests;
+#[cfg(test)]
+mod transaction_tests;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use drave_base::limits::STORE_READS_MAX;
+use drave_base::planted_bugs;
+use drave_config::Config;
+use drave_config::memory::Memory;
+use drave_metadata::Metadata;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::summarize;
+use drave_metadata::state::topic_configs::TopicSettings;
+use drave_protocol::cleaning_status::CleaningStatus;
+use drave_protocol::marker::Marker;
+use drave_protocol::readers::Reader;
+use drave_raft::{
+    Clock, Group, GroupId, Leadership, PeerStatus, RaftNode, Replica, ReplicaId, blocking,
+};
+use drave_storage::{SharedStore, Unpoisoned};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use self::min_insync::MinInsync;
+use crate::disk::Disk;
+use append::{Answer, AppendError, Appender};
+use compaction::copies::PrefixCopies;
+use compaction::pace::Pace;
+use confirmations::Confirmations;
+use fetch_budget::FetchBudget;
+use fetch_sessions::FetchSessions;
+use log::{PartitionLog, ReadError};
+use machine::PartitionMachine;
+use readers::Readers;
+use registry::{PartitionSlot, Registry};
+use share::Shares;
+use share::sessions::{SessionKey, ShareSessions, TopicPartition};
+use share::settings::ShareSettings;
+use share::undeliverable::DeadLetterCounts;
+use traffic::Traffic;
+use view::PartitionView;
+
+/// A replica of a partition on this broker.
+pub struct Partition {
+    /// Name of its topic.
+    pub topic: String,
+    /// Partition index within the topic.
+    pub index: i32,
+    /// State published by its state machine.
+    pub view: Arc<PartitionView>,
+    pub log: Arc<PartitionLog>,
+    group: Group<PartitionMachine>,
+    appender: Arc<Appender>,
+    confirmations: Confirmations,
+    /// Share groups, while this replica leads.
+    pub shares: Shares,
+    clock: Arc<Clock>,
+    retention: retention::Progress,
+    obsolete: obsolete::Obsolete,
+    compaction: compaction::progress::Progress,
+    /// Bytes and records of clients, for metrics.
+    pub traffic: Traffic,
+    /// Clients that fetch.
+    pub readers: Readers,
+    unread_times: unread::Times,
+    closed: AtomicBool,
+}
+
+impl Partition {
+    fn new(
+        topic: String,
+        index: i32,
+        group: Group<PartitionMachine>,
+        view: Arc<PartitionView>,
+        appenders: Arc<appenders::Appenders>,
+        clock: Arc<Clock>,
+    ) -> Arc<Partition> {
+        let log = PartitionLog::new(Arc::clone(&view), Replica::clone(&group));
+        let log = Arc::new(log);
+        let min_insync = MinInsync::new(
+            group.clone(),
+            Arc::clone(&log),
+            Arc::clone(&view),
+            Arc::clone(&appenders),
+        );
+        let appender = Appender::new(group.clone(), min_insync, appenders);
+        let shares = Shares::new(group.clone(), Arc::clone(&view));
+        Arc::new(Partition {
+            traffic: Traffic::of(&topic),
+            topic,
+            index,
+            view,
+            log,
+            group,
+            appender,
+            confirmations: Confirmations::default(),
+            shares,
+            clock,
+            retention: retention::Progress::default(),
+            obsolete: obsolete::Obsolete::default(),
+            compaction: compaction::progress::Progress::default(),
+            readers: Readers::default(),
+            unread_times: unread::Times::default(),
+            closed: AtomicBool::new(false),
+        })
+    }
+
+    pub fn group(&self) -> GroupId {
+        self.group.id()
+    }
+
+    /// Returns the leader epoch while this replica is the leader and may serve clients.
+    pub fn serving_epoch(&self) -> Option<i32> {
+        if self.closed.load(Ordering::Acquire) {
+            return None;
+        }
+        let served = (self.group.ready_term()).filter(|term| self.appender.serves(*term));
+        served.map(|term| i32::try_from(term).unwrap_or(i32::MAX))
+    }
+
+    /// Raft entries in the log that are not applied yet.
+    pub fn pending_entries(&self) -> u64 {
+        self.group.pending_entries()
+    }
+
+    /// Waits until a quorum has confirmed that this replica still leads. It then has every offset that clients know.
+    pub async fn confirm_leadership(
+        &self,
+        timeout: Duration,
+    ) -> Result<(), drave_raft::ProposeError> {
+        self.group.read_barrier(timeout).await
+    }
+
+    /// Queues a validated batch; see [`Appender::push`].
+    pub fn append(&self, batch: Bytes, answer: Answer) -> Result<(), AppendError> {
+        self.traffic.received(&batch);
+        self.appender.push(batch, answer)
+    }
+
+    /// How many replicas acks=all waits for; 0 where a majority is enough.
+    pub(crate) fn min_insync(&self) -> usize {
+        self.appender.min_insync()
+    }
+
+    fn set_min_insync(&self, needed: usize) {
+        self.appender.set_min_insync(needed);
+    }
+
+    /// Ends a producer's transaction in this partition. Waits until the marker is committed.
+    pub async fn end_transaction(&self, marker: Marker) -> Result<(), AppendError> {
+        self.confirmations.remove(marker.producer_id);
+        let batch = marker.encode(self.clock.now_ms());
+        if planted_bugs::ACKNOWLEDGE_MARKER_EARLY.is_planted() {
+            let appender = Arc::clone(&self.appender);
+            tokio::spawn(async move {
+                // So long that some are lost with any leader.
+                tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+                appender.push(batch, Answer::Never)
+            });
+            return Ok(());
+        }
+        let (reply, outcome) = oneshot::channel();
+        self.appender.push(batch, Answer::Committed(reply))?;
+        let appended = outcome.await.unwrap_or(Err(AppendError::NotLeader));
+        appended.map(|_| ())
+    }
+
+    /// Takes over the compacted log that a former process has left.
+    async fn open_prefix(&self) -> Result<(), ReadError> {
+        let log = Arc::clone(&self.log);
+        let never_blocks = log.store().never_blocks();
+        let opened = blocking::run(never_blocks, move || log.open_prefix());
+        let next = opened.await.map_err(|_| ReadError::Stopping)??;
+        self.compaction.set_next(next.map(Arc::new));
+        Ok(())
+    }
+
+    fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+        self.appender.fail_queued(AppendError::NotLeader);
+        self.view.waiters.wake_all();
+    }
+}
+
+/// A partition has too few in-sync replicas to accept records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{in_sync} of {replicas} replicas are up and in sync, {needed} are needed")]
+pub(crate) struct Lacking {
+    in_sync: usize,
+    needed: usize,
+    replicas: usize,
+}
+
+/// All partitions, and the replicas on this broker.
+pub struct Partitions {
+    config: Arc<Config>,
+    clock: Arc<Clock>,
+    raft: Arc<RaftNode>,
+    metadata: Arc<Metadata>,
+    pub fetch_sessions: FetchSessions,
+    pub share_sessions: ShareSessions,
+    pub dead_letters: DeadLetterCounts,
+    /// Disk with the replicas.
+    pub disk: Arc<Disk>,
+    pub fetch_budget: FetchBudget,
+    peers: watch::Receiver<Vec<PeerStatus>>,
+    registry: ArcSwap<Registry>,
+    store_read_permits: Arc<Semaphore>,
+    /// One permit per processor.
+    cpu_permits: Arc<Semaphore>,
+    /// Of the rounds that clean compacted logs.
+    pub cleaning: Arc<Pace>,
+    /// As [`drave_storage::LogStore::never_blocks`]: all work is then done at once.
+    never_blocks: bool,
+    tasks: Mutex<Vec<JoinHandle<()>>>,
+}
+
+impl Partitions {
+    /// Starts the tasks that open and close replicas as the metadata says, delete old records and bound producers.
+    pub fn start(
+        config: Arc<Config>,
+        raft: Arc<RaftNode>,
+        store: SharedStore,
+        metadata: Arc<Metadata>,
+        disk: Arc<Disk>,
+    ) -> Arc<Partitions> {
+        let memory = Memory::of(&config);
+        let cleaning_rate = config.log_cleaner_io_max_bytes_per_second;
+        let cleaning = Pace::new(cleaning_rate, Arc::clone(&disk));
+        let partitions = Arc::new(Partitions {
+            cleaning: Arc::new(cleaning),
+            config,
+            clock: raft.clock(),
+            disk,
+            peers: raft.watch_peers(),
+            fetch_sessions: FetchSessions::default(),
+            share_sessions: ShareSessions::default(),
+            dead_letters: DeadLetterCounts::default(),
+            fetch_budget: FetchBudget::new(memory.fetched),
+            registry: ArcSwap::default(),
+            store_read_permits: Arc::new(Semaphore::new(STORE_READS_MAX)),
+            cpu_permits: Arc::new(Semaphore::new(
+                std::thread::available_parallelism().map_or(1, usize::from),
+            )),
+            never_blocks: store.never_blocks(),
+            tasks: Mutex::default(),
+            raft: Arc::clone(&raft),
+            metadata: Arc::clone(&metadata),
+        });
+        partitions
+            .raft
+            .set_side_data(PrefixCopies(Arc::downgrade(&partitions)));
+        compaction::peers::serve(&partitions);
+        share::peers::serve(&partitions);
+        let manager = manager::Manager::new(Arc::clone(&partitions), raft, store, memory.queued);
+        let tasks = vec![
+            tokio::spawn(manager.run(metadata.watch())),
+            tokio::spawn(retention::run(Arc::clone(&partitions))),
+            tokio::spawn(producer_bounds::run(Arc::clone(&partitions))),
+            tokio::spawn(compaction::task::run(Arc::clone(&partitions))),
+        ];
+        *partitions.tasks.lock().unpoisoned() = tasks;
+        partitions
+    }
+
+    /// Stops these tasks. Open replicas are closed with the Raft node.
+    pub fn stop(&self) {
+        self.cleaning.stop();
+        let mut tasks = self.tasks.lock().unpoisoned();
+        for task in tasks.drain(..) {
+            task.abort();
+        }
+    }
+
+    /// Topics as of now; one request uses one registry for all look-ups.
+    pub fn registry(&self) -> Arc<Registry> {
+        self.registry.load_full()
+    }
+
+    /// Newest metadata image.
+    pub fn image(&self) -> Arc<Image> {
+        self.metadata.image()
+    }
+
+    /// Leadership of a group, as far as this broker knows.
+    pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
+        self.raft.leadership(group)
+    }
+
+    /// What readers see of a coordinator that this broker leads, with its leader epoch.
+    pub fn coordinator(&self, group: GroupId) -> Option<(Arc<PartitionView>, i32)> {
+        let term = self.raft.group(group)?.ready_term()?;
+        let epoch = i32::try_from(term).unwrap_or(i32::MAX);
+        Some((Arc::new(PartitionView::empty(term)), epoch))
+    }
+
+    pub fn broker(&self) -> u32 {
+        self.raft.replica().broker
+    }
+
+    /// Whether a partition that is led here has the replicas to take records: a majority has to be alive, and for
+    /// acks=all as many as `min.insync.replicas` says. If that is more than a majority, they have to be in sync as well,
+    /// since each is waited for.
+    pub fn has_enough_replicas(
+        &self,
+        settings: &TopicSettings,
+        slot: &PartitionSlot,
+        acks_all: bool,
+    ) -> bool {
+        self.lacking_replicas(settings, slot, acks_all).is_none()
+    }
+
+    /// Says what is lacking, if anything is.
+    pub(crate) fn lacking_replicas(
+        &self,
+        settings: &TopicSettings,
+        slot: &PartitionSlot,
+        acks_all: bool,
+    ) -> Option<Lacking> {
+        let moving = if slot.is_moving {
+            slot.replica().map(|moving| moving.group.voters())
+        } else {
+            None
+        };
+        let voters = moving.as_deref().unwrap_or(&slot.replicas);
+        let majority = voters.len() / 2 + 1;
+        let needed = if acks_all {
+            settings.replicas_needed(voters.len()).max(majority)
+        } else {
+            majority
+        };
+        let lags = |replica: &ReplicaId| self.metadata.lags(slot.group, *replica);
+        let alive = self.count_alive(voters);
+        let in_sync = if alive < needed || needed == majority {
+            alive
+        } else {
+            voters.iter().filter(|replica| !lags(replica)).count()
+        };
+        (in_sync < needed).then_some(Lacking {
+            in_sync,
+            needed,
+            replicas: voters.len(),
+        })
+    }
+
+    /// Returns a follower's broker whose full disk leaves the partition without a majority that can
+    /// store records. A record that is appended then would block the deletions behind it.
+    fn blocking_full_broker(&self, slot: &PartitionSlot) -> Option<u32> {
+        let disks = self.metadata.capacity.disks.load();
+        let is_full = |replica: &&ReplicaId| {
+            replica.broker != self.config.node_id
+                && disks.get(&replica.broker).is_some_and(|disk| disk.is_full)
+        };
+        let full = slot.replicas.iter().find(is_full)?;
+        let with_space = slot.replicas.iter().filter(|replica| !is_full(replica));
+        let with_space: Vec<ReplicaId> = with_space.copied().collect();
+        (self.count_alive(&with_space) <= slot.replicas.len() / 2).then_some(full.broker)
+    }
+
+    /// Counts those of `replicas` that are on live brokers.
+    fn count_alive(&self, replicas: &[ReplicaId]) -> usize {
+        let peers = self.peers.borrow();
+        let local = self.raft.replica();
+        let alive = |replica: &&ReplicaId| {
+            replica.is_on(local) || peers.iter().any(|peer| peer.has_live(**replica))
+        };
+        replicas.iter().filter(alive).count()
+    }
+
+    /// Returns the replica of a partition that is open on this broker.
+    pub fn partition(&self, topic: &str, index: i32) -> Option<Arc<Partition>> {
+        self.registry
+            .load()
+            .by_name(topic)?
+            .partition(index)?
+            .replica()
+    }
+
+    /// How records are delivered to a share group.
+    pub fn share_settings(&self, group: &str) -> ShareSettings {
+        self.share_settings_in(&self.metadata.image(), group)
+    }
+
+    /// The same according to a given image.
+    pub fn share_settings_in(&self, image: &Image, group: &str) -> ShareSettings {
+        ShareSettings::of(group, image, &self.config)
+    }
+
+    /// Gives the records back that a member of a share group has acquired in these partitions.
+    pub fn abandon_shared(&self, (group, member): &SessionKey, held: &[TopicPartition]) {
+        let registry = self.registry();
+        let rules = self.share_settings(group).rules;
+        for (topic, index) in held {
+            let topic = registry.by_id(topic);
+            let replica = topic.and_then(|topic| topic.partition(*index)?.replica());
+            if let Some(replica) = replica
+                && let Some(epoch) = replica.serving_epoch()
+                && let Some(sharing) = replica.shares.get(group, epoch)
+            {
+                replica.shares.abandon(&sharing, member, rules);
+            }
+        }
+    }
+
+    /// State of a compacted log that this broker leads.
+    pub fn cleaning_status(&self, topic: &str, index: i32) -> Option<CleaningStatus> {
+        let registry = self.registry();
+        let topic =
+            (registry.by_name(topic)).filter(|topic| topic.settings.compaction.is_some())?;
+        topic.partition(index)?.replica()?.cleaning_status()
+    }
+
+    /// Clients that fetch from a partition that this broker leads.
+    pub fn readers(&self, topic: &str, index: i32) -> Option<Vec<Reader>> {
+        let registry = self.registry();
+        let replica = registry.by_name(topic)?.partition(index)?.replica()?;
+        replica.serving_epoch()?;
+        Some(replica.readers.at(self.now_ms()))
+    }
+
+    /// Returns why this broker refuses records with acks=all, one sentence for each reason.
+    pub fn refusal_reasons(&self) -> Vec<String> {
+        let registry = self.registry();
+        let lacking = registry.topics().flat_map(|topic| {
+            let slots = topic.partitions.iter().enumerate();
+            let lacking = slots.filter(move |(_, slot)| {
+                let leads = |replica: Arc<Partition>| replica.serving_epoch().is_some();
+                !self.has_enough_replicas(&topic.settings, slot, true)
+                    && slot.replica().is_some_and(leads)
+            });
+            lacking.map(|(index, _)| format!("{}-{index}", topic.topic.name))
+        });
+        let (count, named) = summarize(lacking);
+        let lacking = format!("fewer in-sync replicas than min.insync.replicas: {named}");
+        let lacking = (count > 0).then_some(lacking);
+        self.disk.refusal().into_iter().chain(lacking).collect()
+    }
+
+    /// Time that the live brokers agree on, in ms since 1970.
+    pub fn now_ms(&self) -> i64 {
+        self.clock.now_ms()
+    }
+
+    /// Whether compressed batches are unpacked and checked before they are appended.
+    pub fn validates_records(&self) -> bool {
+        self.config.record_validation_enable
+    }
+
+    /// Runs `work` that keeps a processor busy on a thread of its own, at most one per processor.
+    /// `None` if the process ends.
+    pub async fn run_cpu_bound<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        if self.never_blocks {
+            return Some(work());
+        }
+        // The permit is released when the work is done, even if its client has disconnected.
+        let permit = Arc::clone(&self.cpu_permits).acquire_owned().await.ok()?;
+        let working = tokio::task::spawn_blocking(move || {
+            let done = work();
+            drop(permit);
+            done
+        });
+        match working.await {
+            Ok(done) => Some(done),
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => None,
+        }
+    }
+
+    /// Runs `work` that may block on a thread of its own, at most [`STORE_READS_MAX`] at a time. It
+    /// is completed, and counts, even if its client disconnects.
+    pub async fn run_blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let permit = Arc::clone(&self.store_read_permits).acquire_owned().await;
+        let work = move || {
+            let _permit = permit;
+            work()
+        };
+        if self.never_blocks {
+            return work();
+        }
+        match tokio::task::spawn_blocking(work).await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            Err(_) => Err(ReadError::Stopping),
+        }
+    }
+
+    /// Makes an open replica visible to requests.
+    fn publish(&self, partition: &Arc<Partition>) {
+        let registry = self.registry.load();
+        let topic = registry.by_name(&partition.topic);
+        let Some(topic) = topic else { return };
+        let slot = topic.partition(partition.index);
+        if let Some(slot) = slot.filter(|slot| slot.group == partition.group()) {
+            slot.replica.store(Some(Arc::clone(partition)));
+            topic.configure_replica(slot);
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! [`LogBatch`]: a batch as the log's readers see it, independent of where it is stored.
+
+use bytes::Bytes;
+use drave_protocol::batches::Batch;
+
+use super::position::Offset;
+
+/// A live batch.
+#[derive(Clone, Copy, Debug)]
+pub struct LogBatch<'a> {
+    pub base_offset: Offset,
+    /// Epoch of the leader that appended it.
+    pub leader_epoch: i32,
+    /// The batch as its producer sent it.
+    pub batch: Batch<'a>,
+    /// The payload of its entry.
+    pub(super) payload: &'a Bytes,
+}
+
+impl LogBatch<'_> {
+    /// Offset after its last record.
+    pub(super) fn end_offset(&self) -> Offset {
+        self.base_offset + self.batch.offset_count()
+    }
+
+    /// Returns its bytes from `at` on, without a copy.
+    pub(super) fn slice_from(&self, at: usize) -> Bytes {
+        let (start, end) = (self.batch.start, self.batch.start + self.batch.bytes.len());
+        self.payload.slice(start + at..end)
+    }
+}

@@ -1,0 +1,218 @@
+//! Finds the first batch that is not older than a time limit, for `retention.ms` and
+//! `min.compaction.lag.ms`.
+//!
+//! The time of a batch is its greatest timestamp, or the leader's append time if the batch has no
+//! timestamps. The search uses the index only to skip batches that are certainly expired, and then
+//! scans batch by batch. The index alone is not sufficient: its points are far apart in time on a
+//! low-volume topic, it ignores batches without timestamps, and its timestamps include those of
+//! deleted records.
+
+use std::ops::ControlFlow;
+use std::sync::Mutex;
+
+use drave_base::limits::{EXPIRY_SCAN_BYTES_MAX, LOG_READ_BYTES_MIN};
+use drave_storage::Unpoisoned;
+
+use super::batch::LogBatch;
+use super::position::{Offset, Position};
+use super::prefix::Prefix;
+use super::raft_log::RaftLog;
+use super::scan::Reach;
+use super::{PartitionLog, ReadError};
+
+/// Result of a search for retention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Expired {
+    /// All retained records before this offset are expired.
+    pub end: i64,
+    /// Otherwise the search has stopped at its limit of bytes, and the next one continues it.
+    pub is_complete: bool,
+}
+
+/// The last search for each time limit. The next search continues from there.
+#[derive(Debug, Default)]
+pub(super) struct Searches {
+    retention: Mutex<Option<Search>>,
+    compaction_lag: Mutex<Option<Search>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Search {
+    /// Round of the compacted prefix that was searched.
+    round: u64,
+    /// Batches with an earlier time are expired.
+    cutoff: i64,
+    /// Offset after the expired batches.
+    end: Offset,
+    /// Time of the batch at `end`, if the search has stopped there because it is not expired.
+    next_time: Option<i64>,
+    bytes_left: usize,
+}
+
+impl Search {
+    /// Visits a batch that was appended at `appended_at` at the latest.
+    fn visit(&mut self, logged: &LogBatch<'_>, appended_at: i64) -> ControlFlow<()> {
+        if logged.end_offset() <= self.end {
+            return ControlFlow::Continue(());
+        }
+        let time = match logged.batch.timestamp_max() {
+            ..0 => appended_at,
+            timestamp => timestamp,
+        };
+        if time >= self.cutoff {
+            self.next_time = Some(self.next_time.map_or(time, |next| next.min(time)));
+            return ControlFlow::Break(());
+        }
+        (self.end, self.next_time) = (logged.end_offset(), None);
+        self.count(logged)
+    }
+
+    /// Visits a batch of a prefix that was ordered at `ordered_at`.
+    ///
+    /// A prefix does not have append times, and `ordered_at` advances with every round. So that a
+    /// batch without timestamps does not stop retention permanently, it also expires together with
+    /// the next batch that has some, as in a segment of Kafka.
+    fn visit_compacted(&mut self, logged: &LogBatch<'_>, ordered_at: i64) -> ControlFlow<()> {
+        if logged.batch.timestamp_max() < 0 && ordered_at >= self.cutoff {
+            self.next_time = Some(ordered_at);
+            // Not counted: the search could not resume here, and would never get further.
+            return ControlFlow::Continue(());
+        }
+        self.visit(logged, ordered_at)
+    }
+
+    fn count(&mut self, logged: &LogBatch<'_>) -> ControlFlow<()> {
+        self.bytes_left = self.bytes_left.saturating_sub(logged.batch.bytes.len());
+        match self.bytes_left {
+            0 => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.next_time.is_some() || self.bytes_left > 0
+    }
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Finds the end of the records from the log start on that are older than `cutoff`. Blocks.
+    pub(crate) fn end_of_expired(&self, cutoff: i64) -> Result<Expired, ReadError> {
+        let start = Offset(self.view.log_start_offset());
+        let last = &self.searches.retention;
+        let search = self.search(last, start, cutoff, EXPIRY_SCAN_BYTES_MAX)?;
+        Ok(Expired {
+            end: search.end.0,
+            is_complete: search.is_complete(),
+        })
+    }
+
+    /// Returns the end of the records after the compacted prefix that are older than `cutoff`.
+    /// Blocks.
+    pub(crate) fn end_of_cleanable(&self, cutoff: i64) -> Result<i64, ReadError> {
+        let start = Offset(self.view.log_start_offset());
+        let start = start.max(self.prefix.load().end.base_offset);
+        let last = &self.searches.compaction_lag;
+        Ok(self.search(last, start, cutoff, usize::MAX)?.end.0)
+    }
+
+    fn search(
+        &self,
+        last: &Mutex<Option<Search>>,
+        start: Offset,
+        cutoff: i64,
+        bytes_max: usize,
+    ) -> Result<Search, ReadError> {
+        let prefix = self.prefix();
+        let mut search = Search {
+            round: prefix.round,
+            cutoff,
+            end: start,
+            next_time: None,
+            bytes_left: bytes_max,
+        };
+        let earlier = *last.lock().unpoisoned();
+        if let Some(earlier) = earlier
+            && earlier.round == prefix.round
+            && earlier.cutoff <= cutoff
+            && earlier.end >= start
+        {
+            if earlier.next_time.is_some_and(|time| time >= cutoff) {
+                return Ok(earlier);
+            }
+            search.end = earlier.end;
+        }
+        if self.search_prefix(&prefix, &mut search)?.is_continue() {
+            let end = self.view.read().log.end();
+            let from = self.skip_expired(&prefix, search.end, cutoff)?;
+            search.end = search.end.max(from.base_offset);
+            let bytes = LOG_READ_BYTES_MIN;
+            self.scan_entries(from, end.index, Reach::Disk, bytes, |entry, batch| {
+                search.visit(&batch, entry.stamp)
+            })?;
+        }
+        *last.lock().unpoisoned() = Some(search);
+        Ok(search)
+    }
+
+    /// Continues the search if all batches of the prefix are expired. Blocks.
+    fn search_prefix(
+        &self,
+        prefix: &Prefix,
+        search: &mut Search,
+    ) -> Result<ControlFlow<()>, ReadError> {
+        if !prefix.covers(search.end) {
+            return Ok(ControlFlow::Continue(()));
+        }
+        if prefix.ordered_at < search.cutoff {
+            search.end = search.end.max(prefix.offset_by_time(search.cutoff));
+        }
+        let scanned = self.scan_prefix(prefix, search.end, LOG_READ_BYTES_MIN, |batch| {
+            search.visit_compacted(&batch, prefix.ordered_at)
+        })?;
+        if scanned.is_break() || search.next_time.is_some() {
+            return Ok(ControlFlow::Break(()));
+        }
+        search.end = prefix.end.base_offset;
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns a position to search from: all batches between `offset` and it are older than
+    /// `cutoff`. Blocks.
+    fn skip_expired(
+        &self,
+        prefix: &Prefix,
+        offset: Offset,
+        cutoff: i64,
+    ) -> Result<Position, ReadError> {
+        let (latest, end, timestamps_from) = {
+            let log = &self.view.read().log;
+            (log.latest().timestamp, log.end(), log.timestamps_from())
+        };
+        if offset >= end.base_offset {
+            return Ok(end);
+        }
+        let mut found = self.position_after(prefix, offset)?;
+        let by_timestamp = if latest < cutoff {
+            end
+        } else {
+            self.position_by_time(prefix, cutoff)?.min(end)
+        };
+        if offset >= timestamps_from {
+            return Ok(found.max(by_timestamp));
+        }
+        // Batches without timestamps may precede `by_timestamp`, so skip only entries that were
+        // also appended before `cutoff`. Usually that is all of them: probe the last one first.
+        let (mut low, mut high) = (offset, by_timestamp.base_offset);
+        let mut probe = Offset(high.0 - 1);
+        while low < high {
+            let position = self.position_after(prefix, probe)?;
+            if position <= found || self.appended_at(position)?.is_some_and(|at| at < cutoff) {
+                (found, low) = (found.max(position), probe + 1);
+            } else {
+                high = position.base_offset.min(probe);
+            }
+            probe = low + (high - low) / 2;
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,216 @@
+//! Measures the size of the retained log, and purges the data before the log start offset.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
+use drave_raft::StateMachine;
+use drave_storage::{SharedLog, Write};
+
+use super::keys::{self, Keys, Point};
+use super::position::{Offset, Position, RaftIndex};
+use super::raft_log::RaftLog;
+use super::scan::Reach;
+use super::uncompacted::first_append;
+use super::{PartitionLog, ReadError};
+
+/// Bytes that an entry takes in the store besides its payload, approximately.
+const ENTRY_OVERHEAD_BYTES: u64 = 64;
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Bytes from the entry with `offset` on. Blocks.
+    pub(crate) fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
+        let (prefix, offset) = (self.prefix(), Offset(offset));
+        let position = self.position_after(&prefix, offset)?;
+        let compacted = if prefix.covers(offset) {
+            prefix.bytes_from(offset)
+        } else {
+            0
+        };
+        Ok(compacted + self.raft.bytes_from(position.index)?)
+    }
+
+    /// Returns the offset from which on the log has at least `bytes`; the log start offset if it has
+    /// fewer. The log then exceeds `bytes` by at most `excess_max` or by less than one entry, unless
+    /// the offset is in the compacted prefix. Blocks.
+    pub(crate) fn start_of_newest(&self, bytes: u64, excess_max: u64) -> Result<i64, ReadError> {
+        let (prefix, start_offset) = (self.prefix(), Offset(self.view.log_start_offset()));
+        if prefix.covers(start_offset) {
+            let uncompacted = self.raft.bytes_from(prefix.end.index)?;
+            if uncompacted < bytes {
+                let offset = prefix.offset_by_bytes(bytes - uncompacted);
+                return Ok(offset.max(start_offset).0);
+            }
+        }
+        let start = self.position_after(&prefix, start_offset)?;
+        let (mut large_enough, mut too_small) =
+            (start.base_offset, Offset(self.view.high_watermark()));
+        while too_small - large_enough > 1 {
+            let middle = large_enough + (too_small - large_enough) / 2;
+            let position = self.position_after(&prefix, middle)?;
+            if self.raft.bytes_from(position.index)? >= bytes {
+                large_enough = middle
+            } else {
+                too_small = position.base_offset
+            }
+        }
+        let mut found = self.position_after(&prefix, large_enough)?;
+        let excess = self.raft.bytes_from(found.index)?.saturating_sub(bytes);
+        if excess > excess_max {
+            // The points of the index are too far apart: continue entry by entry.
+            let (end, mut skipped) = (self.view.read().log.applied_end(), 0);
+            self.scan_entries(found, end, Reach::Disk, 0, |entry, batch| {
+                if entry.index != found.index.0 {
+                    found = Position {
+                        index: RaftIndex(entry.index),
+                        base_offset: batch.base_offset,
+                    };
+                }
+                skipped += batch.batch.bytes.len() as u64;
+                if skipped > excess {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            })?;
+        }
+        Ok(found.base_offset.0)
+    }
+}
+
+/// Bytes of the log of a partition from `index` on; 0 without records, whatever Raft has written. Blocks.
+pub fn records_size(log: &SharedLog, index: u64) -> u64 {
+    let read = |next: RaftIndex| log.read(next.0, u64::MAX, LOG_READ_BYTES_MIN);
+    match first_append(RaftIndex(index), read) {
+        Ok(None) => 0,
+        _ => log.bytes_from(index).unwrap_or(0),
+    }
+}
+
+/// Entry with the first retained record. All before it can be purged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstEntry(pub(super) Position);
+
+impl PartitionLog {
+    /// Bytes on disk, approximately; 0 without records, whatever Raft has written. Blocks.
+    pub fn size_on_disk(&self) -> u64 {
+        let applied = self.raft.status().applied;
+        if self.view.log_end() == self.view.log_start_offset() {
+            // Followers learn a moment later that records are committed, and have them already.
+            let unapplied = applied.map_or(0, |index| index + 1);
+            return records_size(self.raft.log(), unapplied);
+        }
+        self.prefix_bytes() + self.raft.log().size_on_disk()
+    }
+
+    /// Lets this replica purge the entries before `first`, in the background. Returns whether there are any.
+    pub(crate) async fn purge_before(&self, first: FirstEntry) -> bool {
+        self.raft.purge_before(first.0.index.0).await
+    }
+
+    /// Bytes of the entries before `first` that cannot be purged, because no checkpoint follows
+    /// them. Blocks.
+    pub(crate) fn slack_bytes(&self, first: FirstEntry) -> Result<u64, ReadError> {
+        let from = self.raft.purge_boundary().map_or(0, |index| index + 1);
+        let entries = first.0.index.0.saturating_sub(from);
+        if entries == 0 {
+            return Ok(0);
+        }
+        let retained = self.raft.bytes_from(first.0.index)?;
+        let all = self.raft.bytes_from(RaftIndex(from))?;
+        Ok(all.saturating_sub(retained) + entries * ENTRY_OVERHEAD_BYTES)
+    }
+
+    /// Stores a checkpoint right before `first`, so that all earlier entries can be purged.
+    /// `machine` is an empty state machine of a partition.
+    pub(crate) async fn checkpoint_before(
+        &self,
+        first: FirstEntry,
+        machine: impl StateMachine,
+    ) -> io::Result<()> {
+        match first.0.index.previous() {
+            Some(last) => self.raft.rebuild_checkpoint(last.0, machine).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the first entry that this replica needs if its log starts at `offset`, and makes
+    /// readers start there. Returns `None` if that entry is already purged: a replica that restored
+    /// a checkpoint has an old log start offset until it has applied the later entries. Blocks.
+    pub(crate) fn first_entry(&self, offset: i64) -> Result<Option<FirstEntry>, ReadError> {
+        let first = match self.entry_at(Offset(offset)) {
+            Err(ReadError::Missing { .. }) => return Ok(None),
+            first => first?,
+        };
+        if first.index < self.raft.first_index() {
+            return Ok(None);
+        }
+        self.advance_first(first);
+        Ok(Some(FirstEntry(first)))
+    }
+
+    /// Deletes the index of the records before `first`, which becomes the first point. Blocks.
+    pub(crate) fn delete_index_before(&self, first: FirstEntry) -> Result<(), ReadError> {
+        let Position { index, base_offset } = first.0;
+        // Searches by timestamp start at the log start anyway, so the point needs no such key. The
+        // timestamp only serves to delete the key of a point that this one replaces.
+        let before = self.stored_point(base_offset)?;
+        let point = Point {
+            position: first.0,
+            timestamp_before: before.map_or(-1, |point| point.timestamp_before),
+        };
+        let [by_offset, _] = point.keys();
+        self.raft.store().submit(Write::Keys(vec![by_offset]), None);
+        self.dead_start.fetch_max(index.0, Ordering::SeqCst);
+        let index_start = Offset(self.index_start.load(Ordering::Relaxed));
+        let (mut from, end) = (keys::offset_key(index_start), keys::offset_key(base_offset));
+        loop {
+            let points = self.raft.keys(&from, &end, INDEX_KEYS_SCANNED_MAX)?;
+            let mut deleted = Vec::with_capacity(points.len() * 2);
+            for (key, value) in &points {
+                let Point {
+                    position,
+                    timestamp_before,
+                } = Point::of_pair(key, value)?;
+                let by_time = keys::timestamp_key(timestamp_before, position.base_offset);
+                deleted.extend([key.clone(), by_time]);
+            }
+            self.delete_keys(deleted);
+            match points.last() {
+                Some((last, _)) if points.len() == INDEX_KEYS_SCANNED_MAX => from = last.clone(),
+                _ => break,
+            }
+        }
+        let aborted_from = keys::aborted_key(index_start.0);
+        self.delete_between(aborted_from, &keys::aborted_key(base_offset.0))?;
+        self.delete_between(keys::dead_key(RaftIndex(0)), &keys::dead_key(index))?;
+        self.index_start.store(base_offset.0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Deletes the keys from `from` to before `end`.
+    fn delete_between(&self, mut from: Bytes, end: &[u8]) -> Result<(), ReadError> {
+        loop {
+            let pairs = self.raft.keys(&from, end, INDEX_KEYS_SCANNED_MAX)?;
+            let keys: Vec<Bytes> = pairs.into_iter().map(|(key, _)| key).collect();
+            let more = keys.last().filter(|_| keys.len() == INDEX_KEYS_SCANNED_MAX);
+            let more = more.cloned();
+            self.delete_keys(keys);
+            match more {
+                Some(last) => from = last,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn delete_keys(&self, deleted: Vec<Bytes>) {
+        if !deleted.is_empty() {
+            let deleted: Keys = deleted.into_iter().map(|key| (key, None)).collect();
+            self.raft.store().submit(Write::Keys(deleted), None);
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Iterates over the batches of a log in offset order.
+//!
+//! [`PartitionLog::scan_from`] starts at an offset, and [`PartitionLog::scan`] at a known position.
+//! Raft log entries contain no offsets, so the scan counts them in the same way as
+//! [`super::state`]. A scan that reaches a purged entry fails; it never ends early.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::atomic::Ordering;
+
+use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
+use drave_base::planted_bugs;
+use drave_protocol::batches::Batches;
+use drave_storage::Entry;
+
+use super::batch::LogBatch;
+use super::dead::DeadBatches;
+use super::epochs::epoch_of;
+use super::index::DeadRange;
+use super::keys;
+use super::position::{Offset, Position, RaftIndex};
+use super::prefix::Prefix;
+use super::raft_log::RaftLog;
+use super::{PartitionLog, ReadError};
+use crate::command::APPEND_TAG;
+use crate::isolation::Isolation;
+
+/// Where a reader may get batches from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Only memory, without waiting; otherwise [`ReadError::NotInMemory`].
+    Memory,
+    /// Memory or disk. Blocks.
+    Disk,
+}
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Visits the batches from the one with `offset` on, up to the end for this isolation level or until
+    /// the visitor breaks. `prefix` is that of the log, and `bytes` about how much it is going to visit.
+    pub(super) fn scan_from(
+        &self,
+        prefix: &Prefix,
+        offset: Offset,
+        isolation: Isolation,
+        reach: Reach,
+        bytes: usize,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let mut start = self.view.read().log.start(offset);
+        let is_committed = offset < start.high_watermark;
+        let log_start_offset = self.view.log_start_offset();
+        let mut end = Offset(self.view.end_offset(isolation));
+        if planted_bugs::READ_UNCOMMITTED.is_planted() {
+            start.end = RaftIndex(self.raft.store().state().next_index());
+            (start.high_watermark, end) = (Offset(i64::MAX), Offset(i64::MAX));
+        }
+        if offset.0 < log_start_offset || offset > start.high_watermark {
+            return Err(ReadError::OutOfRange {
+                offset: offset.0,
+                start: log_start_offset,
+                end: start.high_watermark.0,
+            });
+        }
+        if offset >= end {
+            return Ok(());
+        }
+        let reached = Cell::new(false);
+        let mut visitor = |batch: LogBatch<'_>| {
+            if batch.end_offset() <= offset {
+                return ControlFlow::Continue(());
+            }
+            reached.set(true);
+            if batch.base_offset >= end {
+                return ControlFlow::Break(());
+            }
+            visitor(batch)
+        };
+        if prefix.covers(offset) {
+            if reach == Reach::Memory {
+                return Err(ReadError::NotInMemory);
+            }
+            if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
+                return Ok(());
+            }
+        }
+        let mut from = self.locate(prefix, offset, start.position, reach)?;
+        loop {
+            match self.scan(from, start.end, reach, bytes, &mut visitor) {
+                Ok(()) if is_committed && !reached.get() => {
+                    let index = from.index.0;
+                    return Err(ReadError::Missing { index });
+                }
+                Err(missing @ ReadError::Missing { .. }) if !reached.get() => {
+                    // A concurrent purge may have removed the entries between `from` and `offset`.
+                    let later = self.locate(prefix, offset, start.position, reach)?;
+                    if later <= from {
+                        return Err(missing);
+                    }
+                    from = later;
+                }
+                scanned => return scanned,
+            }
+        }
+    }
+
+    /// Visits the batches from `from` on, up to the entry at `end` or until the visitor breaks.
+    /// `bytes` is about how much it is going to visit.
+    pub fn scan(
+        &self,
+        from: Position,
+        end: RaftIndex,
+        reach: Reach,
+        bytes: usize,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        self.scan_entries(from, end, reach, bytes, |_, batch| visitor(batch))
+    }
+
+    /// As [`PartitionLog::scan`], with the entry of each batch.
+    pub(super) fn scan_entries(
+        &self,
+        from: Position,
+        end: RaftIndex,
+        reach: Reach,
+        bytes: usize,
+        mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
+    ) -> Result<(), ReadError> {
+        let (mut next, mut base_offset) = (from.index, from.base_offset);
+        let mut bytes_left = bytes;
+        while next < end {
+            let entries = self.entries(next, end, bytes_left.max(LOG_READ_BYTES_MIN), reach)?;
+            let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+                return Err(ReadError::Missing { index: next.0 });
+            };
+            assert_eq!(
+                first.index, next.0,
+                "a read must start at the requested entry"
+            );
+            let read = next..RaftIndex(last.index).next();
+            next = read.end;
+            let dead = self.dead_batches(read.start, read.end, reach)?;
+            for entry in entries.iter().filter(|entry| entry.tag == APPEND_TAG) {
+                let dead = dead.get(&RaftIndex(entry.index));
+                for (place, batch) in Batches::of(&entry.payload).enumerate() {
+                    if dead.is_some_and(|dead| dead.contains(place)) {
+                        continue;
+                    }
+                    let visited = LogBatch {
+                        base_offset,
+                        leader_epoch: epoch_of(entry.term),
+                        batch,
+                        payload: &entry.payload,
+                    };
+                    if visitor(entry, visited).is_break() {
+                        return Ok(());
+                    }
+                    base_offset += batch.offset_count();
+                    bytes_left = bytes_left.saturating_sub(batch.bytes.len());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn entries(
+        &self,
+        from: RaftIndex,
+        to: RaftIndex,
+        bytes_max: usize,
+        reach: Reach,
+    ) -> Result<Vec<Entry>, ReadError> {
+        match reach {
+            Reach::Memory => (self.raft.tail(from, to, bytes_max))
+                .filter(|entries| !entries.is_empty())
+                .ok_or(ReadError::NotInMemory),
+            Reach::Disk => Ok(self.raft.entries(from, to, bytes_max)?),
+        }
+    }
+
+    /// Returns the offset after the records of all entries before the one at `index`, or the log's start if that is later. May block.
+    pub(crate) fn offset_at(&self, index: u64) -> Result<Offset, ReadError> {
+        let end = RaftIndex(index);
+        let (mut first, mut last) = (self.view.log_start_offset(), self.view.log_end());
+        // The last offset with a known position before `end`: positions ascend with the offsets.
+        while first < last {
+            let middle = last - (last - first) / 2;
+            if self.position(Offset(middle))?.index < end {
+                first = middle;
+            } else {
+                last = middle - 1;
+            }
+        }
+        let from = self.position(Offset(first))?;
+        let mut offset = from.base_offset;
+        self.scan(from, end, Reach::Disk, LOG_READ_BYTES_MIN, |batch| {
+            offset = batch.end_offset();
+            ControlFlow::Continue(())
+        })?;
+        Ok(offset.max(Offset(self.view.log_start_offset())))
+    }
+
+    fn dead_batches(
+        &self,
+        from: RaftIndex,
+        to: RaftIndex,
+        reach: Reach,
+    ) -> Result<BTreeMap<RaftIndex, DeadBatches>, ReadError> {
+        match self.view.read().log.dead(from, to) {
+            DeadRange::Known(dead) => return Ok(dead),
+            DeadRange::Stored if reach == Reach::Memory => return Err(ReadError::NotInMemory),
+            DeadRange::Stored => {}
+        }
+        let mut dead = BTreeMap::new();
+        let (mut key, end) = (keys::dead_key(from), keys::dead_key(to));
+        loop {
+            let pairs = self.raft.keys(&key, &end, INDEX_KEYS_SCANNED_MAX)?;
+            for (key, value) in &pairs {
+                let (at, batches) = keys::dead_of_pair(key, value)?;
+                dead.insert(at, batches);
+            }
+            match dead.last_key_value() {
+                Some((last, _)) if pairs.len() == INDEX_KEYS_SCANNED_MAX => {
+                    key = keys::dead_key(last.next());
+                }
+                _ => break,
+            }
+        }
+        // Checked after the read: a dead batch that is counted as live shifts all later offsets.
+        if from.0 < self.dead_start.load(Ordering::SeqCst) {
+            return Err(ReadError::Missing { index: from.0 });
+        }
+        // The newest may not be stored yet.
+        dead.extend(self.view.read().log.dead_in_memory(from, to));
+        Ok(dead)
+    }
+}

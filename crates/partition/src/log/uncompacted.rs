@@ -1,0 +1,66 @@
+//! Queries on the part of a log after its compacted prefix, for scheduling compaction.
+
+use drave_base::limits::LOG_READ_BYTES_MIN;
+use drave_storage::{Entry, StorageError};
+
+use super::position::{Offset, Position, RaftIndex};
+use super::raft_log::RaftLog;
+use super::{PartitionLog, ReadError};
+use crate::command::APPEND_TAG;
+
+impl<R: RaftLog> PartitionLog<R> {
+    /// Returns the offset where that part begins, if the log was ever cleaned.
+    pub fn compacted_offset(&self) -> Option<i64> {
+        let prefix = self.prefix.load();
+        (prefix.round > 0).then_some(prefix.end.base_offset.0)
+    }
+
+    /// Returns where the part begins that was never cleaned. May block.
+    pub(crate) fn uncompacted_start(&self) -> Result<Position, ReadError> {
+        self.position(Offset(self.view.log_start_offset()))
+    }
+
+    /// Returns the last position that only records before `limit` precede. May block.
+    pub(crate) fn end_before(&self, limit: i64) -> Result<Position, ReadError> {
+        self.entry_at(Offset(limit))
+    }
+
+    /// Returns when the first batch at or behind a position was appended, by the clock of its leader. Blocks.
+    pub(crate) fn appended_at(&self, from: Position) -> Result<Option<i64>, ReadError> {
+        let end = self.view.read().log.applied_end();
+        let read = |next| self.raft.entries(next, end, LOG_READ_BYTES_MIN);
+        match first_append(from.index, read)? {
+            None if from.index < self.raft.first_index() => Err(ReadError::Missing {
+                index: from.index.0,
+            }),
+            first => Ok(first.map(|entry| entry.stamp)),
+        }
+    }
+
+    /// Bytes of the Raft log between two positions. Blocks.
+    pub(crate) fn bytes_between(&self, from: Position, to: Position) -> Result<u64, ReadError> {
+        let (all, rest) = (
+            self.raft.bytes_from(from.index)?,
+            self.raft.bytes_from(to.index)?,
+        );
+        Ok(all.saturating_sub(rest))
+    }
+}
+
+/// Returns the first entry with records from `next` on, by a function that reads entries from an index on.
+pub(super) fn first_append(
+    mut next: RaftIndex,
+    read: impl Fn(RaftIndex) -> Result<Vec<Entry>, StorageError>,
+) -> Result<Option<Entry>, StorageError> {
+    loop {
+        let entries = read(next)?;
+        let Some(last) = entries.last() else {
+            return Ok(None);
+        };
+        next = RaftIndex(last.index).next();
+        let found = entries.into_iter().find(|entry| entry.tag == APPEND_TAG);
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+}

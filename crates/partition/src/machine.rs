@@ -1,0 +1,318 @@
+//! The state machine of a partition: assigns offsets to batches.
+//!
+//! Pure and deterministic: the state depends only on the entries, and their timestamps are its only
+//! clock. A rejected or duplicate batch gets no offset; its bytes remain in the log and are never
+//! served. Records are not copied, because the Raft log is the partition's data.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_base::planted_bugs;
+use drave_protocol::batches::Batch;
+use drave_raft::codec::{FieldsReader, FieldsWriter};
+use drave_raft::{Applied, FormatError, StateMachine};
+
+use super::command::Command;
+use super::compaction::round::{Order, Round};
+use super::log::keys::{self, Keys};
+use super::log::state::{LogCheckpoint, LogState};
+use super::producers::{BatchRefusal, Producers, Verdict};
+use super::view::{PartitionView, Shared};
+use super::waiters::NewBytes;
+use super::withheld::NotedWithheld;
+
+/// The fields of a checkpoint, and the version that each came with. A checkpoint has those that are used, and all before them.
+mod version {
+    /// Clock, log and producers.
+    pub(super) const FIRST: u8 = 1;
+    /// The bound on producers, or -1.
+    pub(super) const BOUND: u8 = 2;
+    /// Transactions, and the end of the aborted ones.
+    pub(super) const TRANSACTIONS: u8 = 3;
+    /// Rounds of cleaning.
+    pub(super) const ROUNDS: u8 = 4;
+    /// Share groups.
+    pub(super) const SHARES: u8 = 5;
+    /// What is withheld from readers.
+    pub(super) const WITHHELD: u8 = 6;
+}
+/// Bound on producers where the log has set none.
+const NO_BOUND: i64 = -1;
+
+/// Outcome of one batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BatchOutcome {
+    Appended {
+        base_offset: i64,
+    },
+    /// A repetition of a batch that is in the log.
+    Duplicate {
+        base_offset: i64,
+        /// Greatest timestamp of the batch in the log.
+        timestamp: i64,
+    },
+    Refused(BatchRefusal),
+}
+
+/// Reply to an append.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Appended {
+    /// One for each batch of the command, in order.
+    pub outcomes: Vec<BatchOutcome>,
+    pub log_start_offset: i64,
+}
+
+/// Reply to a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Reply {
+    /// To [`Command::Append`].
+    Appended(Appended),
+    /// To [`Command::TrimPrefix`]: the log start offset.
+    LogStart(i64),
+    /// To [`Command::BoundProducers`].
+    Bounded,
+    /// To [`Command::Clean`] and [`Command::ConfirmRound`]: whether it was in time.
+    Cleaning(bool),
+    /// To [`Command::Share`]: whether each change was made.
+    Shared(Vec<bool>),
+    /// To [`Command::Withhold`].
+    Noted,
+}
+
+/// The state machine of one partition.
+pub(crate) struct PartitionMachine {
+    view: Arc<PartitionView>,
+    /// Greatest stamp of all entries: the machine's clock.
+    clock: i64,
+    keys: Keys,
+    /// Live bytes since waiting fetches were last notified.
+    appended_bytes: i64,
+    /// Live bytes since no transaction was open: read_committed readers can get at most so many at once.
+    unstable_bytes: i64,
+    /// Last stable offset when waiting fetches were last notified.
+    last_stable_offset: i64,
+    /// Transactions were aborted since the last batch of entries.
+    has_aborted: bool,
+    leader_changed: bool,
+}
+
+impl PartitionMachine {
+    /// An empty partition; `view` shows its state to readers.
+    pub(crate) fn new(view: Arc<PartitionView>) -> PartitionMachine {
+        PartitionMachine {
+            view,
+            clock: 0,
+            keys: Keys::new(),
+            appended_bytes: 0,
+            unstable_bytes: 0,
+            last_stable_offset: 0,
+            has_aborted: false,
+            leader_changed: false,
+        }
+    }
+
+    fn append(&mut self, shared: &mut Shared, entry: Applied, payload: &[u8]) -> Appended {
+        self.clock = self.clock.max(entry.stamp);
+        let Shared { log, producers, .. } = shared;
+        producers.sweep(self.clock);
+        let mut outcomes = Vec::with_capacity(1);
+        let mut aborted = Vec::new();
+        let accept = |batch: &Batch<'_>, base_offset| {
+            let outcome = match producers.check(batch) {
+                Verdict::New => {
+                    aborted.extend(producers.record(batch, base_offset, self.clock));
+                    BatchOutcome::Appended { base_offset }
+                }
+                Verdict::Duplicate {
+                    base_offset,
+                    timestamp,
+                } => BatchOutcome::Duplicate {
+                    base_offset,
+                    timestamp,
+                },
+                Verdict::Refused(refusal) => BatchOutcome::Refused(refusal),
+            };
+            outcomes.push(outcome);
+            matches!(outcome, BatchOutcome::Appended { .. })
+        };
+        let appended = log.append(entry, payload, &mut self.keys, accept);
+        self.has_aborted |= !aborted.is_empty();
+        log.add_aborted(aborted, &mut self.keys);
+        if appended.bytes < payload.len() {
+            // The leader has validated the payload, so this is a fault. Readers stop at the same place.
+            outcomes.push(BatchOutcome::Refused(BatchRefusal::Malformed));
+        }
+        self.appended_bytes += appended.live_bytes as i64;
+        Appended {
+            outcomes,
+            log_start_offset: log.start_offset(),
+        }
+    }
+
+    /// Begins a round of cleaning. Stores its input, from which this replica runs it in the background.
+    fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
+        let offsets = shared.offsets();
+        let is_next = shared.rounds.order(&order, offsets.last_stable_offset);
+        if is_next {
+            let round = Round {
+                order,
+                start_offset: offsets.log_start_offset,
+                producer_offsets: shared.producers.last_offsets(order.end.base_offset.0),
+            };
+            let key = keys::round_key(order.round);
+            self.keys.push((key, Some(round.encode())));
+        }
+        is_next
+    }
+
+    /// Updates what every entry changes, Raft's own ones too.
+    fn observe(&mut self, shared: &mut Shared, entry: Applied) {
+        if shared.log.observe(entry) {
+            self.leader_changed = true;
+            if planted_bugs::FORGET_PRODUCERS.is_planted() {
+                shared.producers = Producers::default();
+            }
+        }
+    }
+}
+
+/// Decodes a checkpoint of any version: the clock and the rest.
+fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), FormatError> {
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::WITHHELD, bytes)?;
+    let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
+    let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
+    if bound != NO_BOUND {
+        let malformed = |_| FormatError::Malformed("the producer limit is not a u32".to_owned());
+        producers.bound = Some(u32::try_from(bound).map_err(malformed)?);
+    }
+    (producers.transactions, log.aborted_end) =
+        fields.field(version::TRANSACTIONS)?.unwrap_or_default();
+    let (rounds, shares) = (
+        fields.field(version::ROUNDS)?.unwrap_or_default(),
+        fields.field(version::SHARES)?.unwrap_or_default(),
+    );
+    let withheld = fields.field(version::WITHHELD)?;
+    fields.finish()?;
+    found.clear();
+    let shared = Shared {
+        log: LogState::restore(index, log, found),
+        producers,
+        rounds,
+        shares,
+        withheld,
+    };
+    Ok((clock, shared))
+}
+
+impl StateMachine for PartitionMachine {
+    type Command = Command;
+    type Reply = Reply;
+
+    fn apply(&mut self, entry: Applied, command: Command) -> Reply {
+        let view = Arc::clone(&self.view);
+        let mut shared = view.write();
+        self.observe(&mut shared, entry);
+        let reply = match command {
+            Command::Append(batches) => Reply::Appended(self.append(&mut shared, entry, &batches)),
+            Command::TrimPrefix { offset } => {
+                let start_offset = shared.log.trim(offset);
+                shared.shares.trim(start_offset);
+                Reply::LogStart(start_offset)
+            }
+            Command::BoundProducers { producers_max } => {
+                shared.producers.set_bound(producers_max);
+                Reply::Bounded
+            }
+            Command::Clean(order) => Reply::Cleaning(self.clean(&mut shared, order)),
+            Command::ConfirmRound { round, digest } => {
+                Reply::Cleaning(shared.rounds.confirm(round, digest))
+            }
+            Command::Share(updates) => {
+                let log_start_offset = shared.log.start_offset();
+                let updates = updates.into_iter();
+                let applied = updates.map(|it| shared.shares.apply(it, log_start_offset));
+                Reply::Shared(applied.collect())
+            }
+            Command::Withhold { from } => {
+                let index = entry.index;
+                shared.withheld = from.map(|offset| NotedWithheld { offset, index });
+                Reply::Noted
+            }
+        };
+        view.publish(&shared, entry);
+        reply
+    }
+
+    fn pass(&mut self, entry: Applied) {
+        let view = Arc::clone(&self.view);
+        let mut shared = view.write();
+        self.observe(&mut shared, entry);
+        view.publish(&shared, entry);
+    }
+
+    fn applied_batch(&mut self) {
+        let committed = std::mem::take(&mut self.appended_bytes);
+        self.unstable_bytes += committed;
+        let now = self.view.offsets();
+        let stable = if now.last_stable_offset > self.last_stable_offset {
+            self.unstable_bytes
+        } else {
+            0
+        };
+        self.last_stable_offset = now.last_stable_offset;
+        if now.last_stable_offset == now.high_watermark {
+            self.unstable_bytes = 0;
+        }
+        if std::mem::take(&mut self.leader_changed) {
+            self.view.waiters.wake_all();
+        } else if committed + stable > 0 {
+            (self.view.waiters).notify(NewBytes { committed, stable });
+        }
+        if std::mem::take(&mut self.has_aborted) {
+            self.view.write().log.stored_aborted();
+        }
+    }
+
+    fn take_keys(&mut self) -> Keys {
+        std::mem::take(&mut self.keys)
+    }
+
+    fn checkpoint(&self) -> Bytes {
+        let shared = self.view.read();
+        let (log, producers) = (shared.log.checkpoint(), &shared.producers);
+        let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
+        let bound = producers.bound.map_or(NO_BOUND, i64::from);
+        let used = [
+            (version::WITHHELD, shared.withheld.is_some()),
+            (version::SHARES, !shared.shares.is_unused()),
+            (version::ROUNDS, !shared.rounds.is_empty()),
+            (
+                version::TRANSACTIONS,
+                !transactions.is_empty() || aborted_end > 0,
+            ),
+            (version::BOUND, bound != NO_BOUND),
+        ];
+        let last = used.iter().find(|(_, is_used)| *is_used);
+        let mut fields = FieldsWriter::fixed(last.map_or(version::FIRST, |(version, _)| *version))
+            .field(version::FIRST, &(self.clock, log, producers))
+            .field(version::BOUND, &bound)
+            .field(version::TRANSACTIONS, &(transactions, aborted_end))
+            .field(version::ROUNDS, &shared.rounds)
+            .field(version::SHARES, &shared.shares);
+        if let Some(withheld) = &shared.withheld {
+            fields = fields.field(version::WITHHELD, withheld);
+        }
+        fields.finish()
+    }
+
+    fn restore(&mut self, index: u64, bytes: &[u8]) -> Result<(), FormatError> {
+        let (clock, restored) = decode(index, bytes, &mut self.keys)?;
+        self.clock = clock;
+        let mut shared = self.view.write();
+        *shared = restored;
+        self.view.reset(&shared);
+        drop(shared);
+        self.view.waiters.wake_all();
+        Ok(())
+    }
+}

@@ -1,0 +1,427 @@
+//! Opens the replicas that are assigned to this broker, and closes those that no longer are.
+//!
+//! One task owns the set of open replicas and the registry. Opening and closing run in separate
+//! tasks, with bounded concurrency.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_base::limits::{REPLICAS_CHANGING_MAX, scaled};
+use drave_metadata::broker::confirmation::{Confirmed, Decision, Premise};
+use drave_metadata::broker::freshness::has_caught_up;
+use drave_metadata::state::feature_level::NOTED_WITHHELD;
+use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Placement, Topic};
+use drave_raft::{
+    COMMIT_NOTICE_WAIT, DataAfterClose, GroupId, GroupSpec, RaftNode, ReplicaId, blocking,
+};
+use drave_storage::SharedStore;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tracing::{debug, error, info, warn};
+
+use super::appenders::Appenders;
+use super::machine::PartitionMachine;
+use super::view::PartitionView;
+use super::{Partition, Partitions};
+
+/// Bytes of log between two checkpoints of a partition; few in a simulation, whose logs are short.
+const CHECKPOINT_BYTES: u64 = scaled!(16 << 20, 6 << 10);
+
+/// Pause before another try to open a replica.
+const OPEN_RETRY: Duration = Duration::from_secs(5);
+/// Pause before an erasure that was not confirmed is decided again.
+const ERASE_RETRY: Duration = Duration::from_millis(200);
+
+/// Deletes the data of a replica.
+#[derive(Clone, Copy)]
+struct Erasure {
+    group: GroupId,
+    /// The partition still exists, on other brokers.
+    is_elsewhere: bool,
+}
+
+async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
+    let erasure = erasure.into_action();
+    let data = if erasure.is_elsewhere {
+        DataAfterClose::Left
+    } else {
+        DataAfterClose::Deleted
+    };
+    raft.close_group(erasure.group, data).await;
+}
+
+/// A finished change of a replica.
+enum Finished {
+    Opened(GroupId, anyhow::Result<Arc<Partition>>),
+    Closed(GroupId),
+    /// It is closed, but its erasure was not confirmed.
+    Kept(Erasure),
+    /// It has no log of its own yet, and was not opened.
+    Unfounded(GroupId),
+}
+
+/// A partition with a replica on this broker.
+#[derive(Clone)]
+struct Placed {
+    topic: String,
+    index: i32,
+    placement: Placement,
+    /// The one here.
+    replica: ReplicaId,
+}
+
+pub(crate) struct Manager {
+    partitions: Arc<Partitions>,
+    raft: Arc<RaftNode>,
+    store: SharedStore,
+    open: HashMap<GroupId, Arc<Partition>>,
+    /// Groups that are being opened or closed.
+    changing: HashSet<GroupId>,
+    placed: HashMap<GroupId, Placed>,
+    /// Groups placed on this broker, but on another data directory.
+    displaced: HashSet<GroupId>,
+    /// Groups without a log of the replica here that are opened once the image has caught up.
+    unfounded: HashSet<GroupId>,
+    work: JoinSet<Finished>,
+    permits: Arc<Semaphore>,
+    /// What all append queues of this broker share.
+    appenders: Arc<Appenders>,
+    /// The image has everything from before this process. An earlier one may lack a replica that has come back
+    /// since.
+    caught_up: bool,
+}
+
+impl Manager {
+    pub(crate) fn new(
+        partitions: Arc<Partitions>,
+        raft: Arc<RaftNode>,
+        store: SharedStore,
+        queued_bytes_max: usize,
+    ) -> Manager {
+        let queued_bytes = partitions.disk.waiting_bytes();
+        Manager {
+            partitions,
+            raft,
+            store,
+            open: HashMap::new(),
+            changing: HashSet::new(),
+            placed: HashMap::new(),
+            displaced: HashSet::new(),
+            unfounded: HashSet::new(),
+            work: JoinSet::new(),
+            permits: Arc::new(Semaphore::new(REPLICAS_CHANGING_MAX)),
+            appenders: Arc::new(Appenders::new(queued_bytes_max, queued_bytes)),
+            caught_up: false,
+        }
+    }
+
+    pub(crate) async fn run(mut self, mut images: tokio::sync::watch::Receiver<Arc<Image>>) {
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            self.apply_image(&image).await;
+            // Replicas become visible as soon as they are open.
+            loop {
+                tokio::select! {
+                    changed = images.changed() => match changed {
+                        Ok(()) => break,
+                        Err(_) => return,
+                    },
+                    Some(finished) = self.work.join_next() => match finished {
+                        Ok(finished) => self.handle_finished(finished),
+                        Err(error) => error!(%error, "a task that opens or closes a replica failed"),
+                    },
+                }
+            }
+        }
+    }
+
+    /// Applies an image. Looks only at topics that differ from the registry's image.
+    async fn apply_image(&mut self, image: &Arc<Image>) {
+        let registry = self.partitions.registry.load_full();
+        let mut changed: BTreeSet<GroupId> = BTreeSet::new();
+        for change in image.topics_since(registry.image()) {
+            for placement in change.before.iter().flat_map(|topic| &topic.partitions) {
+                let group = GroupId(placement.group);
+                self.placed.remove(&group);
+                self.displaced.remove(&group);
+                changed.insert(group);
+            }
+            if let Some(topic) = change.now {
+                for (index, placement) in topic.partitions.iter().enumerate() {
+                    self.place(topic, index as i32, placement);
+                    changed.insert(GroupId(placement.group));
+                }
+            }
+        }
+        let caught_up = self.caught_up || has_caught_up(image, &self.raft);
+        let is_first = caught_up && !std::mem::replace(&mut self.caught_up, caught_up);
+        let mut removed = changed.clone();
+        if is_first {
+            removed.extend(self.open.keys());
+        }
+        removed.retain(|group| self.is_removed(*group));
+        let closing = removed.iter().filter_map(|group| self.open.remove(group));
+        let closing: Vec<Arc<Partition>> = closing.collect();
+        let replaced = changed.iter().filter(|group| self.is_replaced(**group));
+        let replaced: Vec<GroupId> = replaced.copied().collect();
+        let replaced = replaced.iter().filter_map(|group| self.open.remove(group));
+        let replaced: Vec<Arc<Partition>> = replaced.collect();
+        // Requests stop finding a partition before it is closed.
+        let registry = registry.updated(image, caught_up, &self.partitions.config, &self.open);
+        self.partitions.registry.store(Arc::new(registry));
+        let may_note = image.feature_level >= NOTED_WITHHELD;
+        (self.appenders.may_note_withheld).store(may_note, Ordering::Relaxed);
+        if !closing.is_empty() {
+            let topics: BTreeSet<&str> = closing
+                .iter()
+                .map(|replica| replica.topic.as_str())
+                .collect();
+            info!(
+                replicas = closing.len(),
+                ?topics,
+                "deleting replicas that are no longer assigned to this broker"
+            );
+        }
+        for partition in closing {
+            self.close_removed(partition);
+        }
+        for partition in replaced {
+            self.close(partition);
+        }
+        // In the same order on every broker: a group can elect a leader when a majority has opened it.
+        for group in changed {
+            self.open(group);
+        }
+        if is_first {
+            for group in std::mem::take(&mut self.unfounded) {
+                self.open(group);
+            }
+            self.erase_orphans(image).await;
+        }
+    }
+
+    /// Stores the placement of a partition, if it is on this broker.
+    fn place(&mut self, topic: &Topic, index: i32, placement: &Placement) {
+        let local = self.raft.replica();
+        let group = GroupId(placement.group);
+        if let Some(replica) = placement.replica_on(local) {
+            if let Some(open) = self.raft.group(group) {
+                open.set_placement(placement.holders().copied().collect());
+            }
+            let placed = Placed {
+                topic: topic.name.clone(),
+                index,
+                placement: placement.clone(),
+                replica,
+            };
+            self.placed.insert(group, placed);
+        } else if placement.is_on(local.broker) {
+            self.displaced.insert(group);
+        }
+    }
+
+    /// Whether a group certainly has no replica on this broker any more. One that is placed on
+    /// another directory of this broker is kept: the metadata may be older than this process, and a
+    /// replica that has lost its votes must not come back under the same id.
+    fn is_removed(&self, group: GroupId) -> bool {
+        self.caught_up && !self.placed.contains_key(&group) && !self.displaced.contains(&group)
+    }
+
+    /// Whether the group has left this broker since its replica was opened, and has another one here.
+    fn is_replaced(&self, group: GroupId) -> bool {
+        let open = self.open.get(&group).zip(self.placed.get(&group));
+        open.is_some_and(|(open, placed)| open.group.replica() != placed.replica)
+    }
+
+    fn handle_finished(&mut self, finished: Finished) {
+        match finished {
+            Finished::Opened(group, Ok(partition)) => {
+                self.changing.remove(&group);
+                if self.is_removed(group) {
+                    return self.close_removed(partition);
+                }
+                if let Some(placed) = self.placed.get(&group) {
+                    // The placement may have changed while it was opened.
+                    let order = placed.placement.holders().copied();
+                    partition.group.set_placement(order.collect());
+                }
+                self.open.insert(group, Arc::clone(&partition));
+                if self.is_replaced(group) {
+                    self.open.remove(&group);
+                    return self.close(partition);
+                }
+                self.partitions.publish(&partition);
+            }
+            Finished::Opened(group, Err(error)) => {
+                error!(%group, %error, "can't open a partition, retrying");
+                self.work.spawn(async move {
+                    tokio::time::sleep(OPEN_RETRY).await;
+                    Finished::Closed(group)
+                });
+            }
+            Finished::Closed(group) => {
+                self.changing.remove(&group);
+                self.open(group);
+            }
+            Finished::Kept(erasure) if self.is_removed(erasure.group) => self.erase(erasure),
+            Finished::Kept(erasure) => self.handle_finished(Finished::Closed(erasure.group)),
+            Finished::Unfounded(group) => {
+                self.changing.remove(&group);
+                if self.caught_up {
+                    self.open(group);
+                } else {
+                    self.unfounded.insert(group);
+                }
+            }
+        }
+    }
+
+    /// Opens a group that is placed here, unless it is open or being changed.
+    fn open(&mut self, group: GroupId) {
+        let Some(placed) = self.placed.get(&group) else {
+            return;
+        };
+        if self.open.contains_key(&group) || !self.changing.insert(group) {
+            return;
+        }
+        let (placed, raft) = (placed.clone(), Arc::clone(&self.raft));
+        let permits = Arc::clone(&self.permits);
+        let appenders = Arc::clone(&self.appenders);
+        // An earlier image may name a replica that has left since: its log is erased, or its successor's by now.
+        let is_certain = self.caught_up;
+        self.work.spawn(async move {
+            let _permit = permits.acquire().await;
+            let view = Arc::new(PartitionView::default());
+            let spec = GroupSpec {
+                group,
+                replica: placed.replica,
+                voters: placed.placement.first_voters(placed.replica),
+                checkpoint_bytes: CHECKPOINT_BYTES,
+                purge_behind_checkpoints: None,
+                commit_notice_wait: COMMIT_NOTICE_WAIT,
+            };
+            let machine = PartitionMachine::new(Arc::clone(&view));
+            let opened = if is_certain {
+                raft.open_group(spec, machine).await.map(Some)
+            } else {
+                raft.open_own_group(spec, machine).await
+            };
+            let Some(opened) = opened.transpose() else {
+                return Finished::Unfounded(group);
+            };
+            let partition = opened.map(|open| {
+                open.set_placement(placed.placement.holders().copied().collect());
+                Partition::new(
+                    placed.topic,
+                    placed.index,
+                    open,
+                    view,
+                    appenders,
+                    raft.clock(),
+                )
+            });
+            let partition = match partition {
+                Ok(partition) => match partition.open_prefix().await {
+                    Ok(()) => Ok(partition),
+                    Err(error) => {
+                        // A group that stays open would not take the next attempt's state machine.
+                        partition.close();
+                        drop(partition);
+                        raft.close_group(group, DataAfterClose::Kept).await;
+                        Err(error.into())
+                    }
+                },
+                Err(error) => Err(error),
+            };
+            Finished::Opened(group, partition)
+        });
+    }
+
+    /// Closes a replica that is no longer placed here, and deletes its data.
+    fn close_removed(&mut self, partition: Arc<Partition>) {
+        let group = partition.group();
+        debug!(%group, topic = partition.topic, partition = partition.index, "deleting a replica");
+        let registry = self.partitions.registry.load();
+        let topic = registry.by_name(&partition.topic);
+        let slot = topic.and_then(|topic| topic.partition(partition.index));
+        partition.close();
+        self.erase(Erasure {
+            group,
+            is_elsewhere: slot.is_some_and(|slot| slot.group == group),
+        });
+    }
+
+    /// Closes a replica and keeps its data.
+    fn close(&mut self, partition: Arc<Partition>) {
+        let group = partition.group();
+        self.changing.insert(group);
+        let (raft, permits) = (Arc::clone(&self.raft), Arc::clone(&self.permits));
+        self.work.spawn(async move {
+            let _permit = permits.acquire().await;
+            partition.close();
+            drop(partition);
+            raft.close_group(group, DataAfterClose::Kept).await;
+            Finished::Closed(group)
+        });
+    }
+
+    /// Closes a group that the registry's image does not place here, and deletes its data once the
+    /// controller has confirmed that.
+    fn erase(&mut self, erasure: Erasure) {
+        let (group, broker) = (erasure.group, self.raft.replica().broker);
+        self.changing.insert(group);
+        let image = Arc::clone(self.partitions.registry().image());
+        let decision = Decision::new(erasure, image).given([Premise::NotPlaced { group, broker }]);
+        let (partitions, permits) = (Arc::clone(&self.partitions), Arc::clone(&self.permits));
+        self.work.spawn(async move {
+            let confirmed = partitions.confirm(decision).await;
+            let permit = permits.acquire().await;
+            match confirmed {
+                Ok(erasure) => {
+                    erase(&partitions.raft, erasure).await;
+                    Finished::Closed(group)
+                }
+                Err(error) => {
+                    debug!(%group, %error, "the deletion of a replica is postponed");
+                    (partitions.raft.close_group(group, DataAfterClose::Kept)).await;
+                    drop(permit);
+                    tokio::time::sleep(ERASE_RETRY).await;
+                    Finished::Kept(erasure)
+                }
+            }
+        });
+    }
+
+    /// Deletes the groups that were deleted, or moved to other brokers, while this broker was down. Called
+    /// once, with the first image that has everything from before.
+    async fn erase_orphans(&mut self, image: &Image) {
+        let store = Arc::clone(&self.store);
+        let stored = match blocking::run(store.never_blocks(), move || store.groups()).await {
+            Ok(Ok(stored)) => stored,
+            Ok(Err(error)) => return warn!(%error, "can't list the stored groups"),
+            Err(error) => return warn!(%error, "can't list the stored groups"),
+        };
+        let elsewhere: HashSet<u64> = image.placements().map(|placed| placed.group).collect();
+        let mut orphans = 0u32;
+        for group in stored {
+            let known = !self.is_removed(group) || self.changing.contains(&group);
+            if group.0 < PARTITION_GROUP_MIN || known {
+                continue;
+            }
+            debug!(%group, "deleting a replica that is no longer assigned to this broker");
+            orphans += 1;
+            self.erase(Erasure {
+                group,
+                is_elsewhere: elsewhere.contains(&group.0),
+            });
+        }
+        if orphans > 0 {
+            info!(
+                replicas = orphans,
+                "deleting replicas that were unassigned while this broker was down"
+            );
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The producer state of a partition, for idempotence and transactions.
+//!
+//! A duplicate batch is acknowledged with its original offset. A batch is rejected if it leaves a
+//! gap in the sequence numbers or conflicts with its producer's transaction state.
+//!
+//! Owned by the partition's state machine. Deterministic: the only clock is the timestamp of the
+//! entry being applied.
+
+use std::collections::BTreeMap;
+
+use drave_base::limits::{OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX_DEFAULT};
+use drave_base::planted_bugs;
+use drave_protocol::batches::Batch;
+use drave_protocol::marker::Marker;
+use serde::{Deserialize, Serialize};
+
+use super::list::List;
+use super::recent_batches::RecentBatches;
+use super::transactions::{Aborted, ProducerTransactions, Transactions};
+
+/// A producer expires when it has not appended for this long; Kafka's `producer.id.expiration.ms`.
+pub(crate) const PRODUCER_IDLE_MAX_MS: i64 = 24 * 60 * 60 * 1000;
+const SWEEP_EVERY_MS: i64 = 10 * 60 * 1000;
+
+/// Why a batch is refused. Every replica decides alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BatchRefusal {
+    /// Its first sequence number does not follow the producer's last batch.
+    OutOfOrderSequence,
+    /// Its producer epoch is fenced by a newer one.
+    InvalidProducerEpoch,
+    /// It is outside of a transaction while its producer has one open, or belongs to one that has ended.
+    InvalidTransactionState,
+    /// It would begin one transaction too many.
+    TooManyTransactions,
+    /// It is a marker from a coordinator that was replaced.
+    CoordinatorFenced,
+    /// Its bytes are not a batch.
+    Malformed,
+}
+
+/// Result of the idempotence check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    New,
+    /// A repetition of a remembered batch.
+    Duplicate {
+        /// Its offset in the log.
+        base_offset: i64,
+        /// Its greatest timestamp.
+        timestamp: i64,
+    },
+    Refused(BatchRefusal),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ProducerState {
+    epoch: i16,
+    /// Stamp of its last append.
+    active_at: i64,
+    recent: RecentBatches,
+}
+
+/// A producer, for those who ask what a partition knows of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerDescription {
+    pub id: i64,
+    pub epoch: i16,
+    /// -1 if it has not appended in this epoch.
+    pub last_sequence: i32,
+    /// When it last appended, in ms since 1970.
+    pub active_at: i64,
+    pub transactions: ProducerTransactions,
+}
+
+/// The idempotent producers of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Producers {
+    swept_at: i64,
+    #[serde(with = "List::<u32>")]
+    by_id: BTreeMap<i64, ProducerState>,
+    /// Greatest number of producers, if the log has set one.
+    #[serde(skip)]
+    pub(crate) bound: Option<u32>,
+    #[serde(skip)]
+    pub transactions: Transactions,
+}
+
+impl Producers {
+    /// Number of producers that may be forgotten: those without an open transaction.
+    pub(crate) fn idle_count(&self) -> usize {
+        (self.by_id.len()).saturating_sub(self.transactions.open_count())
+    }
+
+    /// Returns the epoch of a producer, if it is known.
+    pub fn epoch(&self, id: i64) -> Option<i16> {
+        self.by_id.get(&id).map(|producer| producer.epoch)
+    }
+
+    pub(crate) fn transactions(&self, id: i64) -> ProducerTransactions {
+        self.transactions.of(id)
+    }
+
+    /// First offset of the oldest open transaction.
+    pub(crate) fn first_open_offset(&self) -> Option<i64> {
+        self.transactions.first_offset()
+    }
+
+    /// Whether the producer has a transaction open in this epoch.
+    pub(crate) fn is_in_transaction(&self, id: i64, epoch: i16) -> bool {
+        self.transactions.of(id).is_open() && self.epoch(id) == Some(epoch)
+    }
+
+    /// Describes all producers, by their ids.
+    pub fn describe(&self) -> impl Iterator<Item = ProducerDescription> + '_ {
+        self.by_id.iter().map(|(id, producer)| ProducerDescription {
+            id: *id,
+            epoch: producer.epoch,
+            last_sequence: producer.recent.last_sequence(),
+            active_at: producer.active_at,
+            transactions: self.transactions.of(*id),
+        })
+    }
+
+    /// Returns, ascending, the offsets before `end_offset` that end a batch by which the log tells the state of a
+    /// producer: the one with its last sequence number, or the marker that has begun its epoch.
+    pub(crate) fn last_offsets(&self, end_offset: i64) -> Vec<i64> {
+        let last = self.by_id.iter().map(|(id, producer)| {
+            let marker_offset = self.transactions.of(*id).marker_offset;
+            producer.recent.last_offset().unwrap_or(marker_offset)
+        });
+        let mut offsets: Vec<i64> = last.filter(|last| (0..end_offset).contains(last)).collect();
+        offsets.sort_unstable();
+        offsets
+    }
+
+    /// Checks a batch by its producer's epoch, sequence numbers and transaction.
+    pub fn check(&self, batch: &Batch<'_>) -> Verdict {
+        if batch.is_control() {
+            return self.check_marker(batch);
+        }
+        if batch.producer_id() < 0 {
+            return Verdict::New;
+        }
+        let is_fenced = self.epoch(batch.producer_id()) > Some(batch.producer_epoch());
+        if is_fenced && planted_bugs::ACCEPT_ZOMBIES.is_planted() {
+            return Verdict::New;
+        }
+        match self.check_sequence(batch) {
+            Verdict::New => self.check_transaction(batch),
+            verdict => verdict,
+        }
+    }
+
+    fn check_sequence(&self, batch: &Batch<'_>) -> Verdict {
+        // An unknown producer may have expired: any sequence number is accepted, as in Kafka.
+        let Some(producer) = self.by_id.get(&batch.producer_id()) else {
+            return Verdict::New;
+        };
+        if batch.producer_epoch() < producer.epoch {
+            return Verdict::Refused(BatchRefusal::InvalidProducerEpoch);
+        }
+        let next = if batch.producer_epoch() > producer.epoch {
+            0
+        } else {
+            match producer.recent.repeated_by(batch) {
+                Some(known) => {
+                    return Verdict::Duplicate {
+                        base_offset: known.base_offset,
+                        timestamp: known.timestamp,
+                    };
+                }
+                None => producer.recent.next_sequence(),
+            }
+        };
+        if batch.sequence_first() == next {
+            Verdict::New
+        } else {
+            Verdict::Refused(BatchRefusal::OutOfOrderSequence)
+        }
+    }
+
+    fn check_transaction(&self, batch: &Batch<'_>) -> Verdict {
+        let id = batch.producer_id();
+        let transactions = self.transactions.of(id);
+        let fits = if batch.is_transactional() {
+            self.is_in_transaction(id, batch.producer_epoch()) || transactions.may_begin_with(batch)
+        } else {
+            !transactions.is_open()
+        };
+        if !fits {
+            return Verdict::Refused(BatchRefusal::InvalidTransactionState);
+        }
+        let begins = batch.is_transactional() && !transactions.is_open();
+        if begins && self.transactions.open_count() >= OPEN_TRANSACTIONS_MAX {
+            Verdict::Refused(BatchRefusal::TooManyTransactions)
+        } else {
+            Verdict::New
+        }
+    }
+
+    fn check_marker(&self, batch: &Batch<'_>) -> Verdict {
+        let Some(marker) = Marker::decode(batch) else {
+            return Verdict::Refused(BatchRefusal::Malformed);
+        };
+        let id = marker.producer_id;
+        if self.epoch(id) > Some(marker.producer_epoch) {
+            return Verdict::Refused(BatchRefusal::InvalidProducerEpoch);
+        }
+        if marker.coordinator_epoch < self.transactions.of(id).coordinator_epoch {
+            Verdict::Refused(BatchRefusal::CoordinatorFenced)
+        } else {
+            Verdict::New
+        }
+    }
+
+    /// Records a batch that is appended at `base_offset`. Returns the transaction that it aborts, if it does.
+    pub fn record(
+        &mut self,
+        batch: &Batch<'_>,
+        base_offset: i64,
+        clock: i64,
+    ) -> Option<Aborted> {
+        let (id, epoch) = (batch.producer_id(), batch.producer_epoch());
+        if id < 0 {
+            return None;
+        }
+        let producer = self.by_id.entry(id).or_default();
+        if producer.epoch != epoch {
+            *producer = ProducerState {
+                epoch,
+                ..ProducerState::default()
+            };
+        }
+        producer.active_at = clock;
+        let mut aborted = None;
+        if let Some(marker) = Marker::decode(batch) {
+            aborted = self.transactions.end(&marker, base_offset);
+        } else {
+            producer.recent.push(batch, base_offset);
+            if batch.is_transactional() {
+                self.transactions.append(id, base_offset);
+            }
+        }
+        self.remove_surplus();
+        aborted
+    }
+
+    /// Sets the greatest number of producers.
+    pub(crate) fn set_bound(&mut self, producers_max: u32) {
+        self.bound = Some(producers_max);
+        self.remove_surplus();
+    }
+
+    /// Removes expired producers, every [`SWEEP_EVERY_MS`].
+    pub(crate) fn sweep(&mut self, clock: i64) {
+        if clock.saturating_sub(self.swept_at) < SWEEP_EVERY_MS {
+            return;
+        }
+        self.swept_at = clock;
+        let expired = self.by_id.iter().filter(|(id, producer)| {
+            clock.saturating_sub(producer.active_at) >= PRODUCER_IDLE_MAX_MS
+                && !self.transactions.of(**id).is_open()
+        });
+        let expired: Vec<i64> = expired.map(|(id, _)| *id).collect();
+        self.remove(expired);
+    }
+
+    /// Removes the producers that have been idle for longest if there are too many, and an eighth
+    /// more, so that this is rare. Those with an open transaction stay, and don't count.
+    fn remove_surplus(&mut self) {
+        let producers_max = self.bound.unwrap_or(PRODUCERS_MAX_DEFAULT).max(8) as usize;
+        let count = self.idle_count();
+        if count <= producers_max {
+            return;
+        }
+        let surplus = count - producers_max - 1 + producers_max / 8;
+        let idle = (self.by_id.iter()).filter(|(id, _)| !self.transactions.of(**id).is_open());
+        let mut by_activity: Vec<(i64, i64)> = idle
+            .map(|(id, producer)| (producer.active_at, *id))
+            .collect();
+        by_activity.sort_unstable();
+        self.remove(by_activity.into_iter().take(surplus).map(|(_, id)| id));
+        assert!(self.idle_count() <= producers_max, "producers are bounded");
+    }
+
+    fn remove(&mut self, ids: impl IntoIterator<Item = i64>) {
+        for id in ids {
+            self.by_id.remove(&id);
+            self.transactions.forget(id);
+        }
+    }
+}

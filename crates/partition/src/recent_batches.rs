@@ -1,0 +1,97 @@
+//! The most recent batches of an idempotent producer, for detecting duplicates.
+
+use drave_base::limits::PRODUCER_BATCHES_MAX;
+use drave_protocol::batches::Batch;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::list::List;
+
+/// The number of batches is persisted in one byte.
+const _: () = assert!(PRODUCER_BATCHES_MAX <= u8::MAX as usize);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BatchMetadata {
+    sequence_first: i32,
+    sequence_last: i32,
+    pub base_offset: i64,
+    /// Greatest timestamp of its records.
+    pub timestamp: i64,
+}
+
+/// Metadata of the newest batches of a producer, ascending.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecentBatches {
+    /// Only the first `count` are valid.
+    batches: [BatchMetadata; PRODUCER_BATCHES_MAX],
+    count: usize,
+}
+
+impl RecentBatches {
+    fn as_slice(&self) -> &[BatchMetadata] {
+        &self.batches[..self.count]
+    }
+
+    /// Returns the batch that `batch` repeats.
+    pub(crate) fn repeated_by(&self, batch: &Batch<'_>) -> Option<&BatchMetadata> {
+        let (first, last) = (batch.sequence_first(), batch.sequence_last());
+        let same =
+            |known: &&BatchMetadata| known.sequence_first == first && known.sequence_last == last;
+        self.as_slice().iter().find(same)
+    }
+
+    /// Last sequence number, -1 without batches.
+    pub(crate) fn last_sequence(&self) -> i32 {
+        let last = self.as_slice().last();
+        last.map_or(-1, |last| last.sequence_last)
+    }
+
+    /// Offset of the last record, if there is a batch.
+    pub(crate) fn last_offset(&self) -> Option<i64> {
+        let last = self.as_slice().last()?;
+        // Sequence numbers wrap to 0.
+        let count = last.sequence_last.wrapping_sub(last.sequence_first) & i32::MAX;
+        Some(last.base_offset + i64::from(count))
+    }
+
+    /// Sequence number with which the next batch begins. They wrap to 0.
+    pub(crate) fn next_sequence(&self) -> i32 {
+        self.last_sequence().checked_add(1).unwrap_or(0)
+    }
+
+    pub(crate) fn push(&mut self, batch: &Batch<'_>, base_offset: i64) {
+        self.push_metadata(BatchMetadata {
+            sequence_first: batch.sequence_first(),
+            sequence_last: batch.sequence_last(),
+            base_offset,
+            timestamp: batch.timestamp_max(),
+        });
+    }
+
+    fn push_metadata(&mut self, batch: BatchMetadata) {
+        if self.count == PRODUCER_BATCHES_MAX {
+            self.batches.rotate_left(1);
+            self.count -= 1;
+        }
+        self.batches[self.count] = batch;
+        self.count += 1;
+    }
+}
+
+impl Serialize for RecentBatches {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        List::<u8>::serialize(self.as_slice(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for RecentBatches {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<RecentBatches, D::Error> {
+        let batches: Vec<BatchMetadata> = List::<u8>::deserialize(deserializer)?;
+        if batches.len() > PRODUCER_BATCHES_MAX {
+            return Err(D::Error::custom("too many batches of a producer"));
+        }
+        let mut recent = RecentBatches::default();
+        (batches.into_iter()).for_each(|batch| recent.push_metadata(batch));
+        Ok(recent)
+    }
+}

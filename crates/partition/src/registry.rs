@@ -1,0 +1,273 @@
+//! The topic registry: non-blocking lookup by name and by id, for request handlers.
+//!
+//! A registry is immutable, except that a partition's slot is filled when its replica opens. The
+//! manager builds a new registry when the metadata changes. Unchanged topics are shared with the
+//! old registry without being visited.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use drave_config::Config;
+use drave_metadata::audit_topic::is_protected;
+use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Topic};
+use drave_metadata::state::topic_configs::TopicSettings;
+use drave_raft::{GroupId, ReplicaId, Selection};
+use kafka_protocol::ResponseError;
+use uuid::Uuid;
+
+use super::Partition;
+
+pub struct TopicHandle {
+    pub topic: Arc<Topic>,
+    /// Only brokers write to it.
+    pub is_protected: bool,
+    /// Effective configs.
+    pub settings: TopicSettings,
+    /// By partition index.
+    pub partitions: Vec<Arc<PartitionSlot>>,
+}
+
+impl TopicHandle {
+    pub fn partition(&self, index: i32) -> Option<&Arc<PartitionSlot>> {
+        self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// Its open replicas on this broker among `groups`. The others are not touched.
+    pub(crate) fn replicas_among(
+        &self,
+        groups: &Selection,
+    ) -> impl Iterator<Item = Arc<Partition>> {
+        let slots = self.topic.partitions.iter().zip(&self.partitions);
+        let selected = slots.filter(|(placed, _)| groups.contains(GroupId(placed.group)));
+        selected.filter_map(|(_, slot)| slot.replica())
+    }
+
+    /// Tells the replica of a partition, if it is open, how many have to sync its records.
+    pub(crate) fn configure_replica(&self, slot: &PartitionSlot) {
+        if let Some(replica) = slot.replica() {
+            let awaited = slot
+                .replica_counts
+                .map(|replicas| self.settings.replicas_awaited(replicas));
+            replica.set_min_insync(awaited[0].max(awaited[1]));
+        }
+    }
+}
+
+/// A partition, whether or not it has a replica here.
+pub struct PartitionSlot {
+    pub group: GroupId,
+    /// The replicas that vote; during a move, those before it.
+    pub replicas: Vec<ReplicaId>,
+    /// The replicas are being moved, and others may vote than [`PartitionSlot::replicas`].
+    pub is_moving: bool,
+    /// Number of replicas before and after the move, if there is one.
+    replica_counts: [usize; 2],
+    pub replica: ArcSwapOption<Partition>,
+}
+
+impl PartitionSlot {
+    /// Whether it stands for a coordinator, and has no records.
+    pub fn is_coordinator(&self) -> bool {
+        self.group.0 < PARTITION_GROUP_MIN
+    }
+
+    /// Returns the replica on this broker, if it is open.
+    pub fn replica(&self) -> Option<Arc<Partition>> {
+        self.replica.load_full()
+    }
+
+    /// The same with its leader epoch, if it leads and may serve clients.
+    pub fn leader(&self) -> Result<(Arc<Partition>, i32), ResponseError> {
+        let replica = self.replica();
+        let led = replica.and_then(|replica| {
+            let epoch = replica.serving_epoch()?;
+            Some((replica, epoch))
+        });
+        led.ok_or(ResponseError::NotLeaderOrFollower)
+    }
+}
+
+#[derive(Default)]
+pub struct Registry {
+    image: Arc<Image>,
+    by_name: imbl::HashMap<String, Arc<TopicHandle>>,
+    by_id: imbl::HashMap<Uuid, Arc<TopicHandle>>,
+    internal: Option<Arc<TopicHandle>>,
+    /// Whether the image has every topic that existed when this broker started.
+    caught_up: bool,
+}
+
+impl Registry {
+    pub fn by_name(&self, name: &str) -> Option<&Arc<TopicHandle>> {
+        self.by_name.get(name)
+    }
+
+    pub fn by_id(&self, id: &Uuid) -> Option<&Arc<TopicHandle>> {
+        self.by_id.get(id)
+    }
+
+    /// The topic whose partitions are coordinators. All others here have records.
+    pub fn internal(&self) -> Option<&Arc<TopicHandle>> {
+        self.internal.as_ref()
+    }
+
+    /// Error for a missing topic or partition: `unknown`, or a retriable one while this broker has
+    /// not caught up with the metadata, since the topic may exist.
+    pub fn missing(&self, unknown: ResponseError) -> ResponseError {
+        if self.caught_up {
+            unknown
+        } else {
+            ResponseError::NotLeaderOrFollower
+        }
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicHandle>> {
+        self.by_id.values()
+    }
+
+    /// The image that it was built from.
+    pub fn image(&self) -> &Arc<Image> {
+        &self.image
+    }
+
+    /// Builds the registry of a newer image. `open` has the replicas on this broker.
+    pub(crate) fn updated(
+        &self,
+        image: &Arc<Image>,
+        caught_up: bool,
+        config: &Config,
+        open: &HashMap<GroupId, Arc<Partition>>,
+    ) -> Registry {
+        let mut registry = Registry {
+            image: Arc::clone(image),
+            by_name: self.by_name.clone(),
+            by_id: self.by_id.clone(),
+            internal: self.internal.clone(),
+            caught_up,
+        };
+        let handle = |topic: &Arc<Topic>| TopicHandle {
+            topic: Arc::clone(topic),
+            is_protected: topic.is_internal() || is_protected(config, &topic.name),
+            settings: TopicSettings::of(topic, image, config),
+            partitions: slots(topic, open),
+        };
+        if image.offsets_topic != self.image.offsets_topic {
+            registry.internal = image.offsets_topic.as_ref().map(|it| Arc::new(handle(it)));
+        }
+        for change in image.topics_since(&self.image) {
+            if let Some(before) = change.before {
+                registry.by_name.remove(&before.name);
+                registry.by_id.remove(&before.id);
+            }
+            if let Some(now) = change.now {
+                registry.insert(handle(now));
+            }
+        }
+        // Those of all brokers and of this one are the defaults of every topic. Others concern none.
+        let node_id = config.node_id.to_string();
+        let has_changed =
+            |of: &str| image.broker_configs.get(of) != self.image.broker_configs.get(of);
+        if has_changed("") || has_changed(&node_id) {
+            for topic in image.topics.values() {
+                registry.insert(handle(topic));
+            }
+        }
+        registry
+    }
+
+    fn insert(&mut self, topic: TopicHandle) {
+        for slot in &topic.partitions {
+            topic.configure_replica(slot);
+        }
+        let topic = Arc::new(topic);
+        self.by_name
+            .insert(topic.topic.name.clone(), Arc::clone(&topic));
+        self.by_id.insert(topic.topic.id, topic);
+    }
+}
+
+fn slots(topic: &Topic, open: &HashMap<GroupId, Arc<Partition>>) -> Vec<Arc<PartitionSlot>> {
+    let slot = |placement: &drave_metadata::state::image::Placement| {
+        let group = GroupId(placement.group);
+        let before = placement.origin().unwrap_or(&placement.replicas);
+        Arc::new(PartitionSlot {
+            group,
+            replicas: before.to_vec(),
+            is_moving: placement.moving.is_some(),
+            replica_counts: [before.len(), placement.replicas.len()],
+            replica: ArcSwapOption::from(open.get(&group).cloned()),
+        })
+    };
+    topic.partitions.iter().map(slot).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn create(image: &mut Image, name: &str, id: u128, retention_ms: &str) {
+        let topic = Topic {
+            id: Uuid::from_u128(id),
+            name: name.to_owned(),
+            partitions: vec![],
+            configs: BTreeMap::from([("retention.ms".into(), retention_ms.into())]),
+        };
+        image.topics.insert(name.to_owned(), Arc::new(topic));
+    }
+
+    fn updated(registry: &Registry, image: &Image) -> Registry {
+        let image = Arc::new(image.clone());
+        registry.updated(&image, true, &Config::default(), &HashMap::new())
+    }
+
+    #[test]
+    fn only_changed_topics_are_rebuilt() {
+        let mut image = Image::default();
+        for (name, id) in [("same", 1), ("altered", 2), ("deleted", 3), ("replaced", 4)] {
+            create(&mut image, name, id, "7");
+        }
+        let before = updated(&Registry::default(), &image);
+        create(&mut image, "altered", 2, "8");
+        image.topics.remove("deleted");
+        create(&mut image, "replaced", 5, "7");
+        create(&mut image, "new", 6, "7");
+        let now = updated(&before, &image);
+
+        let (was, is) = (before.by_name("same"), now.by_name("same"));
+        assert!(Arc::ptr_eq(was.expect("before"), is.expect("now")));
+        let altered = now.by_name("altered").expect("a topic");
+        assert_eq!(altered.settings.retention_ms, Some(8));
+        assert!(now.by_name("deleted").is_none());
+        let mut ids: Vec<u128> = now.topics().map(|it| it.topic.id.as_u128()).collect();
+        ids.sort_unstable();
+        assert_eq!(ids, [1, 2, 5, 6]);
+        for topic in now.topics() {
+            let named = now.by_name(&topic.topic.name);
+            assert!(named.is_some_and(|named| Arc::ptr_eq(named, topic)));
+        }
+    }
+
+    #[test]
+    fn a_default_config_of_the_brokers_changes_every_topic_without_its_own() {
+        let mut image = Image::default();
+        create(&mut image, "a", 1, "7");
+        let before = updated(&Registry::default(), &image);
+        let bytes =
+            |registry: &Registry| registry.by_name("a").map(|it| it.settings.retention_bytes);
+        assert_eq!(bytes(&before), Some(None));
+        let configs = BTreeMap::from([("log.retention.bytes".into(), "9".into())]);
+        image.broker_configs.insert(String::new(), configs);
+        let now = updated(&before, &image);
+        assert_eq!(bytes(&now), Some(Some(9)));
+        let of_another = BTreeMap::from([("log.retention.bytes".into(), "8".into())]);
+        image.broker_configs.insert("2".into(), of_another);
+        let (was, is) = (
+            now.by_name("a").cloned(),
+            updated(&now, &image).by_name("a").cloned(),
+        );
+        assert!(was.zip(is).is_some_and(|(was, is)| Arc::ptr_eq(&was, &is)));
+    }
+}

@@ -1,0 +1,396 @@
+//! The acquisition locks of a share-partition: which member holds each record, and until when.
+//!
+//! A pure state machine that exists only on the partition's leader. It delivers the records that
+//! are available according to the [stored state](super::stored), and turns acknowledgements into
+//! changes to that state. A record can't be acquired between its acknowledgement and the commit of
+//! that change.
+//!
+//! Invariants: at most one member holds a record. A settled (acknowledged or archived) record is
+//! never delivered.
+
+use std::sync::Arc;
+
+use super::ranges::{Ranges, Span};
+use super::stored::{RecordState, SharePartition};
+use super::undeliverable::DeliveryRules;
+
+/// Milliseconds of a monotone clock.
+pub(crate) type Millis = u64;
+
+/// Why a record is not available.
+#[derive(Clone, Debug, PartialEq)]
+enum Hold {
+    /// A member has acquired it.
+    Acquired {
+        member: Arc<str>,
+        /// This delivery is counted.
+        deliveries: u16,
+        until: Millis,
+    },
+    /// Its new state is being committed.
+    Committing,
+}
+
+/// Acquired records of one revision of a share-partition.
+#[derive(Debug, Default)]
+pub(crate) struct Acquisitions {
+    pub revision: u64,
+    holds: Ranges<Hold>,
+}
+
+/// What a member does with a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It was processed, or does not exist.
+    Settle,
+    /// It can't be processed.
+    Reject,
+    /// Somebody else may process it.
+    Release,
+    /// The member still works on it: its lock begins anew.
+    Renew,
+}
+
+/// An acknowledgement of records that follow each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    pub span: Span,
+    /// One for all records, or one for each.
+    pub verdicts: Vec<Verdict>,
+}
+
+/// Why acknowledgements are refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AcknowledgeError {
+    /// No member has got so far yet.
+    NotDelivered,
+    /// The member has not acquired the record, or not any more.
+    NotAcquired,
+}
+
+/// A batch of the log, as far as it matters here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchedBatch {
+    pub span: Span,
+    /// False for markers and for records of aborted transactions.
+    pub is_readable: bool,
+}
+
+/// What a member asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    pub records_max: i64,
+    /// Whether `records_max` holds within a batch too; else it is exceeded by the rest of one.
+    pub is_strict: bool,
+    /// Records of one range in the response.
+    pub range_records: i64,
+    /// Records that all members may have acquired at the same time; never exceeded.
+    pub acquired_max: i64,
+    /// How often a record is delivered at most.
+    pub deliveries_max: u16,
+}
+
+/// Records that a member has got, all of them this often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AcquiredRange {
+    pub span: Span,
+    pub deliveries: u16,
+}
+
+impl Acquisitions {
+    /// No records are acquired.
+    pub(crate) fn new(revision: u64) -> Acquisitions {
+        Acquisitions {
+            revision,
+            holds: Ranges::default(),
+        }
+    }
+
+    /// Number of records that are not available.
+    pub(crate) fn count(&self) -> i64 {
+        self.holds.iter().map(|(span, _)| span.len()).sum()
+    }
+
+    /// Number of records that are not available, and of those that wait for the dead-letter queue.
+    pub(crate) fn unfinished_count(&self, stored: &SharePartition) -> i64 {
+        self.count() + stored.archiving_count()
+    }
+
+    /// First offset that is not excluded.
+    pub(crate) fn next_offset(&self, stored: &SharePartition) -> i64 {
+        let mut offset = stored.start_offset;
+        loop {
+            let held = self.holds.at_or_after(offset).map(|(span, _)| span);
+            let known = stored.records.at_or_after(offset);
+            let over = known.filter(|(_, state)| !matches!(state, RecordState::Available { .. }));
+            let spans = held.into_iter().chain(over.map(|(span, _)| span));
+            let ends = spans.filter(|span| span.start <= offset).map(|it| it.end);
+            match ends.max() {
+                Some(end) => offset = end,
+                None => return offset,
+            }
+        }
+    }
+
+    /// The parts of `span` that can be handed out, each with the number of deliveries before.
+    fn available(&self, stored: &SharePartition, span: Span) -> Vec<(Span, u16)> {
+        let mut available = Vec::new();
+        let mut start = span.start.max(stored.start_offset);
+        while start < span.end {
+            let mut end = span.end;
+            if let Some((held, _)) = self.holds.at_or_after(start) {
+                if held.start <= start {
+                    start = held.end;
+                    continue;
+                }
+                end = end.min(held.start);
+            }
+            let mut deliveries = 0;
+            match stored.records.at_or_after(start) {
+                Some((known, state)) if known.start <= start => match state {
+                    RecordState::Settled | RecordState::Archiving { .. } => {
+                        start = known.end;
+                        continue;
+                    }
+                    RecordState::Available { deliveries: before } => {
+                        deliveries = *before;
+                        end = end.min(known.end);
+                    }
+                },
+                Some((known, _)) => end = end.min(known.start),
+                None => {}
+            }
+            available.push((Span { start, end }, deliveries));
+            start = end;
+        }
+        available
+    }
+
+    /// Hands out records of `batches`, which were read from offset `from` on. What consumers can't read is settled:
+    /// those changes are returned too.
+    pub(crate) fn acquire(
+        &mut self,
+        stored: &SharePartition,
+        member: &Arc<str>,
+        from: i64,
+        batches: &[FetchedBatch],
+        until: Millis,
+        wanted: Wanted,
+    ) -> (Vec<AcquiredRange>, Ranges<RecordState>) {
+        let mut room = wanted.acquired_max - self.unfinished_count(stored);
+        let (mut acquired, mut count) = (Vec::<AcquiredRange>::new(), 0);
+        let mut unreadable = Ranges::default();
+        let mut next = from;
+        'batches: for batch in batches {
+            if count >= wanted.records_max || room <= 0 {
+                break;
+            }
+            // A compacted log has holes.
+            let hole = (next, batch.span.start);
+            next = batch.span.end;
+            let (start, end) = if batch.is_readable {
+                hole
+            } else {
+                (hole.0, batch.span.end)
+            };
+            for (span, _) in self.available(stored, Span { start, end }) {
+                self.holds.set(span, Hold::Committing);
+                unreadable.set(span, RecordState::Settled);
+            }
+            if !batch.is_readable {
+                continue;
+            }
+            for (mut span, deliveries) in self.available(stored, batch.span) {
+                let at_once = at_once(span.len(), deliveries, wanted.deliveries_max);
+                let is_last = at_once < span.len();
+                let wanted_here = if wanted.is_strict {
+                    wanted.records_max - count
+                } else {
+                    i64::MAX
+                };
+                span.end = span.start + at_once.min(room).min(wanted_here);
+                if span.len() == 0 {
+                    break;
+                }
+                room -= span.len();
+                count += span.len();
+                let deliveries = deliveries.saturating_add(1);
+                let hold = Hold::Acquired {
+                    member: Arc::clone(member),
+                    deliveries,
+                    until,
+                };
+                self.holds.set(span, hold);
+                match acquired.last_mut().filter(|last| {
+                    last.span.end == span.start
+                        && last.deliveries == deliveries
+                        && last.span.len() < wanted.range_records
+                }) {
+                    Some(last) => last.span.end = span.end,
+                    None => acquired.push(AcquiredRange { span, deliveries }),
+                }
+                if is_last {
+                    break 'batches;
+                }
+            }
+        }
+        (acquired, unreadable)
+    }
+
+    /// Acknowledges records, all or none. Returns the changes to commit. Locks that are renewed end `lock_ms` after `now`.
+    pub(crate) fn acknowledge(
+        &mut self,
+        stored: &SharePartition,
+        member: &str,
+        acknowledgements: &[Acknowledgement],
+        rules: DeliveryRules,
+        (now, lock_ms): (Millis, Millis),
+    ) -> Result<Ranges<RecordState>, AcknowledgeError> {
+        let ends = [self.holds.end(), stored.records.end()];
+        let delivered = ends.into_iter().flatten().max();
+        let delivered = delivered.unwrap_or(stored.start_offset);
+        if acknowledgements.iter().any(|it| it.span.end > delivered) {
+            return Err(AcknowledgeError::NotDelivered);
+        }
+        let mut changes = Ranges::default();
+        let mut renewed = Vec::new();
+        for acknowledgement in acknowledgements {
+            let Span { start, end } = acknowledgement.span;
+            // What is before the start offset was deleted meanwhile.
+            let mut next = start.max(stored.start_offset);
+            let wanted = Span { start: next, end };
+            for (span, hold) in self.holds.within(wanted) {
+                let Hold::Acquired {
+                    member: holder,
+                    deliveries,
+                    until,
+                } = hold
+                else {
+                    return Err(AcknowledgeError::NotAcquired);
+                };
+                if span.start != next || **holder != *member || *until <= now {
+                    return Err(AcknowledgeError::NotAcquired);
+                }
+                next = span.end;
+                let mut judge = |span, verdict: &Verdict| match verdict {
+                    Verdict::Settle => changes.set(span, RecordState::Settled),
+                    Verdict::Reject => changes.set(span, rules.rejected(*deliveries)),
+                    Verdict::Release => changes.set(span, rules.released(*deliveries)),
+                    Verdict::Renew => renewed.push((span, *deliveries)),
+                };
+                match acknowledgement.verdicts.as_slice() {
+                    [verdict] => judge(span, verdict),
+                    verdicts => {
+                        let first = usize::try_from(span.start - start).unwrap_or(usize::MAX);
+                        let verdicts = verdicts.iter().skip(first);
+                        for (start, verdict) in (span.start..span.end).zip(verdicts) {
+                            let end = start + 1;
+                            judge(Span { start, end }, verdict);
+                        }
+                    }
+                }
+            }
+            if next < end {
+                return Err(AcknowledgeError::NotAcquired);
+            }
+        }
+        self.begin_commit(&changes);
+        let member: Arc<str> = member.into();
+        for (span, deliveries) in renewed {
+            let hold = Hold::Acquired {
+                member: Arc::clone(&member),
+                deliveries,
+                until: now.saturating_add(lock_ms),
+            };
+            self.holds.set(span, hold);
+        }
+        Ok(changes)
+    }
+
+    /// Ends the locks whose time has come. Returns the changes to commit.
+    pub(crate) fn expire(&mut self, rules: DeliveryRules, now: Millis) -> Ranges<RecordState> {
+        self.release(rules, |_, until| until <= now)
+    }
+
+    /// Takes back all records of a member that has gone without a word about them. Returns the changes to commit.
+    pub(crate) fn abandon(&mut self, member: &str, rules: DeliveryRules) -> Ranges<RecordState> {
+        self.release(rules, |holder, _| holder == member)
+    }
+
+    /// Takes back records that a member was not sent: that does not count as a delivery.
+    pub(crate) fn take_back(&mut self, member: &str, acquired: &[AcquiredRange]) {
+        for range in acquired {
+            let held = self.holds.within(range.span);
+            let held = held.filter(|(_, hold)| {
+                matches!(hold, Hold::Acquired { member: holder, deliveries, .. }
+                    if **holder == *member && *deliveries == range.deliveries)
+            });
+            let held: Vec<Span> = held.map(|(span, _)| span).collect();
+            held.into_iter().for_each(|span| self.holds.clear(span));
+        }
+    }
+
+    /// Releases the records whose holder and end of lock are `due`.
+    fn release(
+        &mut self,
+        rules: DeliveryRules,
+        due: impl Fn(&str, Millis) -> bool,
+    ) -> Ranges<RecordState> {
+        let mut changes = Ranges::default();
+        for (span, hold) in self.holds.iter() {
+            if let Hold::Acquired {
+                member,
+                deliveries,
+                until,
+            } = hold
+                && due(member, *until)
+            {
+                changes.set(span, rules.released(*deliveries));
+            }
+        }
+        self.begin_commit(&changes);
+        changes
+    }
+
+    fn begin_commit(&mut self, changes: &Ranges<RecordState>) {
+        for (span, _) in changes.iter() {
+            self.holds.set(span, Hold::Committing);
+        }
+    }
+
+    /// Called when these changes, made at a revision, are in the stored state.
+    pub(crate) fn committed(&mut self, revision: u64, changes: &Ranges<RecordState>) {
+        if revision != self.revision {
+            return;
+        }
+        for (span, _) in changes.iter() {
+            let are_due = (self.holds.within(span)).all(|(_, hold)| *hold == Hold::Committing);
+            assert!(
+                are_due,
+                "a record was acquired before its state was committed"
+            );
+            self.holds.clear(span);
+        }
+    }
+
+    /// When the next lock ends.
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
+        let holds = self.holds.iter();
+        let ends = holds.filter_map(|(_, hold)| match hold {
+            Hold::Acquired { until, .. } => Some(*until),
+            Hold::Committing => None,
+        });
+        ends.min()
+    }
+}
+
+/// How many of some records come at once that were delivered `before` this often. There are fewer with each delivery from
+/// the middle on, and one at the last: a record that no consumer survives must not take its neighbours with it.
+fn at_once(records: i64, before: u16, deliveries_max: u16) -> i64 {
+    let careful_from = deliveries_max.div_ceil(2).max(2);
+    match before.checked_sub(careful_from) {
+        None => records,
+        Some(_) if before + 1 >= deliveries_max => 1,
+        Some(steps) => (records >> (steps + 1).min(62)).max(1),
+    }
+}

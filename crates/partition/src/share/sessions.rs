@@ -1,0 +1,186 @@
+//! Share sessions: a member lists all of its partitions in its first ShareFetch to a broker, and
+//! only the changes in later ones.
+//!
+//! Owned by the broker, and bounded. A session ends when the member closes it or the connection
+//! closes. The member's acquired records are then released immediately.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard};
+
+use drave_base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSIONS_MAX};
+use drave_storage::Unpoisoned;
+use kafka_protocol::ResponseError;
+use uuid::Uuid;
+
+/// Epoch with which a session begins.
+pub const INITIAL: i32 = 0;
+/// Epoch with which a session ends.
+pub const FINAL: i32 = -1;
+
+/// A partition of a topic by its id.
+pub type TopicPartition = (Uuid, i32);
+
+/// Group and member.
+pub type SessionKey = (String, String);
+
+#[derive(Debug)]
+struct Session {
+    /// Epoch expected of the next request.
+    epoch: i32,
+    /// Identifies the connection of the member.
+    connection: u64,
+    partitions: BTreeSet<TopicPartition>,
+}
+
+/// What a request adds to its session, and removes from it.
+#[derive(Clone, Debug, Default)]
+pub struct SessionChange {
+    pub added: Vec<TopicPartition>,
+    pub forgotten: Vec<TopicPartition>,
+}
+
+/// The sessions of all members that fetch from this broker.
+#[derive(Debug, Default)]
+pub struct ShareSessions(Mutex<HashMap<SessionKey, Session>>);
+
+impl ShareSessions {
+    fn lock(&self) -> MutexGuard<'_, HashMap<SessionKey, Session>> {
+        self.0.lock().unpoisoned()
+    }
+
+    /// Begins a session in place of the member's last one, or goes on with it. Returns its partitions.
+    pub fn fetch(
+        &self,
+        key: &SessionKey,
+        epoch: i32,
+        connection: u64,
+        change: &SessionChange,
+    ) -> Result<Vec<TopicPartition>, ResponseError> {
+        let mut sessions = self.lock();
+        let held: usize = if change.added.is_empty() {
+            0
+        } else {
+            sessions.values().map(|it| it.partitions.len()).sum()
+        };
+        let is_known = sessions.contains_key(key);
+        if epoch == INITIAL {
+            sessions.remove(key);
+            if sessions.len() >= SHARE_SESSIONS_MAX {
+                return Err(ResponseError::ShareSessionLimitReached);
+            }
+            let session = Session {
+                epoch: INITIAL,
+                connection,
+                partitions: BTreeSet::new(),
+            };
+            sessions.insert(key.clone(), session);
+        } else if !is_known {
+            return Err(ResponseError::ShareSessionNotFound);
+        }
+        advance(&mut sessions, key, epoch)?;
+        let session = sessions.get_mut(key);
+        let session = session.ok_or(ResponseError::ShareSessionNotFound)?;
+        session.connection = connection;
+        if held + change.added.len() > SHARE_SESSION_PARTITIONS_MAX {
+            sessions.remove(key);
+            return Err(ResponseError::ShareSessionLimitReached);
+        }
+        session.partitions.extend(&change.added);
+        for gone in &change.forgotten {
+            session.partitions.remove(gone);
+        }
+        Ok(session.partitions.iter().copied().collect())
+    }
+
+    /// Goes on with a session in a request that only acknowledges.
+    pub fn acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ResponseError> {
+        match epoch {
+            INITIAL => Err(ResponseError::InvalidShareSessionEpoch),
+            _ => advance(&mut self.lock(), key, epoch),
+        }
+    }
+
+    /// Ends a session. Returns its partitions.
+    pub fn end(&self, key: &SessionKey) -> Result<Vec<TopicPartition>, ResponseError> {
+        let ended = self.lock().remove(key);
+        let ended = ended.ok_or(ResponseError::ShareSessionNotFound)?;
+        Ok(ended.partitions.into_iter().collect())
+    }
+
+    /// Ends the sessions of a connection that is closed.
+    pub fn disconnect(&self, connection: u64) -> Vec<(SessionKey, Vec<TopicPartition>)> {
+        let mut sessions = self.lock();
+        let closed = sessions.extract_if(|_, session| session.connection == connection);
+        let ended = closed.map(|(key, session)| (key, session.partitions.into_iter().collect()));
+        ended.collect()
+    }
+}
+
+fn advance(
+    sessions: &mut HashMap<SessionKey, Session>,
+    key: &SessionKey,
+    epoch: i32,
+) -> Result<(), ResponseError> {
+    let session = sessions.get_mut(key);
+    let session = session.ok_or(ResponseError::ShareSessionNotFound)?;
+    if session.epoch != epoch {
+        return Err(ResponseError::InvalidShareSessionEpoch);
+    }
+    session.epoch = epoch.checked_add(1).unwrap_or(1);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(member: &str) -> SessionKey {
+        ("group".to_owned(), member.to_owned())
+    }
+
+    fn change(added: &[i32], forgotten: &[i32]) -> SessionChange {
+        let partitions = |of: &[i32]| of.iter().map(|it| (Uuid::nil(), *it)).collect();
+        SessionChange {
+            added: partitions(added),
+            forgotten: partitions(forgotten),
+        }
+    }
+
+    #[test]
+    fn a_member_names_its_partitions_once_and_then_what_changes() {
+        let sessions = ShareSessions::default();
+        let fetch = |epoch, change| {
+            let partitions = sessions.fetch(&key("a"), epoch, 7, &change)?;
+            Ok(partitions.into_iter().map(|(_, at)| at).collect::<Vec<_>>())
+        };
+        let unknown = Err(ResponseError::ShareSessionNotFound);
+        assert_eq!(fetch(1, change(&[0], &[])), unknown);
+        assert_eq!(fetch(0, change(&[0, 1], &[])), Ok(vec![0, 1]));
+        assert_eq!(fetch(1, change(&[], &[])), Ok(vec![0, 1]));
+        assert_eq!(sessions.acknowledge(&key("a"), 2), Ok(()));
+        let outdated = Err(ResponseError::InvalidShareSessionEpoch);
+        assert_eq!(fetch(2, change(&[], &[])), outdated);
+        assert_eq!(fetch(3, change(&[1, 2], &[0])), Ok(vec![1, 2]));
+        assert_eq!(fetch(0, change(&[5], &[])), Ok(vec![5]), "it begins anew");
+        assert_eq!(sessions.end(&key("a")).map(|ended| ended.len()), Ok(1));
+        assert_eq!(
+            sessions.acknowledge(&key("a"), 1),
+            Err(ResponseError::ShareSessionNotFound)
+        );
+    }
+
+    #[test]
+    fn sessions_end_with_their_connection_and_are_bounded() {
+        let sessions = ShareSessions::default();
+        for number in 0..SHARE_SESSIONS_MAX {
+            let connection = number as u64 % 2;
+            let opened =
+                sessions.fetch(&key(&number.to_string()), 0, connection, &change(&[0], &[]));
+            assert_eq!(opened.map(|partitions| partitions.len()), Ok(1));
+        }
+        let refused = sessions.fetch(&key("x"), 0, 5, &change(&[], &[]));
+        assert_eq!(refused, Err(ResponseError::ShareSessionLimitReached));
+        assert_eq!(sessions.disconnect(1).len(), SHARE_SESSIONS_MAX / 2);
+        assert!(sessions.fetch(&key("x"), 0, 5, &change(&[], &[])).is_ok());
+    }
+}

@@ -1,0 +1,173 @@
+//! The replicated state of a partition's share groups, which is part of the partition's state
+//! machine.
+//!
+//! A record without stored state has either never been delivered or not been acknowledged yet. Only
+//! the leader tracks acquisitions.
+
+use std::collections::BTreeMap;
+
+use drave_base::limits::PARTITION_SHARE_GROUPS_MAX;
+use serde::{Deserialize, Serialize};
+
+use super::ranges::{Ranges, Span};
+
+/// State of a record for a share group. Persisted: never reorder the variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RecordState {
+    /// It was delivered this often, and is to be delivered again.
+    Available { deliveries: u16 },
+    /// It is never delivered again: acknowledged, or archived.
+    Settled,
+    /// It is not delivered again, and settled when it is in the dead-letter queue. From feature level 6 on.
+    Archiving {
+        /// How often it was delivered.
+        deliveries: u16,
+        /// A consumer has rejected it.
+        is_rejected: bool,
+    },
+}
+
+/// State of a partition for one share group, as Kafka's share-partition. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharePartition {
+    /// Another one each time that the start offset is set: acknowledgements from before don't count.
+    pub revision: u64,
+    /// All records before it are settled.
+    pub start_offset: i64,
+    pub records: Ranges<RecordState>,
+}
+
+/// The share groups of a partition. Persisted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SharePartitions {
+    last_revision: u64,
+    by_group: BTreeMap<String, SharePartition>,
+}
+
+/// A change for one group. Persisted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ShareUpdate {
+    pub group: String,
+    pub change: ShareChange,
+}
+
+/// Persisted: never reorder the variants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShareChange {
+    /// Begins with this offset, unless the group has begun before.
+    Begin { start_offset: i64 },
+    /// Stores what has become of records that were acquired at this revision.
+    Store {
+        revision: u64,
+        records: Ranges<RecordState>,
+    },
+    /// Goes on from this offset, whatever was delivered before.
+    Reset { start_offset: i64 },
+    /// Forgets the group.
+    Delete,
+}
+
+impl SharePartitions {
+    pub fn get(&self, group: &str) -> Option<&SharePartition> {
+        self.by_group.get(group)
+    }
+
+    /// All groups, with their states.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &SharePartition)> {
+        self.by_group.iter()
+    }
+
+    /// Whether there was never a share group.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.last_revision == 0
+    }
+
+    /// Applies a change; false if it came too late, or there are too many groups.
+    pub(crate) fn apply(&mut self, update: ShareUpdate, log_start_offset: i64) -> bool {
+        let ShareUpdate { group, change } = update;
+        let start_offset = match change {
+            ShareChange::Begin { .. } if self.by_group.contains_key(&group) => return true,
+            ShareChange::Begin { start_offset } | ShareChange::Reset { start_offset } => {
+                start_offset
+            }
+            ShareChange::Store { revision, records } => {
+                let known = self.by_group.get_mut(&group);
+                let Some(known) = known.filter(|known| known.revision == revision) else {
+                    return false;
+                };
+                known.store(&records);
+                known.advance(log_start_offset);
+                return true;
+            }
+            ShareChange::Delete => {
+                self.by_group.remove(&group);
+                return true;
+            }
+        };
+        let is_new = !self.by_group.contains_key(&group);
+        if is_new && self.by_group.len() >= PARTITION_SHARE_GROUPS_MAX {
+            return false;
+        }
+        self.last_revision += 1;
+        let begun = SharePartition {
+            revision: self.last_revision,
+            start_offset: start_offset.max(log_start_offset),
+            records: Ranges::default(),
+        };
+        self.by_group.insert(group, begun);
+        true
+    }
+
+    /// Called when the log start offset has moved.
+    pub fn trim(&mut self, log_start_offset: i64) {
+        for group in self.by_group.values_mut() {
+            group.advance(log_start_offset);
+        }
+    }
+}
+
+impl SharePartition {
+    fn store(&mut self, records: &Ranges<RecordState>) {
+        for (span, state) in records.iter() {
+            let known = self.records.within(span);
+            // Whatever order changes come in, a record never becomes available again.
+            let kept = known.filter(|(_, before)| match before {
+                RecordState::Available { .. } => false,
+                RecordState::Archiving { .. } => *state != RecordState::Settled,
+                RecordState::Settled => true,
+            });
+            let kept: Vec<(Span, RecordState)> =
+                kept.map(|(span, before)| (span, *before)).collect();
+            self.records.set(span, *state);
+            for (span, before) in kept {
+                self.records.set(span, before);
+            }
+        }
+    }
+
+    /// Number of records before `end_offset` that are not settled.
+    pub(crate) fn lag(&self, end_offset: i64) -> i64 {
+        let rest = Span {
+            start: self.start_offset,
+            end: end_offset.max(self.start_offset),
+        };
+        let known = self.records.within(rest);
+        let settled = known.filter(|(_, state)| **state == RecordState::Settled);
+        rest.len() - settled.map(|(span, _)| span.len()).sum::<i64>()
+    }
+
+    /// Moves the start offset over settled records, and over those that are deleted.
+    fn advance(&mut self, log_start_offset: i64) {
+        self.start_offset = self.start_offset.max(log_start_offset);
+        while let Some((span, RecordState::Settled)) = self.records.at_or_after(self.start_offset)
+            && span.start <= self.start_offset
+        {
+            self.start_offset = span.end;
+        }
+        let before = Span {
+            start: 0,
+            end: self.start_offset,
+        };
+        self.records.clear(before);
+    }
+}

@@ -1,0 +1,183 @@
+//! The transaction state of one partition: the open transactions and each producer's last marker.
+//! Part of the partition's state machine.
+//!
+//! Invariant: a transaction begins in the partition only if its marker is still to come. Otherwise
+//! a delayed batch could begin a hanging transaction, which would block `read_committed` consumers
+//! permanently.
+//!
+//! The first batch of a transaction therefore carries a *confirmation*: the leader's high watermark
+//! from before the coordinator verified that the partition is part of the producer's open
+//! transaction. If the producer's last marker is at or after that offset, the marker may have ended
+//! the same transaction, and the batch is rejected.
+//!
+//! The confirmation is stored in the base offset of the batch header, which is unused until the
+//! batch is served.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use drave_protocol::batches::Batch;
+use drave_protocol::marker::Marker;
+use drave_protocol::record_batch;
+use serde::{Deserialize, Serialize};
+
+use super::list::List;
+
+/// Offset or epoch that does not exist.
+const NONE: i64 = -1;
+
+/// Transactions of one producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerTransactions {
+    /// Offset of the first record of its open transaction, -1 if none is open.
+    pub first_offset: i64,
+    /// Offset of its last marker, -1 if it has none.
+    pub marker_offset: i64,
+    /// Epoch of the coordinator that wrote this marker, -1 if there is none.
+    pub coordinator_epoch: i32,
+}
+
+impl Default for ProducerTransactions {
+    fn default() -> ProducerTransactions {
+        ProducerTransactions {
+            first_offset: NONE,
+            marker_offset: NONE,
+            coordinator_epoch: NONE as i32,
+        }
+    }
+}
+
+impl ProducerTransactions {
+    pub(crate) fn is_open(&self) -> bool {
+        self.first_offset != NONE
+    }
+
+    /// Whether no transaction has ended since the leader saw `high_watermark`.
+    pub(crate) fn are_unchanged_since(&self, high_watermark: i64) -> bool {
+        self.marker_offset < high_watermark
+    }
+
+    /// Whether the batch may begin a transaction.
+    pub(crate) fn may_begin_with(&self, batch: &Batch<'_>) -> bool {
+        confirmed_at(batch).is_some_and(|seen| self.are_unchanged_since(seen))
+    }
+}
+
+/// Returns the batch with its confirmation.
+pub(crate) fn confirmed(batch: &[u8], high_watermark: i64) -> Bytes {
+    // Batches come with 0.
+    record_batch::with_base_offset(batch, high_watermark + 1)
+}
+
+/// High watermark in a batch's confirmation, if it has one.
+fn confirmed_at(batch: &Batch<'_>) -> Option<i64> {
+    Some(batch.base_offset())
+        .filter(|at| *at > 0)
+        .map(|at| at - 1)
+}
+
+/// An aborted transaction, as Kafka's `AbortedTxn`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aborted {
+    pub producer_id: i64,
+    /// Offset of its first record.
+    pub first_offset: i64,
+    pub marker_offset: i64,
+    /// Last stable offset after the marker. Whatever ends later has begun there or after it.
+    pub last_stable_offset: i64,
+}
+
+/// Transactions of all producers of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "StoredTransactions")]
+pub struct Transactions {
+    #[serde(with = "List::<u32>")]
+    by_producer: BTreeMap<i64, ProducerTransactions>,
+    /// First offsets of the open ones.
+    #[serde(skip)]
+    open: BTreeSet<i64>,
+}
+
+impl Transactions {
+    /// Whether no producer is known to have had a transaction.
+    pub fn is_empty(&self) -> bool {
+        self.by_producer.is_empty()
+    }
+
+    pub fn of(&self, producer_id: i64) -> ProducerTransactions {
+        let known = self.by_producer.get(&producer_id).copied();
+        known.unwrap_or_default()
+    }
+
+    /// Number of open transactions.
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
+    /// First offset of the oldest open transaction.
+    pub(crate) fn first_offset(&self) -> Option<i64> {
+        self.open.first().copied()
+    }
+
+    /// Notes a batch of a transaction, which begins with it if none is open.
+    pub fn append(&mut self, producer_id: i64, base_offset: i64) {
+        let transactions = self.by_producer.entry(producer_id).or_default();
+        if !transactions.is_open() {
+            transactions.first_offset = base_offset;
+            self.open.insert(base_offset);
+        }
+    }
+
+    /// Ends the producer's transaction by a marker at `offset`. Returns it if one was open and is aborted.
+    pub fn end(&mut self, marker: &Marker, offset: i64) -> Option<Aborted> {
+        let producer_id = marker.producer_id;
+        let ended = ProducerTransactions {
+            first_offset: NONE,
+            marker_offset: offset,
+            coordinator_epoch: marker.coordinator_epoch,
+        };
+        let before = self.by_producer.insert(producer_id, ended);
+        let first_offset = before.unwrap_or_default().first_offset;
+        let was_open = self.open.remove(&first_offset);
+        (was_open && !marker.committed).then(|| Aborted {
+            producer_id,
+            first_offset,
+            marker_offset: offset,
+            last_stable_offset: self.first_offset().unwrap_or(offset + 1),
+        })
+    }
+
+    /// Forgets a producer that has no open transaction.
+    pub(crate) fn forget(&mut self, producer_id: i64) {
+        let forgotten = self.by_producer.remove(&producer_id);
+        assert!(
+            forgotten.is_none_or(|transactions| !transactions.is_open()),
+            "a producer with an open transaction must not be removed"
+        );
+    }
+}
+
+/// Transactions in a checkpoint.
+#[derive(Deserialize)]
+struct StoredTransactions {
+    #[serde(with = "List::<u32>")]
+    by_producer: BTreeMap<i64, ProducerTransactions>,
+}
+
+impl TryFrom<StoredTransactions> for Transactions {
+    type Error = &'static str;
+
+    fn try_from(stored: StoredTransactions) -> Result<Transactions, &'static str> {
+        let by_producer = stored.by_producer;
+        let open = by_producer.values().filter(|known| known.is_open());
+        let offsets: BTreeSet<i64> = open.clone().map(|known| known.first_offset).collect();
+        if offsets.len() == open.count() {
+            Ok(Transactions {
+                by_producer,
+                open: offsets,
+            })
+        } else {
+            Err("two transactions begin at the same offset")
+        }
+    }
+}

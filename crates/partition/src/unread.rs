@@ -1,0 +1,99 @@
+//! Computes the lag at a given offset of a partition: the number of unread records, and the age of
+//! the oldest one.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use drave_storage::Unpoisoned;
+use serde::{Deserialize, Serialize};
+
+use super::Partition;
+use super::log::ReadError;
+
+/// Offsets of a partition whose times are kept.
+const TIMES_MAX: usize = 16;
+
+/// Sent between brokers: never reorder the fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Unread {
+    pub records: i64,
+    /// Age of the oldest of them by its timestamp, 0 without any; `None` if it is not known.
+    pub seconds: Option<f64>,
+}
+
+impl Unread {
+    /// Of two partitions together.
+    pub fn and(self, other: Unread) -> Unread {
+        let known = self.seconds.into_iter().chain(other.seconds);
+        Unread {
+            records: self.records.saturating_add(other.records),
+            seconds: known.reduce(f64::max),
+        }
+    }
+}
+
+/// Offsets and their timestamps that were read from disk last: a group that stands still is asked about again and again.
+#[derive(Default)]
+pub(crate) struct Times(Mutex<VecDeque<(i64, Option<i64>)>>);
+
+impl Times {
+    fn of(&self, offset: i64) -> Option<Option<i64>> {
+        let mut times = self.0.lock().unpoisoned();
+        let at = times.iter().position(|(known, _)| *known == offset)?;
+        let found = times.remove(at)?;
+        times.push_front(found);
+        Some(found.1)
+    }
+
+    fn keep(&self, offset: i64, time_ms: Option<i64>) {
+        let mut times = self.0.lock().unpoisoned();
+        times.truncate(TIMES_MAX - 1);
+        times.push_front((offset, time_ms));
+    }
+}
+
+impl Partition {
+    /// Blocks. A read from disk counts down `disk_reads`; at 0 there is none.
+    pub fn unread(&self, committed: i64, disk_reads: &mut usize) -> Unread {
+        let next = committed.max(self.view.log_start_offset());
+        let records = (self.view.high_watermark() - next).max(0);
+        let age = |time_ms| self.clock.now_ms().saturating_sub(time_ms).max(0) as f64 / 1_000.0;
+        let seconds = match records {
+            0 => Some(0.0),
+            // Records need not have a timestamp.
+            _ => (self.time_at(next, disk_reads).filter(|ms| *ms >= 0)).map(age),
+        };
+        Unread { records, seconds }
+    }
+
+    fn time_at(&self, offset: i64, disk_reads: &mut usize) -> Option<i64> {
+        if let Some(known) = self.unread_times.of(offset) {
+            return known;
+        }
+        match self.log.timestamp_at(offset, false) {
+            Err(ReadError::NotInMemory) => {
+                *disk_reads = disk_reads.checked_sub(1)?;
+                let time_ms = self.log.timestamp_at(offset, true).ok()?;
+                self.unread_times.keep(offset, time_ms);
+                time_ms
+            }
+            time_ms => time_ms.ok()?,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_of_a_reader_that_stands_still_outlasts_those_of_one_that_goes_on() {
+        let times = Times::default();
+        times.keep(7, Some(70));
+        for offset in 100..200 {
+            times.keep(offset, Some(offset));
+            assert_eq!(times.of(7), Some(Some(70)));
+        }
+        assert_eq!((times.of(100), times.of(199)), (None, Some(Some(199))));
+    }
+}

@@ -1,0 +1,203 @@
+//! The state that a partition's state machine publishes to readers.
+//!
+//! The state machine is the only writer. It takes the lock once per entry and a reader takes it for
+//! one lookup, so waits are short.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use drave_raft::Applied;
+use drave_storage::Unpoisoned;
+
+use super::compaction::rounds::Rounds;
+use super::isolation::Isolation;
+use super::log::state::LogState;
+use super::producers::Producers;
+use super::share::stored::SharePartitions;
+use super::waiters::Waiters;
+use super::withheld::{Ends, NotedWithheld, Withheld};
+
+/// State under the lock.
+#[derive(Debug, Default)]
+pub struct Shared {
+    /// Offsets, leader epochs and the index.
+    pub log: LogState,
+    /// Idempotent producers and their transactions.
+    pub producers: Producers,
+    /// Rounds of cleaning.
+    pub rounds: Rounds,
+    /// Share groups.
+    pub shares: SharePartitions,
+    /// What any leader withholds from readers.
+    pub withheld: Option<NotedWithheld>,
+}
+
+impl Shared {
+    pub fn offsets(&self) -> Offsets {
+        let (log_start_offset, high_watermark) = (self.log.start_offset(), self.log.next_offset());
+        let first_open = self.producers.first_open_offset();
+        Offsets {
+            log_start_offset,
+            // Records of an open transaction may have been deleted.
+            last_stable_offset: first_open.unwrap_or(high_watermark).max(log_start_offset),
+            high_watermark,
+        }
+    }
+}
+
+/// Offsets of a partition, as Fetch responses have them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offsets {
+    pub log_start_offset: i64,
+    /// Offset below which every transaction has ended.
+    pub last_stable_offset: i64,
+    /// Offset after the last record that readers may get.
+    pub high_watermark: i64,
+}
+
+#[derive(Debug, Default)]
+pub struct PartitionView {
+    shared: RwLock<Shared>,
+    high_watermark: AtomicI64,
+    last_stable_offset: AtomicI64,
+    log_start_offset: AtomicI64,
+    /// Committed entries that readers don't see yet.
+    pub(crate) withheld: Withheld,
+    /// Fetches that wait for records.
+    pub waiters: Waiters,
+}
+
+impl PartitionView {
+    /// A log without records, led since `term`.
+    pub(crate) fn empty(term: u64) -> PartitionView {
+        let view = PartitionView::default();
+        view.write().log.observe(Applied {
+            index: 0,
+            term,
+            stamp: 0,
+        });
+        view
+    }
+
+    /// Offset after the last record that readers may get.
+    pub fn high_watermark(&self) -> i64 {
+        self.high_watermark.load(Ordering::SeqCst)
+    }
+
+    /// Offset below which every transaction has ended.
+    pub fn last_stable_offset(&self) -> i64 {
+        self.last_stable_offset.load(Ordering::SeqCst)
+    }
+
+    pub fn log_start_offset(&self) -> i64 {
+        self.log_start_offset.load(Ordering::SeqCst)
+    }
+
+    pub fn offsets(&self) -> Offsets {
+        // The greatest comes last, so that it is still the greatest if an entry is applied meanwhile.
+        Offsets {
+            log_start_offset: self.log_start_offset(),
+            last_stable_offset: self.last_stable_offset(),
+            high_watermark: self.high_watermark(),
+        }
+    }
+
+    /// Offset after the last record that a reader may get.
+    pub fn end_offset(&self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::ReadUncommitted => self.high_watermark(),
+            Isolation::ReadCommitted => self.last_stable_offset(),
+        }
+    }
+
+    /// Locks the state for reading. Never held across a wait.
+    pub fn read(&self) -> RwLockReadGuard<'_, Shared> {
+        self.shared.read().unpoisoned()
+    }
+
+    /// Locks the state for the state machine.
+    pub fn write(&self) -> RwLockWriteGuard<'_, Shared> {
+        self.shared.write().unpoisoned()
+    }
+
+    /// Offset after the last committed record, whether readers may get it yet or not.
+    pub fn log_end(&self) -> i64 {
+        self.read().log.next_offset()
+    }
+
+    /// Publishes the offsets in `shared` after `entry` was applied.
+    pub(crate) fn publish(&self, shared: &Shared, entry: Applied) {
+        let (before, now) = (self.offsets(), shared.offsets());
+        assert!(
+            now.high_watermark >= before.high_watermark
+                && now.last_stable_offset >= before.last_stable_offset
+                && now.log_start_offset >= before.log_start_offset,
+            "offsets never go back"
+        );
+        let ends = Ends {
+            high_watermark: now.high_watermark,
+            last_stable_offset: now.last_stable_offset,
+        };
+        if !self.withheld.add(entry, ends) {
+            return self.reset(shared);
+        }
+        // What is deleted needs no more replicas.
+        let log_start_offset = now.log_start_offset;
+        self.show(Ends {
+            high_watermark: log_start_offset,
+            last_stable_offset: log_start_offset,
+        });
+        (self.log_start_offset).store(log_start_offset, Ordering::SeqCst);
+    }
+
+    /// Withholds what is committed from `offset` on, for as long as this replica leads `term` and too few replicas have it.
+    pub fn take_back(&self, term: u64, offset: i64) {
+        // Nothing is applied under the lock.
+        let shared = self.read();
+        let now = shared.offsets();
+        let last = Applied {
+            index: shared.log.applied_end().0 - 1,
+            term,
+            stamp: 0,
+        };
+        self.withheld.begin(term);
+        let ends = Ends {
+            high_watermark: now.high_watermark,
+            last_stable_offset: now.last_stable_offset,
+        };
+        if self.withheld.add(last, ends) {
+            // What is deleted needs no more replicas.
+            let offset = offset.max(now.log_start_offset);
+            (self.high_watermark).store(offset, Ordering::SeqCst);
+            (self.last_stable_offset).fetch_min(offset, Ordering::SeqCst);
+        }
+    }
+
+    /// Moves the ends for readers on to `ends`.
+    fn show(&self, ends: Ends) {
+        (self.high_watermark).fetch_max(ends.high_watermark, Ordering::SeqCst);
+        (self.last_stable_offset).fetch_max(ends.last_stable_offset, Ordering::SeqCst);
+    }
+
+    /// Shows readers the entries of `term` before `synced_end`.
+    pub(crate) fn release(&self, term: u64, synced_end: u64) {
+        if (self.withheld).release(term, synced_end, |ends| self.show(ends)) {
+            self.waiters.wake_all();
+        }
+    }
+
+    /// Shows readers all entries, and withholds none of `term` any more.
+    pub(crate) fn release_all(&self, term: u64) {
+        if self.withheld.end(term, |ends| self.show(ends)) {
+            self.waiters.wake_all();
+        }
+    }
+
+    /// Publishes the offsets in `shared` after a checkpoint was restored.
+    pub(crate) fn reset(&self, shared: &Shared) {
+        let now = shared.offsets();
+        (self.high_watermark).store(now.high_watermark, Ordering::SeqCst);
+        (self.last_stable_offset).store(now.last_stable_offset, Ordering::SeqCst);
+        (self.log_start_offset).store(now.log_start_offset, Ordering::SeqCst);
+    }
+}

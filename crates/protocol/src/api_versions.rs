@@ -1,0 +1,197 @@
+//! The table of supported APIs and versions. Requests are checked against it, and ApiVersions
+//! advertises it.
+
+use super::api_key::ApiKey;
+
+/// A row of [`APIS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Api {
+    /// Kafka's API key.
+    pub key: ApiKey,
+    /// Lowest served version.
+    pub min: i16,
+    /// Highest served version.
+    pub max: i16,
+    /// First version with compact lengths and tagged fields.
+    pub flexible_from: i16,
+}
+
+const fn api(key: ApiKey, min: i16, max: i16, flexible_from: i16) -> Api {
+    Api {
+        key,
+        min,
+        max,
+        flexible_from,
+    }
+}
+
+/// All served APIs, in order of their keys.
+pub const APIS: &[Api] = &[
+    api(ApiKey::Produce, 3, 13, 9),
+    api(ApiKey::Fetch, 4, 18, 12),
+    api(ApiKey::ListOffsets, 1, 11, 6),
+    api(ApiKey::Metadata, 0, 13, 9),
+    api(ApiKey::OffsetCommit, 2, 10, 8),
+    api(ApiKey::OffsetFetch, 1, 10, 6),
+    api(ApiKey::FindCoordinator, 0, 6, 3),
+    api(ApiKey::JoinGroup, 0, 9, 6),
+    api(ApiKey::Heartbeat, 0, 4, 4),
+    api(ApiKey::LeaveGroup, 0, 5, 4),
+    api(ApiKey::SyncGroup, 0, 5, 4),
+    api(ApiKey::DescribeGroups, 0, 6, 5),
+    api(ApiKey::ListGroups, 0, 5, 3),
+    api(ApiKey::SaslHandshake, 0, 1, i16::MAX),
+    api(ApiKey::ApiVersions, 0, 5, 3),
+    api(ApiKey::CreateTopics, 2, 7, 5),
+    api(ApiKey::DeleteTopics, 1, 6, 4),
+    api(ApiKey::DeleteRecords, 0, 2, 2),
+    api(ApiKey::InitProducerId, 0, 5, 2),
+    api(ApiKey::OffsetForLeaderEpoch, 2, 4, 4),
+    api(ApiKey::AddPartitionsToTxn, 0, 5, 3),
+    api(ApiKey::AddOffsetsToTxn, 0, 4, 3),
+    api(ApiKey::EndTxn, 0, 5, 3),
+    api(ApiKey::WriteTxnMarkers, 1, 2, 1),
+    api(ApiKey::TxnOffsetCommit, 0, 6, 3),
+    api(ApiKey::DescribeAcls, 1, 3, 2),
+    api(ApiKey::CreateAcls, 1, 3, 2),
+    api(ApiKey::DeleteAcls, 1, 3, 2),
+    api(ApiKey::DescribeConfigs, 1, 4, 4),
+    api(ApiKey::AlterConfigs, 0, 2, 2),
+    api(ApiKey::AlterReplicaLogDirs, 1, 2, 2),
+    api(ApiKey::DescribeLogDirs, 1, 5, 2),
+    api(ApiKey::SaslAuthenticate, 0, 2, 2),
+    api(ApiKey::CreatePartitions, 0, 3, 2),
+    api(ApiKey::CreateDelegationToken, 1, 3, 2),
+    api(ApiKey::RenewDelegationToken, 1, 2, 2),
+    api(ApiKey::ExpireDelegationToken, 1, 2, 2),
+    api(ApiKey::DescribeDelegationToken, 1, 3, 2),
+    api(ApiKey::DeleteGroups, 0, 3, 2),
+    api(ApiKey::ElectLeaders, 0, 2, 2),
+    api(ApiKey::IncrementalAlterConfigs, 0, 1, 1),
+    api(ApiKey::AlterPartitionReassignments, 0, 1, 0),
+    api(ApiKey::ListPartitionReassignments, 0, 0, 0),
+    api(ApiKey::OffsetDelete, 0, 0, i16::MAX),
+    api(ApiKey::DescribeClientQuotas, 0, 1, 1),
+    api(ApiKey::AlterClientQuotas, 0, 1, 1),
+    api(ApiKey::DescribeUserScramCredentials, 0, 0, 0),
+    api(ApiKey::AlterUserScramCredentials, 0, 0, 0),
+    api(ApiKey::DescribeQuorum, 0, 2, 0),
+    api(ApiKey::UpdateFeatures, 0, 2, 0),
+    api(ApiKey::DescribeCluster, 0, 2, 0),
+    api(ApiKey::DescribeProducers, 0, 0, 0),
+    api(ApiKey::UnregisterBroker, 0, 0, 0),
+    api(ApiKey::DescribeTransactions, 0, 0, 0),
+    api(ApiKey::ListTransactions, 0, 2, 0),
+    api(ApiKey::ConsumerGroupHeartbeat, 0, 1, 0),
+    api(ApiKey::ConsumerGroupDescribe, 0, 1, 0),
+    api(ApiKey::ListConfigResources, 0, 1, 0),
+    api(ApiKey::DescribeTopicPartitions, 0, 0, 0),
+    api(ApiKey::ShareGroupHeartbeat, 1, 1, 0),
+    api(ApiKey::ShareGroupDescribe, 1, 1, 0),
+    api(ApiKey::ShareFetch, 1, 2, 0),
+    api(ApiKey::ShareAcknowledge, 1, 2, 0),
+    api(ApiKey::AddRaftVoter, 0, 1, 0),
+    api(ApiKey::RemoveRaftVoter, 0, 0, 0),
+    api(ApiKey::StreamsGroupHeartbeat, 0, 1, 0),
+    api(ApiKey::StreamsGroupDescribe, 0, 1, 0),
+    api(ApiKey::DescribeShareGroupOffsets, 0, 1, 0),
+    api(ApiKey::AlterShareGroupOffsets, 0, 0, 0),
+    api(ApiKey::DeleteShareGroupOffsets, 0, 0, 0),
+];
+
+/// `None` if the API is not served.
+pub fn find(key: i16) -> Option<&'static Api> {
+    APIS.iter().find(|api| api.key as i16 == key)
+}
+
+impl Api {
+    /// Whether `version` is served.
+    pub fn serves(&self, version: i16) -> bool {
+        (self.min..=self.max).contains(&version)
+    }
+
+    /// Lowest version in ApiVersions. It is 0 for Produce, though 3 is the lowest one served: if
+    /// it is 3, librdkafka 2.0 silently sends gzip, snappy and lz4 batches uncompressed.
+    pub fn advertised_min(&self) -> i16 {
+        if self.key == ApiKey::Produce {
+            0
+        } else {
+            self.min
+        }
+    }
+
+    /// Whether `version` has compact lengths and tagged fields.
+    pub fn is_flexible(&self, version: i16) -> bool {
+        version >= self.flexible_from
+    }
+
+    /// Whether a response's header has tagged fields. The header of ApiVersions never has, so that
+    /// clients can read it before they know the served versions.
+    pub fn has_flexible_response_header(&self, version: i16) -> bool {
+        self.is_flexible(version) && self.key != ApiKey::ApiVersions
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::ApiKey as Known;
+
+    use super::*;
+
+    /// Newest versions of Kafka 4.4 where kafka-protocol knows an older one.
+    const NEWER: &[(ApiKey, i16)] = &[
+        (ApiKey::ListOffsets, 11),
+        (ApiKey::ApiVersions, 5),
+        (ApiKey::WriteTxnMarkers, 2),
+        (ApiKey::TxnOffsetCommit, 6),
+        (ApiKey::DescribeLogDirs, 5),
+        (ApiKey::DeleteGroups, 3),
+        (ApiKey::ShareFetch, 2),
+        (ApiKey::ShareAcknowledge, 2),
+        (ApiKey::AddRaftVoter, 1),
+        (ApiKey::DescribeShareGroupOffsets, 1),
+    ];
+
+    #[test]
+    fn the_table_agrees_with_the_schemas_of_every_version() {
+        for api in APIS {
+            let Ok(known) = Known::try_from(api.key as i16) else {
+                assert_eq!(api.flexible_from, 0, "{:?}", api.key);
+                continue;
+            };
+            let schema = known.valid_versions();
+            let newer = NEWER.iter().find(|(key, _)| *key == api.key);
+            let max = newer.map_or(schema.max, |(_, max)| *max);
+            assert!(schema.min <= api.min && api.max <= max, "{:?}", api.key);
+            for version in api.min..=api.max {
+                let flexible = known.request_header_version(version) == 2;
+                assert_eq!(
+                    api.is_flexible(version),
+                    flexible,
+                    "{:?} v{version}",
+                    api.key
+                );
+                let reply = known.response_header_version(version) == 1;
+                assert_eq!(
+                    api.has_flexible_response_header(version),
+                    reply,
+                    "{:?} v{version}",
+                    api.key
+                );
+            }
+        }
+        assert!(APIS.is_sorted_by_key(|api| api.key as i16));
+    }
+
+    #[test]
+    fn the_documents_list_every_served_version() {
+        let document = include_str!("../../../docs/PROTOCOL.md");
+        for api in APIS {
+            let row = format!(
+                "| {:?} | {} | {}-{} |",
+                api.key, api.key as i16, api.min, api.max
+            );
+            assert!(document.contains(&row), "docs/PROTOCOL.md lacks {row}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! drave's private extensions of Kafka's protocol: tagged fields and one config resource type.
+//!
+//! This file assigns all numbers, and docs/PROTOCOL.md lists them. The tags are far above those that
+//! Kafka may add, and other clients ignore them. Each submodule encodes one field.
+
+pub mod cleaning_status;
+pub mod drain;
+pub mod hidden_topics;
+pub mod internal_groups;
+pub mod machine;
+pub mod metadata_state;
+pub mod placement_state;
+pub mod readers;
+pub mod refusals;
+pub mod replica_progress;
+pub mod report;
+pub mod stalled_replicas;
+pub mod starting_broker;
+
+/// [`starting_broker`], in the Metadata request.
+pub const STARTING_BROKER: i32 = 7_287;
+/// [`replica_progress`], in the DescribeCluster response.
+pub const REPLICA_PROGRESS: i32 = 7_283;
+/// [`metadata_state`], in the DescribeCluster response.
+pub const METADATA_STATE: i32 = 7_284;
+/// [`refusals`], in the DescribeCluster response.
+pub const REFUSALS: i32 = 7_285;
+/// [`machine`], in the DescribeCluster response.
+pub const MACHINE: i32 = 7_287;
+/// [`internal_groups`], in the DescribeCluster response.
+pub const INTERNAL_GROUPS: i32 = 7_288;
+/// [`report`], in the DescribeCluster request and response. In the response it replaces
+/// [`INTERNAL_GROUPS`].
+pub const REPORT: i32 = 7_288;
+/// [`placement_state`], in the DescribeCluster response.
+pub const PLACEMENT_STATE: i32 = 7_289;
+/// [`stalled_replicas`], in the DescribeCluster response.
+pub const STALLED_REPLICAS: i32 = 7_295;
+/// [`hidden_topics`], in the DescribeCluster response.
+pub const HIDDEN_TOPICS: i32 = 7_296;
+/// [`refusals::is_disk_full`], in the DescribeCluster response.
+pub const DISK_FULL: i32 = 7_297;
+/// [`cleaning_status`], in the partitions of the DescribeLogDirs response.
+pub const CLEANING_STATUS: i32 = 7_284;
+/// [`readers`], in the partitions of the DescribeLogDirs response.
+pub const READERS: i32 = 7_285;
+/// [`drain`], in the AlterPartitionReassignments request.
+pub const DRAIN: i32 = 7_286;
+/// The digests of `drave cluster verify`, in the DescribeLogDirs request and response.
+pub const VERIFY: i32 = 7_289;
+
+/// The config resource type of roles and tenants. Kafka's own types are powers of two.
+pub const ROLE: i8 = 100;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_lists_every_tag() {
+        let manual = include_str!("../../../../docs/PROTOCOL.md");
+        let tags = include_str!("mod.rs").lines().filter_map(|line| {
+            let (_, value) = line.strip_prefix("pub const ")?.split_once(": i32 = ")?;
+            Some(value.replace(['_', ';'], ""))
+        });
+        let tags: Vec<String> = tags.collect();
+        let rows = manual.lines().filter(|line| line.contains(" | 72"));
+        assert_eq!(rows.count(), tags.len());
+        for tag in tags {
+            assert!(manual.contains(&format!("| {tag} |")), "{tag}");
+        }
+    }
+}

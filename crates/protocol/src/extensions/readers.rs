@@ -1,0 +1,80 @@
+//! The clients that fetch from a partition, for `drave group describe`.
+//!
+//! The leader sends them as a tagged field of the partition in DescribeLogDirsResponse, if the
+//! request names the topic. Other clients ignore the field. Format, big-endian: one byte
+//! [`FORMAT`], then the fields of each reader in declaration order. Strings have a u16 length
+//! prefix.
+
+use bytes::{Buf, BufMut, Bytes};
+
+/// The tag of this field.
+pub const TAG: i32 = super::READERS;
+const FORMAT: u8 = 1;
+
+/// A client that has fetched since the partition's leader leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reader {
+    /// As in its requests.
+    pub client_id: String,
+    /// Its IP address.
+    pub host: String,
+    /// Milliseconds since its last Fetch request was answered.
+    pub fetched_ms_ago: i64,
+}
+
+/// Encodes the field's content.
+pub fn encode(readers: &[Reader]) -> Bytes {
+    let mut bytes = vec![FORMAT];
+    for reader in readers {
+        for text in [&reader.client_id, &reader.host] {
+            let text = &text.as_bytes()[..text.len().min(u16::MAX.into())];
+            bytes.put_u16(text.len() as u16);
+            bytes.put_slice(text);
+        }
+        bytes.put_i64(reader.fetched_ms_ago);
+    }
+    bytes.into()
+}
+
+/// Decodes the field's content; `None` for an unknown format.
+pub fn decode(mut bytes: &[u8]) -> Option<Vec<Reader>> {
+    if bytes.try_get_u8().ok()? != FORMAT {
+        return None;
+    }
+    let mut readers = Vec::new();
+    while !bytes.is_empty() {
+        readers.push(Reader {
+            client_id: text(&mut bytes)?,
+            host: text(&mut bytes)?,
+            fetched_ms_ago: bytes.try_get_i64().ok()?,
+        });
+    }
+    Some(readers)
+}
+
+fn text(bytes: &mut &[u8]) -> Option<String> {
+    let length = usize::from(bytes.try_get_u16().ok()?);
+    let (text, rest) = bytes.split_at_checked(length)?;
+    *bytes = rest;
+    Some(String::from_utf8_lossy(text).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn its_bytes_are_fixed() {
+        let reader = Reader {
+            client_id: "c".into(),
+            host: "::1".into(),
+            fetched_ms_ago: 258,
+        };
+        let one = b"\x01\0\x01c\0\x03::1\0\0\0\0\0\0\x01\x02";
+        assert_eq!(encode(std::slice::from_ref(&reader))[..], one[..]);
+        assert_eq!(decode(one), Some(vec![reader]));
+        assert_eq!(decode(&one[..one.len() - 1]), None);
+        assert_eq!(decode(&[1]), Some(Vec::new()));
+        assert_eq!(decode(&[2]), None);
+    }
+}

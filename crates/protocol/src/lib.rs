@@ -1,0 +1,51 @@
+//! Encodes and decodes Kafka's wire protocol for the broker.
+//!
+//! [`control`] uses the types and codecs of the crate `kafka-protocol`, after [`request_guard`] has
+//! checked a request's counts and lengths. Produce, Fetch and record batches have their own codecs,
+//! which do not copy records.
+
+pub mod api_key;
+pub mod api_versions;
+pub mod batch_layout;
+pub mod batches;
+pub mod control;
+pub mod copies;
+pub mod extensions;
+pub mod fetch;
+mod fields;
+pub mod filter;
+pub mod header;
+pub mod inspect;
+pub mod keys;
+pub mod limits;
+pub mod marker;
+mod message_codec;
+pub mod new_batch;
+pub mod newer_versions;
+pub mod pack;
+pub mod produce;
+pub mod recompress;
+pub mod record_batch;
+pub mod record_times;
+pub mod records;
+mod request_guard;
+pub mod streams_groups;
+pub mod throttle_time;
+pub mod unpack;
+pub mod wire;
+
+pub use extensions::{
+    cleaning_status, drain, hidden_topics, internal_groups, machine, metadata_state,
+    placement_state, readers, refusals, replica_progress, report, stalled_replicas,
+    starting_broker,
+};
+
+#[cfg(test)]
+mod batch_fuzz_tests;
+#[cfg(test)]
+mod codec_tests;
+#[cfg(test)]
+mod control_fuzz_tests;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;

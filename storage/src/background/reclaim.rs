@@ -1,0 +1,301 @@
+//! Returns the space of deleted keys in RocksDB's tables to the file system. The reclaimer runs on
+//! its own thread.
+//!
+//! A deletion only writes a tombstone. The reclaimer finds the gaps between the live keys, and
+//! queries RocksDB for the table bytes in those gaps. It compacts the gaps when the space freed
+//! justifies the bytes rewritten. It keeps no list of deletions, so a restart loses no work. A
+//! compaction never drops a live key, so a stale gap is harmless.
+//!
+//! The reclaimer also suspends RocksDB's own compactions while the disk has no space for them.
+
+use std::time::{Duration, Instant};
+
+use rocksdb::{ColumnFamilyRef, DB, Error, Range, ReadOptions};
+
+use crate::engine::shared::Shared;
+use crate::error::StorageError;
+use crate::fatal::AbortOnPanic;
+use crate::index::change::Garbage;
+use crate::index::keys;
+use crate::index::reader::io_error;
+use crate::index::{TABLE_BYTES, families, property};
+use crate::legacy::blob_garbage::{self, blob_bytes};
+use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
+use crate::space::ledger::{Ledger, Pressure};
+
+/// Column families, with the length of the prefix whose keys are deleted from the lowest on.
+const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::RUNS, 16)];
+/// Sorts after every key.
+const KEYS_END: [u8; 25] = [u8::MAX; 25];
+/// Deleted payloads wait until they may free this much in blob files, without pressure.
+const BLOB_BYTES_MIN: u64 = 16 << 20;
+const PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a survey is at least this multiple of its duration.
+const SURVEY_PAUSE_RATIO: u32 = 10;
+
+/// A key range without live keys.
+struct Gap {
+    family: &'static str,
+    from: Vec<u8>,
+    to: Vec<u8>,
+    bytes: u64,
+}
+
+/// The state of the reclaimer between its steps.
+pub(crate) struct Reclaimer {
+    /// Whether RocksDB starts compactions.
+    compacts: bool,
+    /// Number of column families to which `compacts` was applied. Zero: as they were opened.
+    families: usize,
+    /// Deletions since the last survey.
+    unsurveyed: Garbage,
+    /// Deletions since blob files were last reclaimed.
+    blob_garbage: Garbage,
+    /// The pressure at the last survey. `None`: the next step surveys.
+    surveyed_at: Option<Pressure>,
+    /// Gaps to compact, the largest last.
+    plan: Vec<Gap>,
+    /// Whether the plan is for blob files, whose bytes a gap does not show.
+    is_for_blobs: bool,
+}
+
+impl Reclaimer {
+    /// `compacts` says how the database was opened.
+    pub(crate) fn new(compacts: bool) -> Reclaimer {
+        Reclaimer {
+            compacts,
+            families: 0,
+            unsurveyed: Garbage::default(),
+            blob_garbage: Garbage::default(),
+            surveyed_at: None,
+            plan: Vec::new(),
+            is_for_blobs: false,
+        }
+    }
+
+    /// Whether RocksDB may start compactions.
+    #[cfg(test)]
+    pub(crate) fn compacts(&self) -> bool {
+        self.compacts
+    }
+
+    /// Body of the thread.
+    pub(crate) fn run(mut self, shared: &Shared) {
+        let _guard = AbortOnPanic;
+        let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);
+        while shared.housekeeper.wait_for_garbage(deadline, pause) {
+            let (began, mut surveying) = (Instant::now(), None);
+            while !shared.housekeeper.is_closing() {
+                let step = self.step(shared);
+                surveying.get_or_insert(began.elapsed());
+                match step {
+                    Ok(true) => {}
+                    Ok(false) => break,
+                    Err(error) => {
+                        tracing::warn!(%error, "can't reclaim space in the index");
+                        break;
+                    }
+                }
+            }
+            // Another program can free or take space at any time.
+            let is_waiting = !self.compacts || self.surveyed_at != Some(Pressure::None);
+            deadline = is_waiting.then_some(began);
+            pause = PAUSE.max(surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO);
+        }
+    }
+
+    /// Surveys the tables or compacts one gap. Returns whether work is left.
+    pub(crate) fn step(&mut self, shared: &Shared) -> Result<bool, StorageError> {
+        let db = &shared.index.db;
+        let failed = |error| io_error(db.path(), "compacting the index", error);
+        let measured =
+            (shared.measure_space()).and_then(|it| Ok((it, shared.device.space()?.free)));
+        let (pressure, free) = measured.map_err(|source| StorageError::Io {
+            doing: "measuring disk space",
+            source,
+        })?;
+        let table_bytes = shared.index.table_bytes();
+        let has_space = |live_bytes| {
+            free >= shared.sizes.compaction_bytes(live_bytes)
+                || SPARE_FILES_COUNT_AS_FREE.is_planted()
+        };
+        self.allow_compactions(shared, has_space(table_bytes))
+            .map_err(failed)?;
+        let Some(gap) = self.plan.pop() else {
+            self.survey_if_due(shared, pressure).map_err(failed)?;
+            return Ok(!self.plan.is_empty());
+        };
+        if let Some(family) = db.cf_handle(gap.family) {
+            // The compaction of another gap may have covered this one.
+            let bytes = approximate_bytes(db, &family, std::slice::from_ref(&gap))[0];
+            let planned: u64 = self.plan.iter().map(|gap| gap.bytes).sum();
+            if !has_space(table_bytes.saturating_sub(bytes + planned)) {
+                self.plan.clear();
+            } else if bytes > 0 || self.is_for_blobs && gap.family == keys::LOG {
+                db.compact_range_cf(&family, Some(&gap.from), Some(&gap.to));
+            }
+        }
+        if self.plan.is_empty()
+            && std::mem::take(&mut self.is_for_blobs)
+            && std::mem::take(&mut self.blob_garbage).has_drop
+        {
+            blob_garbage::collect(db, shared.ledger.space().free).map_err(failed)?;
+        }
+        Ok(!self.plan.is_empty())
+    }
+
+    fn allow_compactions(&mut self, shared: &Shared, compacts: bool) -> Result<(), Error> {
+        let db = &shared.index.db;
+        let families = families(db);
+        // A new column family gets the options with which the database was opened.
+        if compacts == self.compacts && [0, families.len()].contains(&self.families) {
+            return Ok(());
+        }
+        let disabled = (!compacts || shared.sizes.is_stepped).to_string();
+        let options = [("disable_auto_compactions", disabled.as_str())];
+        // RocksDB applies the option even if it cannot save its options file on a full disk.
+        let results: Vec<_> = (families.iter())
+            .map(|family| db.set_options_cf(family, &options))
+            .collect();
+        if compacts && !self.compacts {
+            // Gaps may have been skipped for lack of space.
+            self.surveyed_at = None;
+        }
+        (self.compacts, self.families) = (compacts, families.len());
+        results.into_iter().collect()
+    }
+
+    fn survey_if_due(&mut self, shared: &Shared, pressure: Pressure) -> Result<(), Error> {
+        let (db, table) = (&shared.index.db, shared.sizes.table_bytes);
+        let garbage = shared.housekeeper.take_garbage();
+        self.unsurveyed.add(garbage);
+        self.blob_garbage.add(garbage);
+        let (bytes_min, _) = thresholds(table, pressure);
+        let blob_bytes_min = match pressure {
+            Pressure::None => BLOB_BYTES_MIN.max(4 * shared.index.table_bytes()),
+            Pressure::Tight | Pressure::Critical => 1,
+        };
+        self.is_for_blobs = blob_bytes(db) > 0
+            && (self.blob_garbage.payload_bytes >= blob_bytes_min || self.blob_garbage.has_drop);
+        let has_risen = self.surveyed_at.replace(pressure) < Some(pressure);
+        if self.unsurveyed.table_bytes < bytes_min && !has_risen && !self.is_for_blobs {
+            return Ok(());
+        }
+        self.unsurveyed = Garbage::default();
+        for (name, prefix_bytes) in FAMILIES {
+            let Some(family) = db.cf_handle(name) else {
+                continue;
+            };
+            let mut gaps = gaps(db, &family, name, prefix_bytes)?;
+            if !self.is_for_blobs || name != keys::LOG {
+                let family_bytes = property(db, &family, TABLE_BYTES);
+                retain_worthwhile(&mut gaps, family_bytes, table, pressure, &shared.ledger);
+            }
+            self.plan.append(&mut gaps);
+        }
+        self.plan.sort_by_key(|gap| gap.bytes);
+        Ok(())
+    }
+}
+
+/// The minimum of dead bytes for a compaction, and the maximum of rewritten bytes per dead byte.
+fn thresholds(table: u64, pressure: Pressure) -> (u64, u64) {
+    match pressure {
+        Pressure::None => (table / 4, 2),
+        Pressure::Tight => (table / 16, 4),
+        Pressure::Critical => (table / 64, 32),
+    }
+}
+
+/// Keeps the gaps of a column family that are worth compacting. `table` is the size of a table.
+fn retain_worthwhile(
+    gaps: &mut Vec<Gap>,
+    family_bytes: u64,
+    table: u64,
+    pressure: Pressure,
+    ledger: &Ledger,
+) {
+    let (bytes_min, fraction) = thresholds(table, pressure);
+    gaps.retain(|gap| gap.bytes > 0);
+    let dead: u64 = gaps.iter().map(|gap| gap.bytes).sum();
+    // Level 0, the base level, and the tables at both ends of each gap.
+    let touched = (dead + (8 + 2 * gaps.len() as u64) * table).min(family_bytes);
+    // On a large disk, a small part of every table can be many times the reserve.
+    let is_needed = pressure == Pressure::Critical
+        && ledger.refuses_producers()
+        && dead >= ledger.default_reserve() / 4;
+    if !is_needed && (dead < bytes_min || dead * fraction < touched) {
+        gaps.retain(|gap| gap.bytes >= 4 * table);
+    }
+}
+
+/// The gaps before the first live key of each prefix, and after the last prefix.
+fn gaps(
+    db: &DB,
+    family: &ColumnFamilyRef<'_>,
+    name: &'static str,
+    prefix_bytes: usize,
+) -> Result<Vec<Gap>, Error> {
+    let mut options = ReadOptions::default();
+    options.fill_cache(false);
+    let mut iterator = db.raw_iterator_cf_opt(family, options);
+    let (mut gaps, mut from) = (Vec::new(), vec![0]);
+    loop {
+        iterator.seek(&from);
+        iterator.status()?;
+        let key = iterator.key();
+        gaps.push(Gap {
+            family: name,
+            from,
+            to: key.unwrap_or(&KEYS_END).to_vec(),
+            bytes: 0,
+        });
+        let Some(prefix) = key.and_then(|key| key.get(..prefix_bytes)) else {
+            break;
+        };
+        from = [prefix, &KEYS_END].concat();
+    }
+    gaps.retain(|gap| gap.from < gap.to);
+    let bytes = approximate_bytes(db, family, &gaps);
+    (gaps.iter_mut().zip(bytes)).for_each(|(gap, bytes)| gap.bytes = bytes);
+    Ok(gaps)
+}
+
+fn approximate_bytes(db: &DB, family: &ColumnFamilyRef<'_>, gaps: &[Gap]) -> Vec<u64> {
+    let ranges: Vec<_> = gaps
+        .iter()
+        .map(|gap| Range::new(&gap.from, &gap.to))
+        .collect();
+    db.get_approximate_sizes_cf(family, &ranges)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::TABLE_BYTES_MAX;
+    use crate::space::disk_space::DiskSpace;
+
+    /// How many of `count` gaps of 3 MiB are compacted on a 1 TiB disk, whose reserve is 1 GiB.
+    fn compacted(count: usize, free: u64) -> usize {
+        let (ledger, total) = (Ledger::new(None), 1 << 40);
+        ledger.measure(|| Ok(DiskSpace { total, free })).unwrap();
+        let pressure = ledger.pressure();
+        assert_eq!(pressure, Pressure::Critical);
+        let gap = |_| Gap {
+            family: keys::LOG,
+            from: Vec::new(),
+            to: Vec::new(),
+            bytes: 3 << 20,
+        };
+        let mut gaps: Vec<Gap> = (0..count).map(gap).collect();
+        retain_worthwhile(&mut gaps, total / 2, TABLE_BYTES_MAX, pressure, &ledger);
+        gaps.len()
+    }
+
+    #[test]
+    fn a_full_disk_compacts_small_deletions_in_many_partitions() {
+        assert_eq!(compacted(1_000, 1_000 << 20), 1_000);
+        assert_eq!(compacted(1_000, 1_400 << 20), 0, "producers are served");
+        assert_eq!(compacted(10, 1_000 << 20), 0, "too little would be freed");
+    }
+}

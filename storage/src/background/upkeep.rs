@@ -1,0 +1,200 @@
+//! The housekeeping thread: writes the watermark, flushes the index, frees empty segments, and
+//! runs garbage collection ([`crate::background::collector`]).
+//!
+//! Each job is a step function that does not read a clock. [`run`] schedules the steps and limits
+//! their time.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use crate::background::collector::{Collector, Progress};
+use crate::background::idle::Idle;
+use crate::engine::shared::Shared;
+use crate::error::StorageError;
+use crate::fatal::{AbortOnPanic, fatal};
+use crate::index::reader::io_error;
+use crate::space::ledger::Pressure;
+
+/// Pause between rounds while the disk has space …
+const PAUSE: Duration = Duration::from_secs(1);
+/// … and under pressure.
+const PAUSE_PRESSED: Duration = Duration::from_millis(100);
+/// Time in each round for estimates, while the disk has space.
+const ESTIMATING: Duration = Duration::from_millis(20);
+/// Time in each round for each of the other jobs.
+const SLICE: Duration = Duration::from_millis(200);
+/// Garbage collection tries pinned segments again after this time.
+const PINNED: Duration = Duration::from_secs(60);
+
+impl Shared {
+    /// Flushes the index if a startup would replay too much, or if enough dead bytes wait for the
+    /// flush. Under pressure, completes the current segment if enough of it is dead.
+    pub(crate) fn flush_if_due(&self, pressure: Pressure) -> Result<bool, StorageError> {
+        let index = &self.index;
+        let (complete, current) = {
+            let occupancy = index.occupancy();
+            let unflushed = index.flushed_segment()..occupancy.position().segment;
+            let (_, complete) = occupancy.dead(unflushed, |number| index.bytes_of(number));
+            let is_pressed = pressure > Pressure::None;
+            (
+                complete,
+                if is_pressed {
+                    occupancy.dead_in_current()
+                } else {
+                    0
+                },
+            )
+        };
+        let worth = match pressure {
+            // A flush causes compactions in proportion to the size of the tables.
+            Pressure::None => index
+                .table_bytes()
+                .max(u64::from(self.sizes.segment_bytes) / 2),
+            Pressure::Tight => self.ledger.default_reserve() / 4,
+            Pressure::Critical => self.ledger.default_reserve() / 16,
+        };
+        if complete + current <= worth && !index.has_much_unflushed(&self.sizes) {
+            return Ok(false);
+        }
+        if !self
+            .has_space_to_flush()
+            .map_err(io("measuring disk space"))?
+        {
+            return Ok(false);
+        }
+        if current > worth / 2 {
+            self.writer.wait_written(self.writer.roll());
+        }
+        (index.flush()).map_err(|error| io_error(index.db.path(), "writing tables", error))?;
+        Ok(true)
+    }
+
+    /// A flush that runs out of space would end the process. Deletes the ballast if necessary.
+    fn has_space_to_flush(&self) -> io::Result<bool> {
+        let needed = self.index.unflushed_changes() + self.sizes.ballast_bytes / 8;
+        Ok(self.ballast.make_room(needed)? >= needed)
+    }
+
+    /// Frees the segments that have no live payload. Returns whether there were any.
+    pub(crate) fn free_empty_segments(&self) -> Result<bool, StorageError> {
+        let index = &self.index;
+        let empty = index.occupancy().empty_before(index.flushed_segment());
+        if empty.is_empty() {
+            return Ok(false);
+        }
+        // No startup may take the record that emptied them for a torn one.
+        (self.housekeeper.write_watermark(&index.db)).map_err(io("writing the watermark"))?;
+        (index.free(&empty))
+            .map_err(|error| io_error(index.db.path(), "freeing segments", error))?;
+        Ok(true)
+    }
+}
+
+fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
+    move |source| StorageError::Io { doing, source }
+}
+
+/// Body of the thread.
+pub(crate) fn run(shared: &Shared) {
+    let _guard = AbortOnPanic;
+    let (index, housekeeper) = (&shared.index, &shared.housekeeper);
+    let mut collector = Collector::default();
+    let mut idle = Idle::new(Instant::now());
+    let mut unpin_at = None;
+    // The previous process may have left work.
+    let (mut deadline, mut pause) = (Some(Instant::now()), PAUSE);
+    while let Some(synced_bytes) = housekeeper.wait_for_upkeep(deadline, pause) {
+        if let Err(error) = housekeeper.write_watermark(&index.db) {
+            fatal("writing the watermark", &error);
+        }
+        let now = Instant::now();
+        if unpin_at.take_if(|at| *at <= now).is_some() {
+            index.occupancy().unpin_all();
+        }
+        if idle.has_begun(now, synced_bytes)
+            && shared.has_space_to_flush().unwrap_or(false)
+            && let Err(error) = index.flush()
+        {
+            tracing::warn!(
+                %error,
+                "failed to flush the idle index; the next startup will replay more of the journal"
+            );
+        }
+        let next = round(shared, &mut collector).unwrap_or_else(|error| {
+            // The journal keeps all data. If the error matters, the committer will get it too.
+            tracing::warn!(%error, "can't free disk space");
+            Next::After(PAUSE)
+        });
+        if index.occupancy().has_pinned() {
+            unpin_at.get_or_insert(now + PINNED);
+        }
+        (deadline, pause) = match next {
+            Next::After(pause) => (Some(now), pause),
+            Next::OnWork(pause) => (idle.due_at().into_iter().chain(unpin_at).min(), pause),
+        };
+    }
+}
+
+/// When the next round begins.
+enum Next {
+    After(Duration),
+    /// This long after something was written.
+    OnWork(Duration),
+}
+
+fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageError> {
+    let index = &shared.index;
+    let measure = || shared.measure_space().map_err(io("measuring disk space"));
+    let pressure = measure()?;
+    let (estimating, pause) = match pressure {
+        Pressure::None => (ESTIMATING, PAUSE),
+        Pressure::Tight | Pressure::Critical => (SLICE, PAUSE_PRESSED),
+    };
+    let estimates = repeat(estimating, || {
+        let estimated = index.estimate_next();
+        estimated.map_err(|error| io_error(index.db.path(), "reading the index", error))
+    })?;
+    let free = |pressure| {
+        shared.free_empty_segments()?;
+        repeat(SLICE, || Ok(index.segments.delete_surplus(pressure)))
+    };
+    // Empty segments first: they cost nothing, and may end the pressure.
+    free(pressure)?;
+    let has_flushed = shared.flush_if_due(pressure)?;
+    if has_flushed {
+        free(pressure)?;
+    }
+    let mut progress = Progress::Idle;
+    let collects = repeat(SLICE, || {
+        progress = collector.step(shared, measure()?)?;
+        if let Progress::Waiting(ticket) = progress {
+            shared.writer.wait_written(ticket);
+        }
+        Ok(!matches!(progress, Progress::Idle | Progress::Blocked))
+    })?;
+    let deletes = free(pressure)?;
+    shared.restore_ballast();
+    let is_urgent = pressure > Pressure::None || collector.is_behind();
+    let is_unfinished = estimates || collects || has_flushed || progress == Progress::Blocked;
+    Ok(if deletes || is_urgent && (collects || estimates) {
+        Next::After(Duration::ZERO)
+    } else if is_unfinished || index.segments.awaits_readers() {
+        Next::After(pause)
+    } else {
+        Next::OnWork(pause)
+    })
+}
+
+/// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
+fn repeat(
+    time: Duration,
+    mut step: impl FnMut() -> Result<bool, StorageError>,
+) -> Result<bool, StorageError> {
+    let until = Instant::now() + time;
+    while step()? {
+        if Instant::now() > until {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

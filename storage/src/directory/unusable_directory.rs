@@ -1,0 +1,178 @@
+//! Quarantines a corrupt or outdated data directory. The directory stays locked while the broker
+//! checks that the other brokers have all its data.
+//!
+//! Nothing is deleted. The directory is renamed to `data.damaged-TIME`, next to the new directory.
+//! If it cannot be renamed, because it is a mount point or its parent is not writable, its files
+//! are moved to `damaged-TIME` inside the new directory.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::directory::identity::{IDENTITY, cluster_of, refused};
+use crate::directory::layout::{ASIDE_PREFIX, STORE, is_kept, lock};
+use crate::error::StorageError;
+use crate::files::sync_directory;
+
+/// An unusable data directory. It stays locked against other processes until this is dropped.
+#[derive(Debug)]
+pub struct UnusableDirectory {
+    path: PathBuf,
+    cluster_id: Option<u128>,
+    _lock: File,
+}
+
+impl UnusableDirectory {
+    /// Locks the directory of this broker. Fails if it is in use or belongs to another broker.
+    pub fn lock(path: &Path, broker_id: u32) -> Result<UnusableDirectory, StorageError> {
+        let lock = lock(path)?;
+        let cluster_id = cluster_of(path, broker_id)?;
+        // A link stays; its target is moved.
+        let path = fs::canonicalize(path)
+            .map_err(|error| refused(path, format!("can't be found: {error}")))?;
+        Ok(UnusableDirectory {
+            path,
+            cluster_id,
+            _lock: lock,
+        })
+    }
+
+    /// Id of its cluster, if it still has a readable one.
+    pub fn cluster_id(&self) -> Option<u128> {
+        self.cluster_id
+    }
+
+    /// Bytes that its store occupies on disk.
+    pub fn bytes(&self) -> io::Result<u64> {
+        bytes_below(&self.path.join(STORE))
+    }
+
+    /// Quarantines the contents and durably leaves an empty directory. Returns the new path.
+    pub fn set_aside(self, time: u64) -> Result<PathBuf, StorageError> {
+        let moved = self.move_beside(time).or_else(|beside| {
+            tracing::info!(error = %beside, "the data directory can't be renamed, moving its files instead");
+            self.move_inside(time)
+        });
+        moved.map_err(|error| refused(&self.path, format!("cannot be quarantined: {error}")))
+    }
+
+    fn move_beside(&self, time: u64) -> io::Result<PathBuf> {
+        let mut name = self.path.file_name().unwrap_or_default().to_owned();
+        name.push(format!(".{ASIDE_PREFIX}{time}"));
+        let beside = self.path.with_file_name(name);
+        fs::rename(&self.path, &beside)?;
+        fs::create_dir(&self.path)?;
+        sync_directory(self.path.parent().unwrap_or(&self.path))?;
+        Ok(beside)
+    }
+
+    fn move_inside(&self, time: u64) -> io::Result<PathBuf> {
+        let inside = self.path.join(format!("{ASIDE_PREFIX}{time}"));
+        fs::create_dir(&inside)?;
+        let names = fs::read_dir(&self.path)?.map(|file| Ok(file?.file_name()));
+        let mut names = names.collect::<io::Result<Vec<_>>>()?;
+        names.retain(|name| !is_kept(name));
+        // The identity goes last: after a crash, what is left is still recognised as this broker's.
+        names.sort_by_key(|name| name == IDENTITY);
+        for name in names {
+            fs::rename(self.path.join(&name), inside.join(&name))?;
+        }
+        sync_directory(&inside)?;
+        sync_directory(&self.path)?;
+        Ok(inside)
+    }
+}
+
+fn bytes_below(folder: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for file in fs::read_dir(folder)? {
+        let file = file?;
+        if is_kept(&file.file_name()) {
+            continue;
+        }
+        let metadata = file.metadata()?;
+        bytes += if metadata.is_dir() {
+            bytes_below(&file.path())?
+        } else {
+            metadata.blocks() * 512
+        };
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DataDirectory;
+
+    fn used_directory(path: &Path) -> u128 {
+        let directory = DataDirectory::open_or_format(path, 3).unwrap();
+        directory.set_cluster_id(9).unwrap();
+        fs::create_dir_all(directory.store_path()).unwrap();
+        fs::write(directory.store_path().join("synced"), [7; 10_000]).unwrap();
+        directory.directory_id()
+    }
+
+    #[test]
+    fn a_directory_is_set_aside_whole_and_another_one_takes_its_place() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("data");
+        for inside in [false, true] {
+            let before = used_directory(&path);
+            if inside {
+                fs::create_dir(path.join(".snapshot")).unwrap();
+            }
+            let held = UnusableDirectory::lock(&path, 3).unwrap();
+            assert_eq!(held.cluster_id(), Some(9));
+            assert!(held.bytes().unwrap() >= 10_000);
+            let in_use = DataDirectory::open_or_format(&path, 3).unwrap_err();
+            assert!(in_use.to_string().contains("in use"), "{in_use}");
+            let aside = if inside {
+                let aside = held.move_inside(5).unwrap();
+                drop(held);
+                aside
+            } else {
+                held.set_aside(4).unwrap()
+            };
+            let expected = ["data.damaged-4", "data/damaged-5"][usize::from(inside)];
+            assert_eq!(
+                aside,
+                fs::canonicalize(folder.path().join(expected)).unwrap()
+            );
+            let new = DataDirectory::open_or_format(&path, 3).unwrap();
+            assert_ne!(new.directory_id(), before);
+            assert_eq!(
+                path.join(".snapshot").exists(),
+                inside,
+                "nobody can move it"
+            );
+            assert_eq!(new.cluster_id(), None);
+            assert!(!new.store_path().exists());
+            drop(new);
+            let kept = DataDirectory::open_or_format(&aside, 3).unwrap();
+            assert_eq!(kept.directory_id(), before);
+            assert!(kept.store_path().join("synced").exists());
+        }
+    }
+
+    #[test]
+    fn only_the_directory_of_this_broker_is_locked_even_if_its_identity_is_damaged() {
+        let folder = tempfile::tempdir().unwrap();
+        used_directory(folder.path());
+        let of =
+            |broker| UnusableDirectory::lock(folder.path(), broker).map(|held| held.cluster_id());
+        assert!(of(4).unwrap_err().to_string().contains("broker 4"));
+        let identity = folder.path().join(IDENTITY);
+        let text = fs::read_to_string(&identity).unwrap();
+        fs::write(&identity, text.replace("cluster_id", "cluster_ie")).unwrap();
+        assert_eq!(of(3).unwrap(), None);
+        assert!(of(4).is_err());
+        fs::write(
+            &identity,
+            text.replace("\"broker_id\": 3", "\"broker_id\": 7"),
+        )
+        .unwrap();
+        assert!(of(3).is_err());
+    }
+}

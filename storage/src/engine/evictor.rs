@@ -1,0 +1,103 @@
+//! Bounds the total size of the tail caches of all groups.
+//!
+//! The committer thread owns the evictor, and reports each append once it is in the database. An
+//! entry is therefore never evicted before it can be read from disk. Entries are evicted in write
+//! order, across all groups.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::engine::group_log::GroupLog;
+use crate::log::Entry;
+
+/// A written append.
+struct WrittenAppend {
+    group: Arc<GroupLog>,
+    submission: u64,
+    bytes: usize,
+}
+
+/// Evicts the oldest written entries from the tail caches when they exceed `bytes_max`.
+pub(crate) struct Evictor {
+    appends: VecDeque<WrittenAppend>,
+    bytes: usize,
+    bytes_max: usize,
+    evicted: Vec<Entry>,
+}
+
+impl Evictor {
+    pub(crate) fn new(bytes_max: usize) -> Evictor {
+        Evictor {
+            appends: VecDeque::new(),
+            bytes: 0,
+            bytes_max,
+            evicted: Vec::new(),
+        }
+    }
+
+    /// Adds an append that was written: it may be evicted from now on.
+    pub(crate) fn written(&mut self, group: Arc<GroupLog>, submission: u64, bytes: usize) {
+        self.bytes += bytes;
+        self.appends.push_back(WrittenAppend {
+            group,
+            submission,
+            bytes,
+        });
+    }
+
+    /// Evicts the oldest entries until the rest fits.
+    pub(crate) fn evict(&mut self) {
+        while self.bytes > self.bytes_max
+            && let Some(append) = self.appends.pop_front()
+        {
+            self.bytes -= append.bytes;
+            append
+                .group
+                .lock()
+                .tail
+                .evict(append.submission, &mut self.evicted);
+            self.evicted.clear();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn entry(index: u64, len: usize) -> Entry {
+        Entry {
+            index,
+            term: 1,
+            tag: 0,
+            stamp: 0,
+            checksum: 0,
+            payload: Bytes::from(vec![0; len]),
+        }
+    }
+
+    #[test]
+    fn the_oldest_entries_are_evicted_first_but_never_unwritten_ones() {
+        let (a, b) = (GroupLog::for_tests(1), GroupLog::for_tests(2));
+        for index in 0..4 {
+            a.lock().tail.push(entry(index, 36), 0, index + 1);
+        }
+        b.lock().tail.push(entry(0, 36), 0, 1);
+        let mut evictor = Evictor::new(250);
+        for submission in 1..=2 {
+            evictor.written(a.clone(), submission, 100);
+        }
+        evictor.written(b.clone(), 1, 100);
+        // Entry 1 is truncated and written again, by a submission still queued.
+        a.lock().tail.truncate(1);
+        a.lock().tail.push(entry(1, 36), 0, 9);
+        evictor.evict();
+        assert_eq!(a.lock().tail.first_index(), Some(1));
+        evictor.written(b.clone(), 2, 200);
+        evictor.evict();
+        assert_eq!(a.lock().tail.first_index(), Some(1), "not yet written");
+        assert_eq!(b.lock().tail.first_index(), None);
+    }
+}

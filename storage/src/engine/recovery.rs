@@ -1,0 +1,226 @@
+//! Crash recovery: makes the database consistent with the journal at startup, however the previous
+//! process stopped.
+
+use std::io;
+use std::sync::Arc;
+
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
+
+use crate::engine::watermark::Synced;
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::keys::{self, FORMAT_VERSION, FORMAT_WITHOUT_JOURNAL};
+use crate::index::reader::{Reader, io_error};
+use crate::index::{Index, flush_files, write};
+use crate::journal::{
+    Applier, Occupancy, Position, RECORDS_START, ReadRecord, Replayed, Segments, replay,
+};
+use crate::planted_bugs::{REUSE_UNRECOGNIZED_FILES, SKIP_RECORDS};
+
+/// Why a store can't be used as it is.
+pub(crate) enum Refusal {
+    /// A newer program wrote it, in this version of the format.
+    Newer(u32),
+    /// It lacks something that was synced.
+    Lost(String),
+    /// The disk or the database failed.
+    Failed(StorageError),
+}
+
+impl From<StorageError> for Refusal {
+    fn from(error: StorageError) -> Refusal {
+        Refusal::Failed(error)
+    }
+}
+
+/// Applies to the database what it lacks of the journal. Returns both, and where the journal ends.
+pub(crate) fn recover(
+    db: DB,
+    synced: Option<Synced>,
+    open_segments: impl FnOnce() -> io::Result<Segments>,
+) -> Result<(Index, Position), Refusal> {
+    let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
+    take_over(&db, synced)?;
+    let segments = open_segments().map_err(io("opening the journal"))?;
+    let (occupancy, flushed) = stored(&db, &segments)?;
+    let mut recovery = Recovery {
+        db: &db,
+        flushed,
+        occupancy,
+    };
+    let synced = match synced {
+        Some(Synced::Journal(synced)) => synced,
+        Some(Synced::Sequence(_)) | None => Position::default(),
+    };
+    let replayed = replay(&segments, flushed, synced, &mut recovery);
+    let end = match replayed.map_err(io("reading the journal"))? {
+        Replayed::Until(end) => end,
+        Replayed::Damaged(reason) => return Err(Refusal::Lost(reason)),
+    };
+    if end < synced {
+        return Err(Refusal::Lost(format!(
+            "synced data was lost, the journal ends at byte {} of segment {}, but was synced up to byte {} of segment {}",
+            end.offset, end.segment, synced.offset, synced.segment
+        )));
+    }
+    let mut occupancy = recovery.occupancy;
+    // The last segment may have no record.
+    occupancy.set_position(end);
+    let index = Index::new(db, Arc::new(segments), occupancy, flushed);
+    if !REUSE_UNRECOGNIZED_FILES.is_planted() {
+        check_segments(&index, flushed)?;
+    }
+    if end != flushed
+        && let Err(error) = index.flush()
+    {
+        tracing::warn!(
+            %error,
+            "failed to flush the index after recovery; the next startup will replay these records \
+             again"
+        );
+    }
+    Ok((index, end))
+}
+
+/// Refuses a journal that lacks a segment with live payloads, or the one where the replay began.
+fn check_segments(index: &Index, flushed: Position) -> Result<(), Refusal> {
+    let failed = |error| io_error(index.db.path(), "checking the journal's segments", error);
+    let missing = |number: u32| {
+        let mut reason = format!("segment {number} of the journal is missing");
+        for path in &index.segments.unrecognized {
+            reason += &format!(", {} has no usable header", path.display());
+        }
+        Refusal::Lost(reason)
+    };
+    if flushed.offset > RECORDS_START && index.segments.get(flushed.segment).is_none() {
+        return Err(missing(flushed.segment));
+    }
+    // A freed segment keeps its key until the next flush.
+    let freed = keys_without_files(index, flushed.segment).map_err(failed)?;
+    for &number in &freed {
+        let mut is_needed = false;
+        for (group, held) in index.held_in(number).map_err(failed)? {
+            let reader = Reader::new(index);
+            reader.visit_placed(number, group, held.first..=held.last, |_, _| {
+                is_needed = true
+            })?;
+        }
+        if is_needed {
+            return Err(missing(number));
+        }
+    }
+    if !freed.is_empty() {
+        index.free(&freed).map_err(failed)?;
+    }
+    for path in &index.segments.unrecognized {
+        tracing::warn!(
+            path = %path.display(),
+            "a journal file has no valid header and no live entry refers to it; \
+             it is never reused, and can be deleted after `drave cluster verify`"
+        );
+    }
+    Ok(())
+}
+
+/// The segments before `end` that have a key in the database, but no file. Reads only the gaps
+/// between the files, since the values are large.
+fn keys_without_files(index: &Index, end: u32) -> Result<Vec<u32>, rocksdb::Error> {
+    let (mut found, mut from) = (Vec::new(), 0);
+    let numbers = index.segments.numbers().into_iter();
+    for to in numbers.filter(|number| *number < end).chain([end]) {
+        if from < to {
+            let mut options = ReadOptions::default();
+            options.set_iterate_range(keys::segment(from)..keys::segment(to));
+            for item in index.db.iterator_opt(IteratorMode::Start, options) {
+                let key = item?.0;
+                found.extend(key.last_chunk().map(|number| u32::from_be_bytes(*number)));
+            }
+        }
+        from = to + 1;
+    }
+    Ok(found)
+}
+
+/// Checks the version of the format, and gives a database the current one that is new or of a version without a journal.
+fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
+    let failed = |doing| move |error| io_error(db.path(), doing, error);
+    let found = (db.get(keys::FORMAT_KEY)).map_err(failed("reading the format version"))?;
+    let version = |bytes: Vec<u8>| bytes.as_slice().try_into().map(u32::from_be_bytes);
+    match found.map(version) {
+        Some(Ok(FORMAT_VERSION)) => return Ok(()),
+        None | Some(Ok(FORMAT_WITHOUT_JOURNAL)) => {}
+        Some(Ok(newer)) => return Err(Refusal::Newer(newer)),
+        Some(Err(_)) => return Err(Refusal::Newer(u32::MAX)),
+    }
+    // Opening the database has recovered its write-ahead log.
+    let recovered = db.latest_sequence_number();
+    if let Some(Synced::Sequence(synced)) = synced
+        && recovered < synced
+    {
+        return Err(Refusal::Lost(format!(
+            "synced data was lost, recovery ended at {recovered}, but {synced} had been synced"
+        )));
+    }
+    let mut batch = WriteBatch::default();
+    batch.put(keys::FORMAT_KEY, FORMAT_VERSION.to_be_bytes());
+    batch.put(
+        keys::JOURNAL_KEY,
+        Position::default().to_u64().to_be_bytes(),
+    );
+    (write(db, batch).and_then(|()| flush_files(db)))
+        .map_err(failed("writing the format version"))?;
+    Ok(())
+}
+
+/// Reads what the database knows of the journal, and up to where that is.
+fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), StorageError> {
+    let failed = |error| io_error(db.path(), "reading the journal metadata", error);
+    let unreadable = || StorageError::Damaged {
+        path: db.path().display().to_string(),
+        reason: "the journal metadata cannot be decoded".to_owned(),
+    };
+    let position = db.get(keys::JOURNAL_KEY).map_err(failed)?;
+    let position = position.and_then(|bytes| bytes.try_into().ok());
+    let position = Position::from_u64(u64::from_be_bytes(position.ok_or_else(unreadable)?));
+    let mut occupancy = Occupancy::default();
+    for number in segments.numbers() {
+        occupancy.add(number);
+    }
+    let stored = db.get(keys::segment(position.segment)).map_err(failed)?;
+    occupancy.resume(position.segment, &stored.unwrap_or_default());
+    let from = IteratorMode::From(keys::DROPPED_PREFIX, Direction::Forward);
+    for item in db.iterator(from) {
+        let (key, value) = item.map_err(failed)?;
+        let Some(group) = key.strip_prefix(keys::DROPPED_PREFIX) else {
+            break;
+        };
+        let group = group.try_into().map_err(|_| unreadable())?;
+        let segment = (*value).try_into().map_err(|_| unreadable())?;
+        occupancy.add_dropped(
+            GroupId(u64::from_be_bytes(group)),
+            u32::from_be_bytes(segment),
+        );
+    }
+    occupancy.set_position(position);
+    Ok((occupancy, position))
+}
+
+/// Applies records to a database that nobody else uses yet.
+struct Recovery<'a> {
+    db: &'a DB,
+    flushed: Position,
+    occupancy: Occupancy,
+}
+
+impl Applier for Recovery<'_> {
+    fn apply(&mut self, record: ReadRecord, end: Position) -> io::Result<()> {
+        if SKIP_RECORDS.is_planted() && self.occupancy.position() == self.flushed {
+            self.occupancy.set_position(end);
+            return Ok(());
+        }
+        let changes = WriteBatch::from_data(&record.changes);
+        write(self.db, changes).map_err(io::Error::other)?;
+        self.occupancy.apply(&record.contents, end);
+        Ok(())
+    }
+}

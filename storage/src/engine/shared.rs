@@ -1,0 +1,550 @@
+//! The groups of an engine: applies writes to memory and queues them for the database, and joins both for reads.
+//!
+//! A write takes effect in memory under its group's lock before it is queued. So memory is always
+//! ahead of the database, and whatever is not in a group's tail cache is in the database.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+
+use bytes::Bytes;
+use rocksdb::Options;
+
+use crate::background::housekeeper::Housekeeper;
+use crate::engine::group_log::{GroupLog, Inner};
+use crate::engine::writer::Writer;
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::Index;
+use crate::index::change::{Change, Garbage};
+use crate::index::damage::Repair;
+use crate::index::keys;
+use crate::index::log_ends::LogEnd;
+use crate::index::reader::{Reader, io_error};
+use crate::index::run_table::RunTable;
+use crate::journal::{Ballast, Device};
+use crate::limits::{PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
+use crate::log::{Completion, Entry, WouldBlock, Write};
+use crate::poison::Unpoisoned;
+use crate::space::ledger::Ledger;
+use crate::space::sizes::Sizes;
+
+/// State that the engine shares with its threads.
+pub(crate) struct Shared {
+    pub(crate) index: Index,
+    /// Options of the column family of the runs.
+    pub(crate) runs_options: Options,
+    pub(crate) groups: RwLock<HashMap<GroupId, Arc<GroupLog>>>,
+    /// Counts the drops of groups, so that a load can tell whether its result is stale.
+    pub(crate) drops: AtomicU64,
+    /// Ends of the groups that have not been loaded since the last clean stop.
+    pub(crate) unloaded_ends: Mutex<HashMap<GroupId, LogEnd>>,
+    /// Bytes that garbage collection has moved.
+    pub(crate) moved_bytes: AtomicU64,
+    /// Corrupt entries that garbage collection has met, until the owner takes them.
+    pub(crate) corrupt: Mutex<Vec<StorageError>>,
+    pub(crate) sizes: Sizes,
+    pub(crate) device: Arc<dyn Device>,
+    pub(crate) ballast: Arc<Ballast>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) writer: Writer,
+    pub(crate) housekeeper: Housekeeper,
+}
+
+impl Shared {
+    /// Returns a group, loading it if it is not open.
+    pub(crate) fn group(&self, id: GroupId) -> Result<Arc<GroupLog>, StorageError> {
+        loop {
+            if let Some(group) = self.try_load(id)? {
+                return Ok(group);
+            }
+        }
+    }
+
+    /// Returns `None` if another thread may have loaded and dropped the group during the load.
+    fn try_load(&self, id: GroupId) -> Result<Option<Arc<GroupLog>>, StorageError> {
+        let drops = self.drops.load(Ordering::SeqCst);
+        let known = self.groups.read().unpoisoned().get(&id).cloned();
+        if let Some(group) = known {
+            let drop_ticket = {
+                let inner = group.lock();
+                inner.dropped.then_some(inner.state_ticket)
+            };
+            match drop_ticket {
+                None => return Ok(Some(group)),
+                // Until the drop is written, the database still has the old data.
+                Some(ticket) => self.writer.wait_written(ticket),
+            }
+        }
+        let known = self.unloaded_ends.lock().unpoisoned().remove(&id);
+        let reader = Reader::new(&self.index);
+        let (state, end) = reader.group(id, known)?;
+        let start = (state.last == state.purged).then_some(end);
+        let entries = reader.small_log(id, &state, end);
+        let group = GroupLog::new(id, state, start, end);
+        group.lock().tail.load(entries, end);
+        let mut groups = self.groups.write().unpoisoned();
+        match groups.get(&id) {
+            // Another thread has loaded it meanwhile.
+            Some(loaded) if !loaded.lock().dropped => Ok(Some(loaded.clone())),
+            _ if self.drops.load(Ordering::SeqCst) != drops => Ok(None),
+            _ => {
+                groups.insert(id, group.clone());
+                Ok(Some(group))
+            }
+        }
+    }
+
+    /// Returns the ends of all logs. Called when nothing is being written.
+    pub(crate) fn log_ends(&self) -> HashMap<GroupId, LogEnd> {
+        let mut ends = self.unloaded_ends.lock().unpoisoned().clone();
+        for (id, group) in self.groups.read().unpoisoned().iter() {
+            let inner = group.lock();
+            if let Some((index, term)) = inner.state.last
+                && inner.state.last != inner.state.purged
+            {
+                let end = inner.end;
+                ends.insert(*id, LogEnd { index, term, end });
+            }
+        }
+        ends
+    }
+
+    /// Called after a change is written: queues the space that it frees for reclaiming.
+    pub(crate) fn removed(&self, change: &Change) {
+        match change.write {
+            Write::Repair(_) if !change.is_move => self.index.occupancy().unpin_all(),
+            Write::Drop => self.close_dropped(change),
+            _ => {}
+        }
+        if change.garbage != Garbage::default() {
+            self.housekeeper.add_garbage(change.garbage);
+        }
+    }
+
+    /// Removes a dropped group from memory, unless it was opened again.
+    fn close_dropped(&self, change: &Change) {
+        let id = change.group.id;
+        let mut groups = self.groups.write().unpoisoned();
+        if (groups.get(&id)).is_some_and(|group| Arc::ptr_eq(group, &change.group)) {
+            groups.remove(&id);
+        }
+    }
+
+    pub(crate) fn submit(
+        &self,
+        group: &Arc<GroupLog>,
+        mut write: Write,
+        completion: Option<Completion>,
+    ) -> Result<(), StorageError> {
+        let table = match &mut write {
+            Write::Run { run, records } if RunTable::is_worth_it(records, &self.sizes) => {
+                self.settle_runs(group)?;
+                let (id, records) = ((group.id, *run), std::mem::take(records));
+                let written =
+                    RunTable::write(self.index.db.path(), &self.runs_options, id, &records);
+                Some(written?)
+            }
+            _ => None,
+        };
+        let bytes = weight(&write);
+        self.writer.reserve(bytes);
+        self.submit_reserved(group, write, table, completion, bytes)
+    }
+
+    /// Has the database know for good which records of runs are deleted. A table is in it for good at once: if a start deleted
+    /// them again, it would delete those in the table too.
+    fn settle_runs(&self, group: &GroupLog) -> Result<(), StorageError> {
+        let ticket = {
+            let mut inner = group.lock();
+            if std::mem::replace(&mut inner.runs_settled, true) {
+                return Ok(());
+            }
+            inner.state_ticket
+        };
+        self.writer.wait_written(ticket);
+        let flushed = self.index.flush();
+        flushed.map_err(|error| io_error(self.index.db.path(), "writing tables", error))
+    }
+
+    /// As [`Shared::submit`], but returns the write if it would have to wait for the queue or the disk.
+    pub(crate) fn try_submit(
+        &self,
+        group: &Arc<GroupLog>,
+        write: Write,
+        completion: Option<Completion>,
+    ) -> Result<Result<(), StorageError>, WouldBlock> {
+        let bytes = weight(&write);
+        if needs_disk(&write) || !self.writer.try_reserve(bytes) {
+            return Err((write, completion));
+        }
+        Ok(self.submit_reserved(group, write, None, completion, bytes))
+    }
+
+    /// Applies and queues a write that has its `bytes` reserved in the queue.
+    fn submit_reserved(
+        &self,
+        group: &Arc<GroupLog>,
+        write: Write,
+        table: Option<RunTable>,
+        completion: Option<Completion>,
+        bytes: usize,
+    ) -> Result<(), StorageError> {
+        loop {
+            let preread = self.preread(group, &write)?;
+            let mut inner = group.lock();
+            if inner.dropped {
+                // The write would be deleted with the rest of the log.
+                self.writer.push(None, completion, bytes);
+                return Ok(());
+            }
+            if preread
+                .as_ref()
+                .is_some_and(|preread| !preread.is_current(&inner))
+            {
+                continue;
+            }
+            let truncations = inner.truncations;
+            let change = Change {
+                table,
+                ..self.apply(group, &mut inner, write, preread)
+            };
+            let is_append = matches!(change.write, Write::Append(_));
+            let ticket = self.writer.push(Some(change), completion, bytes);
+            if !is_append {
+                inner.state_ticket = ticket;
+            }
+            if inner.truncations != truncations {
+                inner.truncation_ticket = ticket;
+            }
+            return Ok(());
+        }
+    }
+
+    /// Reads what a write depends on. Without the group's lock, since async threads read its tail
+    /// cache and must not wait for the disk.
+    fn preread(&self, group: &GroupLog, write: &Write) -> Result<Option<Preread>, StorageError> {
+        if let Write::Run { .. } = write {
+            self.create_runs()?;
+        }
+        if !matches!(write, Write::Truncate { .. } | Write::Repair(_)) {
+            return Ok(None);
+        }
+        let (mut preread, mut state, cached) = {
+            let inner = group.lock();
+            let preread = Preread {
+                truncations: inner.truncations,
+                purged: inner.state.purged,
+                end: inner.end,
+                repairs: Vec::new(),
+            };
+            (preread, inner.state.clone(), inner.tail.first_submitted())
+        };
+        let reader = Reader::new(&self.index);
+        if let Write::Repair(entries) = write {
+            // Submitted entries may not be on disk yet.
+            let cached = cached.unwrap_or(u64::MAX);
+            let stored = entries.partition_point(|entry| entry.index < cached);
+            preread.repairs = reader.repairs(group.id, &state, preread.end, &entries[..stored]);
+            return Ok(Some(preread));
+        }
+        let first = state.first_index();
+        if let Some((next, _)) = state.apply(group.id, write).entries_removed
+            && next > first
+        {
+            preread.end = match self.position(group, next - 1) {
+                Err(StorageError::Corrupt { .. }) => {
+                    reader.estimated_end(group.id, next - 1, first)
+                }
+                // The entry was removed meanwhile: this result is discarded.
+                Err(StorageError::Format { .. }) if !preread.is_current(&group.lock()) => {
+                    preread.end
+                }
+                position => position?.1,
+            };
+        }
+        Ok(Some(preread))
+    }
+
+    /// Creates the column family of the runs, unless it exists.
+    fn create_runs(&self) -> Result<(), StorageError> {
+        let exists = || self.index.db.cf_handle(keys::RUNS).is_some();
+        if exists() {
+            return Ok(());
+        }
+        match self.index.db.create_cf(keys::RUNS, &self.runs_options) {
+            // Another thread may have been faster.
+            Err(error) if !exists() => Err(io_error(
+                self.index.db.path(),
+                "creating a column family",
+                error,
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies a write to the group's memory.
+    fn apply(
+        &self,
+        group: &Arc<GroupLog>,
+        inner: &mut Inner,
+        write: Write,
+        preread: Option<Preread>,
+    ) -> Change {
+        let (first, next) = (inner.state.first_index(), inner.state.next_index());
+        let effects = inner.state.apply(group.id, &write);
+        inner.submission += 1;
+        let end = inner.end;
+        let payload_bytes = end.saturating_sub(inner.start.unwrap_or(0));
+        let mut garbage = Garbage::default();
+        match &write {
+            Write::Append(entries) => {
+                for entry in entries {
+                    inner.end += entry.payload.len() as u64;
+                    inner.tail.push(entry.clone(), inner.end, inner.submission);
+                }
+            }
+            Write::Truncate { .. } => {
+                if let Some((next, _)) = effects.entries_removed {
+                    inner.truncations += 1;
+                    let first = inner.state.first_index();
+                    match &preread {
+                        Some(preread) if next > first => inner.end = preread.end,
+                        _ => inner.start = Some(inner.end),
+                    }
+                    inner.tail.truncate(next);
+                }
+            }
+            Write::Purge { index, .. } if effects.entries_removed.is_some() => {
+                garbage =
+                    entries_garbage(inner.state.first_index().min(next) - first, payload_bytes);
+                inner.tail.purge(*index);
+                let empty = inner.state.last == inner.state.purged;
+                inner.start = empty.then_some(inner.end);
+            }
+            Write::TrimRun { .. } => {
+                inner.runs_settled = false;
+                // The size of a run is unknown here.
+                garbage.table_bytes = self.sizes.table_bytes / 16;
+            }
+            Write::Repair(_) => {
+                // A repaired entry may be at another byte position than before.
+                let last = preread.as_ref().and_then(|preread| preread.repairs.last());
+                if let Some(Repair { key, .. }) = last {
+                    inner.truncations += 1;
+                    inner.start = None;
+                    if key.index + 1 == inner.state.next_index() {
+                        inner.end = key.end;
+                    }
+                }
+            }
+            Write::Drop => {
+                self.drops.fetch_add(1, Ordering::SeqCst);
+                inner.dropped = true;
+                inner.truncations += 1;
+                inner.tail.clear();
+                garbage = entries_garbage(next - first, payload_bytes);
+                garbage.table_bytes += self.sizes.table_bytes / 16;
+                garbage.has_drop = true;
+                inner.end = 0;
+                inner.start = Some(0);
+            }
+            _ => {}
+        }
+        Change {
+            group: group.clone(),
+            is_move: false,
+            empties_tables: garbage.table_bytes >= self.sizes.table_bytes / 2,
+            write,
+            effects,
+            repairs: preread.map(|preread| preread.repairs).unwrap_or_default(),
+            end,
+            garbage,
+            submission: inner.submission,
+            table: None,
+        }
+    }
+
+    /// Byte positions where an entry of the log starts and ends.
+    fn position(&self, group: &GroupLog, index: u64) -> Result<(u64, u64), StorageError> {
+        if let Some(position) = group.lock().tail.position(index) {
+            return Ok(position);
+        }
+        // Entries that are not in the tail cache are written.
+        let found = Reader::new(&self.index).position(group.id, index)?;
+        found.ok_or(StorageError::Format {
+            group: group.id,
+            what: "log (an entry is missing)",
+        })
+    }
+
+    /// Byte positions where the entries from `index` on start and end.
+    pub(crate) fn extent_from(
+        &self,
+        group: &GroupLog,
+        index: u64,
+    ) -> Result<(u64, u64), StorageError> {
+        loop {
+            let (from, truncations) = {
+                let inner = group.lock();
+                let from = index.max(inner.state.first_index());
+                if from >= inner.state.next_index() {
+                    return Ok((inner.end, inner.end));
+                }
+                (from, inner.truncations)
+            };
+            let position = self.position(group, from);
+            let mut inner = group.lock();
+            let first = inner.state.first_index();
+            // Otherwise the entry may have been removed meanwhile.
+            if inner.truncations == truncations && from >= first {
+                let (start, _) = position?;
+                if from == first {
+                    inner.start = Some(start);
+                }
+                return Ok((start, inner.end));
+            }
+        }
+    }
+
+    pub(crate) fn read(
+        &self,
+        group: &GroupLog,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
+        let mut out = Vec::new();
+        let mut bytes = 0;
+        let mut truncations = group.lock().truncations;
+        let mut next = from;
+        loop {
+            let disk_end;
+            {
+                let inner = group.lock();
+                if inner.truncations != truncations {
+                    // Entries may have been replaced meanwhile: start over.
+                    (truncations, next, bytes) = (inner.truncations, from, 0);
+                    out.clear();
+                }
+                let end = to.min(inner.state.next_index());
+                if next >= end || next < inner.state.first_index() {
+                    return Ok(out);
+                }
+                if inner.tail.read(next, end, bytes_max, &mut bytes, &mut out) {
+                    return Ok(out);
+                }
+                disk_end = inner.tail.first_index().map_or(end, |first| first.min(end));
+            }
+            let reader = Reader::new(&self.index);
+            let before = out.len();
+            let read = reader.entries(group.id, next, disk_end, bytes_max, &mut bytes, &mut out);
+            let reached = out.last().map_or(from, |entry| entry.index + 1);
+            let inner = group.lock();
+            if inner.truncations != truncations {
+                continue;
+            }
+            let is_stale = |entry: &Entry| {
+                let expected = inner.state.term_at(entry.index);
+                expected.is_some_and(|term| term != entry.term)
+            };
+            if let Some(stale) = out[before..].iter().position(is_stale) {
+                let Entry { index, term, .. } = out[before + stale];
+                out.truncate(before + stale);
+                if !out.is_empty() {
+                    return Ok(out);
+                }
+                let reason = format!("it is a truncated entry of term {term}");
+                return Err(reader.damaged(group.id, index, reason));
+            }
+            if read.is_err() && next < inner.state.first_index() {
+                // It was purged meanwhile, and where it was is used again.
+                return Ok(out);
+            }
+            if read? {
+                return Ok(out);
+            }
+            if reached == next {
+                if next < inner.state.first_index() {
+                    // It was purged meanwhile.
+                    return Ok(out);
+                }
+                return Err(StorageError::Format {
+                    group: group.id,
+                    what: "log (an entry is missing)",
+                });
+            }
+            next = reached;
+        }
+    }
+
+    /// Waits until all queued writes of the group, appends aside, are in the database.
+    pub(crate) fn wait_for_state(&self, group: &GroupLog) {
+        let ticket = group.lock().state_ticket;
+        self.writer.wait_written(ticket);
+    }
+}
+
+/// What a write depends on, read from disk before it takes effect.
+struct Preread {
+    truncations: u64,
+    purged: Option<(u64, u64)>,
+    /// Byte position of the end of the log; for a truncation, the one after it.
+    end: u64,
+    repairs: Vec<Repair>,
+}
+
+impl Preread {
+    /// Whether no entry was truncated or purged since it was read.
+    fn is_current(&self, inner: &Inner) -> bool {
+        (self.truncations, self.purged) == (inner.truncations, inner.state.purged)
+    }
+}
+
+/// The garbage of `count` deleted entries of a log with `payload_bytes`, at most.
+fn entries_garbage(count: u64, payload_bytes: u64) -> Garbage {
+    let inline = count
+        .saturating_mul(PLACED_BYTES_MIN as u64)
+        .min(payload_bytes);
+    Garbage {
+        table_bytes: inline.saturating_add(count.saturating_mul(RECORD_OVERHEAD_BYTES as u64)),
+        payload_bytes,
+        has_drop: false,
+    }
+}
+
+/// Whether the disk has to be read before the write takes effect.
+fn needs_disk(write: &Write) -> bool {
+    matches!(
+        write,
+        Write::Truncate { .. } | Write::Repair(_) | Write::Run { .. }
+    )
+}
+
+/// Bytes that a write counts in the queue.
+fn weight(write: &Write) -> usize {
+    RECORD_OVERHEAD_BYTES
+        + match write {
+            Write::Append(entries) | Write::Repair(entries) => {
+                entries.iter().map(Entry::weight).sum()
+            }
+            Write::Vote(vote) => vote.len(),
+            Write::Checkpoint {
+                checkpoint, keys, ..
+            } => checkpoint.bytes.len() + pairs_weight(keys),
+            Write::Keys(pairs) => pairs_weight(pairs),
+            Write::Run { records, .. } => (records.iter())
+                .map(|record| RECORD_OVERHEAD_BYTES + record.bytes.len())
+                .sum(),
+            Write::Truncate { .. } | Write::Purge { .. } | Write::TrimRun { .. } | Write::Drop => 0,
+        }
+}
+
+fn pairs_weight(pairs: &[(Bytes, Option<Bytes>)]) -> usize {
+    let pairs = pairs.iter();
+    pairs
+        .map(|(key, value)| {
+            RECORD_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len)
+        })
+        .sum()
+}

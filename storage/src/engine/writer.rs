@@ -1,0 +1,249 @@
+//! The queue between the threads that submit writes and the committer thread
+//! ([`crate::engine::committer`]).
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Condvar, Mutex};
+use std::time::{Duration, Instant};
+
+use crate::durations::DurationHistogram;
+use crate::index::change::Change;
+use crate::log::Completion;
+use crate::poison::Unpoisoned;
+use crate::store::StoreActivity;
+
+/// An element of the queue. Without a change, it only waits for those before it.
+pub(crate) struct Item {
+    pub(crate) change: Option<Change>,
+    pub(crate) completion: Option<Completion>,
+    pub(crate) bytes: usize,
+    /// The journal begins a new segment.
+    pub(crate) rolls: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    items: VecDeque<Item>,
+    /// Bytes reserved by queued items and by those about to be queued.
+    bytes: usize,
+    /// Ticket of the last item; they are numbered from 1.
+    tickets: u64,
+    writer_sleeps: bool,
+    /// How many wait for room. A notification costs a system call, whether anybody hears it or not.
+    awaiting_space: usize,
+    closing: bool,
+}
+
+#[derive(Default)]
+struct Written {
+    /// Ticket of the last item in the database.
+    ticket: u64,
+    /// How many wait for a later one.
+    waiting: usize,
+}
+
+/// The queue between those who submit writes and the thread that writes them.
+pub(crate) struct Writer {
+    queue: Mutex<Queue>,
+    queue_work: Condvar,
+    queue_space: Condvar,
+    queue_bytes_max: usize,
+    written: Mutex<Written>,
+    written_more: Condvar,
+    /// Bytes that are being written and synced.
+    unsynced_bytes: AtomicUsize,
+    started: Instant,
+    synced_at_ms: AtomicU64,
+    syncs: DurationHistogram,
+    /// In the simulation, a caller that would wait runs a step of the committer instead.
+    #[cfg(test)]
+    pub(crate) step: std::sync::OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Writer {
+    pub(crate) fn new(queue_bytes_max: usize) -> Writer {
+        Writer {
+            queue: Mutex::default(),
+            queue_work: Condvar::new(),
+            queue_space: Condvar::new(),
+            queue_bytes_max,
+            written: Mutex::default(),
+            written_more: Condvar::new(),
+            unsynced_bytes: AtomicUsize::new(0),
+            started: Instant::now(),
+            synced_at_ms: AtomicU64::new(0),
+            syncs: DurationHistogram::default(),
+            #[cfg(test)]
+            step: std::sync::OnceLock::new(),
+        }
+    }
+
+    /// Reserves room in the queue, waiting for it if necessary. Every reservation is followed by a push.
+    pub(crate) fn reserve(&self, bytes: usize) {
+        #[cfg(test)]
+        if let Some(step) = self.step.get() {
+            while !self.try_reserve(bytes) {
+                step();
+            }
+            return;
+        }
+        let mut queue = self.queue.lock().unpoisoned();
+        while queue.bytes > 0 && queue.bytes + bytes > self.queue_bytes_max {
+            queue.awaiting_space += 1;
+            queue = self.queue_space.wait(queue).unpoisoned();
+            queue.awaiting_space -= 1;
+        }
+        queue.bytes += bytes;
+    }
+
+    /// Reserves room in the queue if there is any now.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> bool {
+        let mut queue = self.queue.lock().unpoisoned();
+        let fits = queue.bytes == 0 || queue.bytes + bytes <= self.queue_bytes_max;
+        if fits {
+            queue.bytes += bytes;
+        }
+        fits
+    }
+
+    /// Queues a change for which `bytes` are reserved. Returns its ticket.
+    pub(crate) fn push(
+        &self,
+        change: Option<Change>,
+        completion: Option<Completion>,
+        bytes: usize,
+    ) -> u64 {
+        self.push_item(Item {
+            change,
+            completion,
+            bytes,
+            rolls: false,
+        })
+    }
+
+    /// Requests a new segment. Returns the ticket.
+    pub(crate) fn roll(&self) -> u64 {
+        self.push_item(Item {
+            change: None,
+            completion: None,
+            bytes: 0,
+            rolls: true,
+        })
+    }
+
+    fn push_item(&self, item: Item) -> u64 {
+        let mut queue = self.queue.lock().unpoisoned();
+        assert!(!queue.closing, "a write was submitted to a closed store");
+        assert!(
+            queue.bytes >= item.bytes,
+            "a write was queued without a reservation"
+        );
+        queue.tickets += 1;
+        queue.items.push_back(item);
+        let (ticket, writer_sleeps) = (queue.tickets, std::mem::take(&mut queue.writer_sleeps));
+        // Else it would wake up only to wait for the lock.
+        drop(queue);
+        if writer_sleeps {
+            self.queue_work.notify_one();
+        }
+        ticket
+    }
+
+    /// Returns the ticket of the last item.
+    pub(crate) fn last_ticket(&self) -> u64 {
+        self.queue.lock().unpoisoned().tickets
+    }
+
+    /// Whether everything up to `ticket` is in the database.
+    pub(crate) fn is_written(&self, ticket: u64) -> bool {
+        self.written.lock().unpoisoned().ticket >= ticket
+    }
+
+    /// Waits until everything up to `ticket` is in the database.
+    pub(crate) fn wait_written(&self, ticket: u64) {
+        #[cfg(test)]
+        while let Some(step) = self.step.get().filter(|_| !self.is_written(ticket)) {
+            step();
+        }
+        let mut written = self.written.lock().unpoisoned();
+        while written.ticket < ticket {
+            written.waiting += 1;
+            written = self.written_more.wait(written).unpoisoned();
+            written.waiting -= 1;
+        }
+    }
+
+    pub(crate) fn last_sync_age_ms(&self) -> u64 {
+        self.now_ms()
+            .saturating_sub(self.synced_at_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn activity(&self) -> StoreActivity {
+        StoreActivity {
+            syncs: self.syncs.counts(),
+            queued_bytes: self.queue.lock().unpoisoned().bytes,
+            unsynced_bytes: self.unsynced_bytes.load(Ordering::Relaxed),
+            ..StoreActivity::default()
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Makes the thread end when the queue is empty.
+    pub(crate) fn close(&self) {
+        self.queue.lock().unpoisoned().closing = true;
+        self.queue_work.notify_one();
+    }
+
+    /// Waits until an item is queued. Returns `false` if the queue is empty and closed.
+    pub(crate) fn wait_for_items(&self) -> bool {
+        let mut queue = self.queue.lock().unpoisoned();
+        while queue.items.is_empty() && !queue.closing {
+            queue.writer_sleeps = true;
+            queue = self.queue_work.wait(queue).unpoisoned();
+        }
+        queue.writer_sleeps = false;
+        !queue.items.is_empty()
+    }
+
+    /// Moves all queued items into `items`, which is empty.
+    pub(crate) fn take(&self, items: &mut VecDeque<Item>) {
+        std::mem::swap(&mut self.queue.lock().unpoisoned().items, items);
+    }
+
+    /// Notes that `bytes` are being written and synced.
+    pub(crate) fn writing(&self, bytes: usize) {
+        self.unsynced_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Notes a completed sync.
+    pub(crate) fn synced(&self, duration: Duration) {
+        self.syncs.observe(duration);
+        self.synced_at_ms.store(self.now_ms(), Ordering::Relaxed);
+    }
+
+    /// Notes that the next `count` items are in the database.
+    pub(crate) fn applied(&self, count: usize) {
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
+        let mut written = self.written.lock().unpoisoned();
+        written.ticket += count as u64;
+        if written.waiting > 0 {
+            self.written_more.notify_all();
+        }
+    }
+
+    /// Returns reserved bytes to the queue.
+    pub(crate) fn release(&self, bytes: usize) {
+        let mut queue = self.queue.lock().unpoisoned();
+        assert!(
+            queue.bytes >= bytes,
+            "more bytes were released than reserved"
+        );
+        queue.bytes -= bytes;
+        if queue.awaiting_space > 0 {
+            self.queue_space.notify_all();
+        }
+    }
+}

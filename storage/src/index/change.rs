@@ -1,0 +1,249 @@
+//! A [`Change`] is a queued write. This module converts it to journal payloads and database
+//! records.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
+
+use crate::engine::group_log::GroupLog;
+use crate::group_id::GroupId;
+use crate::group_state::Effects;
+use crate::index::damage::Repair;
+use crate::index::keys::{self, EntryKey, Kind, RunRange};
+use crate::index::run_table::RunTable;
+use crate::journal::{Content, Record};
+use crate::legacy::blob_garbage::blob_bytes;
+use crate::limits::PLACED_BYTES_MIN;
+use crate::log::Write;
+use crate::planted_bugs::TRIM_INCLUDES_END;
+
+/// An estimate of what deletions have left in the database's files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Garbage {
+    /// Bytes in tables, at most.
+    pub(crate) table_bytes: u64,
+    /// Bytes of payloads, which are in blob files if a version without a journal wrote them.
+    pub(crate) payload_bytes: u64,
+    /// A group was dropped.
+    pub(crate) has_drop: bool,
+}
+
+impl Garbage {
+    pub(crate) fn add(&mut self, more: Garbage) {
+        self.table_bytes = self.table_bytes.saturating_add(more.table_bytes);
+        self.payload_bytes = self.payload_bytes.saturating_add(more.payload_bytes);
+        self.has_drop |= more.has_drop;
+    }
+}
+
+/// A write that is applied in memory and queued for the database.
+pub(crate) struct Change {
+    pub(crate) group: Arc<GroupLog>,
+    pub(crate) write: Write,
+    pub(crate) effects: Effects,
+    /// Entries that a repair writes again.
+    pub(crate) repairs: Vec<Repair>,
+    /// The repairs only give existing keys another place, for garbage collection.
+    pub(crate) is_move: bool,
+    /// The deleted entries may fill whole tables.
+    pub(crate) empties_tables: bool,
+    /// Byte position of the end of the log before this write.
+    pub(crate) end: u64,
+    pub(crate) garbage: Garbage,
+    pub(crate) submission: u64,
+    /// Records of a run that go into the database as a table.
+    pub(crate) table: Option<RunTable>,
+}
+
+impl Change {
+    /// Whether files of the database change with this write. Then nothing else may be written before them.
+    pub(crate) fn changes_files(&self) -> bool {
+        self.table.is_some() || self.empties_tables || self.runs_removed().is_some()
+    }
+
+    /// Adds its table to the database, and deletes the tables that hold only keys which it deletes.
+    /// That needs no free space, unlike a compaction.
+    ///
+    /// `DeleteFilesInRange` includes its end key, unlike `DeleteRange`.
+    pub(crate) fn change_files(&self, db: &DB) -> Result<(), rocksdb::Error> {
+        if let Some(table) = &self.table {
+            table.add_to(db)?;
+        }
+        // RocksDB would not count the blobs of a deleted table as garbage.
+        if self.empties_tables && blob_bytes(db) == 0 {
+            // A bound is shorter than the key of an entry, so it sorts before that entry.
+            let end = self
+                .effects
+                .entries_removed
+                .map_or(u64::MAX, |(_, end)| end);
+            let [from, to] = [0, end].map(|index| keys::entry_bound(self.group.id, index));
+            db.delete_file_in_range_cf(&Families::of(db).log, from, to)?;
+        }
+        if let (Some(runs), Some((from, to))) = (db.cf_handle(keys::RUNS), self.runs_removed()) {
+            let planted = TRIM_INCLUDES_END.is_planted().then_some(to);
+            if let Some(last) = planted
+                .or(keys::run_key_before(&to))
+                .filter(|last| from <= *last)
+            {
+                db.delete_file_in_range_cf(&runs, from, last)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records of runs that the write deletes.
+    pub(crate) fn runs_removed(&self) -> Option<RunRange> {
+        let group = self.group.id;
+        match self.write {
+            Write::TrimRun { run, before } => Some((
+                keys::run_record(group, run, 0),
+                keys::run_record(group, run, before),
+            )),
+            Write::Drop => Some((keys::run_record(group, 0, 0), keys::runs_end(group))),
+            _ => None,
+        }
+    }
+}
+
+/// The column families, looked up once per batch.
+pub(crate) struct Families<'a> {
+    log: ColumnFamilyRef<'a>,
+    state: ColumnFamilyRef<'a>,
+    /// Exists from the first run on.
+    runs: Option<ColumnFamilyRef<'a>>,
+}
+
+impl<'a> Families<'a> {
+    pub(crate) fn of(db: &'a DB) -> Families<'a> {
+        Families {
+            log: db
+                .cf_handle(keys::LOG)
+                .expect("the database was opened with this column family"),
+            state: db
+                .cf_handle(keys::STATE)
+                .expect("the database was opened with this column family"),
+            runs: db.cf_handle(keys::RUNS),
+        }
+    }
+
+    /// Adds a change to a batch, and its payloads to the record of the journal that has the batch.
+    pub(crate) fn add<'b>(
+        &self,
+        batch: &mut WriteBatch,
+        record: &mut Record<'b>,
+        change: &'b Change,
+    ) {
+        let group = change.group.id;
+        match &change.write {
+            Write::Append(entries) => {
+                let mut end = change.end;
+                for entry in entries {
+                    end += entry.payload.len() as u64;
+                    let key = EntryKey::of(group, entry, end);
+                    self.add_entry(batch, record, &key, &entry.payload);
+                }
+            }
+            Write::Repair(_) => {
+                for repair in &change.repairs {
+                    if !change.is_move {
+                        // Its key may have been another one.
+                        let index = repair.key.index;
+                        let from = keys::entry_bound(group, index);
+                        let to = keys::entry_bound(group, index + 1);
+                        batch.delete_range_cf(&self.log, from, to);
+                    }
+                    self.add_entry(batch, record, &repair.key, &repair.payload);
+                }
+            }
+            Write::Truncate { .. } => {}
+            Write::Vote(vote) => {
+                batch.put_cf(&self.state, keys::kind_start(group, Kind::Vote), vote);
+            }
+            Write::Purge { index, term } => {
+                if change.effects.entries_removed.is_some() {
+                    let value = keys::purged_value(*index, *term);
+                    batch.put_cf(&self.state, keys::kind_start(group, Kind::Purged), value);
+                    record.add_deletion(Content::Purged(group, *index));
+                }
+            }
+            Write::Checkpoint {
+                checkpoint,
+                keys: pairs,
+                ..
+            } => {
+                let key = keys::numbered(group, Kind::Checkpoint, checkpoint.index);
+                let value = keys::checkpoint_value(checkpoint.term, &checkpoint.bytes);
+                batch.put_cf(&self.state, key, value);
+                self.add_own(batch, group, pairs);
+            }
+            Write::Keys(pairs) => self.add_own(batch, group, pairs),
+            Write::Run { run, records } => {
+                let runs = self
+                    .runs
+                    .as_ref()
+                    .expect("the column family is created before the first run");
+                for record in records {
+                    let key = keys::run_record(group, *run, record.position);
+                    batch.put_cf(runs, key, &record.bytes);
+                }
+            }
+            Write::Drop => {
+                let (from, to) = (keys::entry_bound(group, 0), keys::entries_end(group));
+                batch.delete_range_cf(&self.log, from, to);
+                let (from, to) = (keys::state_start(group), keys::state_end(group));
+                batch.delete_range_cf(&self.state, from, to);
+                record.add_deletion(Content::Dropped(group));
+            }
+            Write::TrimRun { .. } => {}
+        }
+        if let (Some(runs), Some((from, to))) = (&self.runs, change.runs_removed()) {
+            batch.delete_range_cf(runs, from, to);
+        }
+        self.add_effects(batch, change);
+    }
+
+    fn add_entry<'b>(
+        &self,
+        batch: &mut WriteBatch,
+        record: &mut Record<'b>,
+        key: &EntryKey,
+        payload: &'b Bytes,
+    ) {
+        if payload.len() < PLACED_BYTES_MIN {
+            return batch.put_cf(&self.log, key.encode(), payload);
+        }
+        let place = record.add_payload(key, payload);
+        batch.put_cf(&self.log, key.encode_placed(), place.encode());
+    }
+
+    fn add_own(&self, batch: &mut WriteBatch, group: GroupId, pairs: &[(Bytes, Option<Bytes>)]) {
+        for (key, value) in pairs {
+            let key = keys::own(group, key);
+            match value {
+                Some(value) => batch.put_cf(&self.state, key, value),
+                None => batch.delete_cf(&self.state, key),
+            }
+        }
+    }
+
+    fn add_effects(&self, batch: &mut WriteBatch, change: &Change) {
+        let (group, effects) = (change.group.id, &change.effects);
+        if let Some((from, to)) = effects.entries_removed {
+            // The deleted tables may hold the tombstones of earlier purges.
+            let from = if change.empties_tables { 0 } else { from };
+            let (from, to) = (keys::entry_bound(group, from), keys::entry_bound(group, to));
+            batch.delete_range_cf(&self.log, from, to);
+        }
+        for term in &effects.terms_removed {
+            batch.delete_cf(&self.state, keys::numbered(group, Kind::TermStart, *term));
+        }
+        for start in &effects.term_starts {
+            let key = keys::numbered(group, Kind::TermStart, start.term);
+            batch.put_cf(&self.state, key, start.index.to_be_bytes());
+        }
+        for index in &effects.checkpoints_removed {
+            batch.delete_cf(&self.state, keys::numbered(group, Kind::Checkpoint, *index));
+        }
+    }
+}

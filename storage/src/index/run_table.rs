@@ -1,0 +1,108 @@
+//! [`RunTable`]: writes many records of a run as a separate table file, which RocksDB ingests
+//! unchanged.
+//!
+//! These records are therefore written only once. On the normal write path they would go to the
+//! journal, where they would delay producers, and then be rewritten by flushes and compactions.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use rocksdb::{DB, IngestExternalFileOptions, Options, SstFileWriter};
+
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::keys;
+use crate::index::reader::io_error;
+use crate::limits::RUN_TABLE_SYNC_BYTES;
+use crate::log::RunRecord;
+use crate::space::sizes::Sizes;
+
+/// Pause after each sync, as a multiple of how long it took: the busier the disk, the longer it is left to producers.
+const SYNC_PAUSE_RATIO: u32 = 4;
+/// The longest pause: a broker that stops waits for the end of the table.
+const SYNC_PAUSE_MAX: Duration = Duration::from_millis(100);
+const DOING: &str = "writing a table of a run";
+
+/// A table on disk that is not in the database yet. Dropping it deletes it.
+pub(crate) struct RunTable(PathBuf);
+
+impl RunTable {
+    /// Whether records are worth a file.
+    pub(crate) fn is_worth_it(records: &[RunRecord], sizes: &Sizes) -> bool {
+        let bytes: usize = records.iter().map(|record| record.bytes.len()).sum();
+        bytes >= sizes.run_table_bytes_min
+    }
+
+    /// Writes a table, durably, for the database at `database`.
+    pub(crate) fn write(
+        database: &Path,
+        options: &Options,
+        (group, run): (GroupId, u64),
+        records: &[RunRecord],
+    ) -> Result<RunTable, StorageError> {
+        let io = |source: io::Error| StorageError::Io {
+            doing: DOING,
+            source,
+        };
+        let failed = |error| io_error(database, DOING, error);
+        let folder = folder(database);
+        fs::create_dir_all(&folder).map_err(io)?;
+        let first = records.first().map_or(0, |record| record.position);
+        let table = RunTable(folder.join(format!("{}-{run}-{first}.sst", group.0)));
+        let mut writer = SstFileWriter::create(options);
+        writer.open(&table.0).map_err(failed)?;
+        let file = File::open(&table.0).map_err(io)?;
+        let mut unsynced = 0;
+        for record in records {
+            let key = keys::run_record(group, run, record.position);
+            writer.put(key, &record.bytes).map_err(failed)?;
+            unsynced += record.bytes.len();
+            // The journal is synced meanwhile, and would wait for all of it.
+            if unsynced >= RUN_TABLE_SYNC_BYTES {
+                let began = Instant::now();
+                file.sync_data().map_err(io)?;
+                thread::sleep((began.elapsed() * SYNC_PAUSE_RATIO).min(SYNC_PAUSE_MAX));
+                unsynced = 0;
+            }
+        }
+        writer.finish().map_err(failed)?;
+        Ok(table)
+    }
+
+    /// Moves the table into the database.
+    pub(crate) fn add_to(&self, db: &DB) -> Result<(), rocksdb::Error> {
+        let runs = db
+            .cf_handle(keys::RUNS)
+            .expect("the column family is created before its tables");
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        db.ingest_external_file_cf_opts(&runs, &options, vec![&self.0])
+    }
+}
+
+impl Drop for RunTable {
+    fn drop(&mut self) {
+        match fs::remove_file(&self.0) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::warn!(path = %self.0.display(), %error, "can't delete a table");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Where the tables of a database are written: on the same file system, and not among its own files.
+fn folder(database: &Path) -> PathBuf {
+    database.with_file_name("new-tables")
+}
+
+/// Deletes what a process has left that was killed.
+pub(crate) fn delete_leftovers(database: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(folder(database)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,56 @@
+//! Measures free disk space for the ledger.
+
+use std::io;
+
+use crate::engine::shared::Shared;
+use crate::planted_bugs::{IGNORE_PRESSURE, SPARE_FILES_COUNT_AS_FREE};
+use crate::space::disk_space::DiskSpace;
+use crate::space::ledger::Pressure;
+
+impl Shared {
+    /// Updates the ledger, and wakes the background jobs if the pressure has changed.
+    ///
+    /// Writers may not use the space for the queue, the next flush, the largest compaction and a
+    /// missing ballast. Spare journal files do not count as free, because RocksDB cannot use them.
+    pub(crate) fn measure_space(&self) -> io::Result<Pressure> {
+        self.ledger.measure(|| {
+            let queued = self.writer.activity().queued_bytes as u64;
+            let unflushed = self.index.unflushed_changes();
+            let compaction = (self.sizes).compaction_bytes(self.index.table_bytes() + unflushed);
+            let needed = queued + unflushed + compaction + self.ballast.missing_bytes();
+            let DiskSpace { total, free } = self.device.space()?;
+            // Deletions arrive as small entries, and a deleted ballast is meant for them.
+            let of_ballast = (free.saturating_sub(queued)).min(self.ballast.missing_bytes());
+            let beyond = self.sizes.ballast_bytes / 2 + free.saturating_sub(needed);
+            self.ledger
+                .set_for_control(of_ballast.saturating_sub(beyond));
+            let free = if SPARE_FILES_COUNT_AS_FREE.is_planted() {
+                (free + self.index.segments.spare_bytes()).saturating_sub(queued + unflushed)
+            } else {
+                free.saturating_sub(needed)
+            };
+            Ok(DiskSpace { total, free })
+        })?;
+        if IGNORE_PRESSURE.is_planted() {
+            return Ok(Pressure::None);
+        }
+        let pressure = self.ledger.pressure();
+        self.housekeeper.set_pressure(pressure);
+        Ok(pressure)
+    }
+
+    /// Bytes that a job which frees space may write now. Deletes the ballast if fewer than `needed`
+    /// are left otherwise.
+    pub(crate) fn working_space(&self, needed: u64) -> io::Result<u64> {
+        // A quarter of the ballast's size stays free for votes, metadata and deletions.
+        let kept = self.sizes.ballast_bytes / 4 + self.writer.activity().queued_bytes as u64;
+        Ok(self.ballast.make_room(kept + needed)?.saturating_sub(kept))
+    }
+
+    /// Creates the ballast if it is missing and the disk has space for it.
+    pub(crate) fn restore_ballast(&self) {
+        if let Err(error) = self.ballast.restore() {
+            tracing::warn!(%error, "can't create the ballast file");
+        }
+    }
+}
