@@ -81,7 +81,8 @@ impl Ballast {
             return Ok(());
         }
         let file = (self.device.open(&self.path)).or_else(|_| self.device.create(&self.path))?;
-        match file.allocate(0..self.bytes) {
+        // Without the sync, a power cut could give the space to another program.
+        match file.allocate(0..self.bytes).and_then(|()| file.sync()) {
             Ok(()) => *state = State::Allocated,
             Err(error) if error.kind() == io::ErrorKind::Unsupported => *state = State::Unwanted,
             Err(error) => return Err(error),
@@ -126,6 +127,17 @@ impl Ballast {
 mod tests {
     use super::*;
     use crate::journal::simulated_device::SimulatedDevice;
+
+    #[test]
+    fn a_new_ballast_survives_a_power_cut() {
+        for seed in 0..32 {
+            let device = SimulatedDevice::new(seed, 1 << 20);
+            let ballast = Ballast::open(Arc::new(device.clone()), "ballast".into(), 8_192, true);
+            ballast.unwrap().restore().unwrap();
+            device.state().cut_power();
+            assert_eq!(device.state().used(), 8_192, "seed {seed}");
+        }
+    }
 
     #[test]
     fn a_ballast_that_another_component_deleted_is_created_again() {
