@@ -271,9 +271,18 @@ fn approximate_bytes(db: &DB, family: &ColumnFamilyRef<'_>, gaps: &[Gap]) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+
     use super::*;
+    use crate::engine::{EngineOptions, Parts};
+    use crate::group_id::GroupId;
+    use crate::journal::FileSystem;
     use crate::limits::TABLE_BYTES_MAX;
+    use crate::log::{Entry, Write};
     use crate::space::disk_space::DiskSpace;
+    use crate::space::sizes::Sizes;
 
     /// How many of `count` gaps of 3 MiB are compacted on a 1 TiB disk, whose reserve is 1 GiB.
     fn compacted(count: usize, free: u64) -> usize {
@@ -297,5 +306,52 @@ mod tests {
         assert_eq!(compacted(1_000, 1_000 << 20), 1_000);
         assert_eq!(compacted(1_000, 1_400 << 20), 0, "producers are served");
         assert_eq!(compacted(10, 1_000 << 20), 0, "too little would be freed");
+    }
+
+    #[test]
+    fn keys_deleted_earlier_are_compacted_when_producers_are_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let device = Arc::new(FileSystem(directory.path().to_owned()));
+        let options = EngineOptions::default();
+        let sizes = Sizes::of(1 << 40, options.write_buffer_bytes);
+        let Parts {
+            shared,
+            mut committer,
+            mut reclaimer,
+        } = Parts::open(directory.path(), device, sizes, &options).unwrap();
+        let group = shared.group(GroupId(1)).unwrap();
+        let mut commit = |write: Write| {
+            shared.submit(&group, write, None).unwrap();
+            while committer.step(&shared).unwrap() {}
+        };
+        let payload = Bytes::from(vec![0_u8; 400]);
+        let entry = |index| Entry {
+            index,
+            term: 1,
+            tag: 0,
+            stamp: 0,
+            checksum: crc32c::crc32c(&payload),
+            payload: payload.clone(),
+        };
+        commit(Write::Append((0..1_000).map(entry).collect()));
+        shared.index.flush().unwrap();
+        commit(Write::Purge {
+            index: 499,
+            term: 1,
+        });
+
+        // The ledger gets a reserve of 50,000 bytes, so the deleted keys total several reserves.
+        let mut plans_compaction = |free: u64| {
+            let total = 1_000_000;
+            let measured = shared.ledger.measure(|| Ok(DiskSpace { total, free }));
+            measured.unwrap();
+            let pressure = shared.ledger.pressure();
+            assert_eq!(pressure, Pressure::Critical);
+            reclaimer.survey_if_due(&shared, pressure).unwrap();
+            !std::mem::take(&mut reclaimer.plan).is_empty()
+        };
+        assert!(!plans_compaction(70_000), "producers are served");
+        assert!(plans_compaction(40_000));
+        assert!(!plans_compaction(40_000), "no new survey is due");
     }
 }
