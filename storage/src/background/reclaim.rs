@@ -53,6 +53,8 @@ pub(crate) struct Reclaimer {
     blob_garbage: Garbage,
     /// The pressure at the last survey. `None`: the next step surveys.
     surveyed_at: Option<Pressure>,
+    /// Whether producers were refused at the last check for a survey.
+    was_refusing: bool,
     /// Gaps to compact, the largest last.
     plan: Vec<Gap>,
     /// Whether the plan is for blob files, whose bytes a gap does not show.
@@ -68,6 +70,7 @@ impl Reclaimer {
             unsurveyed: Garbage::default(),
             blob_garbage: Garbage::default(),
             surveyed_at: None,
+            was_refusing: false,
             plan: Vec::new(),
             is_for_blobs: false,
         }
@@ -177,7 +180,11 @@ impl Reclaimer {
         };
         self.is_for_blobs = blob_bytes(db) > 0
             && (self.blob_garbage.payload_bytes >= blob_bytes_min || self.blob_garbage.has_drop);
-        let has_risen = self.surveyed_at.replace(pressure) < Some(pressure);
+        // Refusing producers lowers the thresholds, although the pressure is already critical.
+        let is_refusing = shared.ledger.refuses_producers();
+        let was_refusing = std::mem::replace(&mut self.was_refusing, is_refusing);
+        let has_risen =
+            self.surveyed_at.replace(pressure) < Some(pressure) || is_refusing && !was_refusing;
         if self.unsurveyed.table_bytes < bytes_min && !has_risen && !self.is_for_blobs {
             return Ok(());
         }
