@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::limits::PREFIX_COPY_BYTES;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::{FeatureLevel, KNOWN};
 use drave_raft::{CallError, FormatError, ReplicaId};
 use drave_storage::RunRecord;
 use serde::{Deserialize, Serialize};
@@ -169,7 +170,20 @@ async fn ask(
         group: replica.group().0,
         question,
     };
-    match peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await {
+    let called = peer_calls::call(&partitions.raft, broker, &request, TIMEOUT).await;
+    response_of(called, level_max(partitions, broker))
+}
+
+/// The highest feature level that a broker supports. An unknown broker counts as up to date.
+fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
+    let peers = partitions.raft.peers();
+    let peer = peers.iter().find(|peer| peer.broker == broker);
+    FeatureLevel(peer.map_or(KNOWN.max, |peer| peer.levels.max))
+}
+
+/// Interprets the result of a call to a broker with the given [`level_max`].
+fn response_of(called: Result<Response, CallError>, _level_max: FeatureLevel) -> Option<Response> {
+    match called {
         // It is still to be upgraded: before that, no log is compacted.
         Err(CallError::UnknownService(..)) => Some(Response::Prefix(Prefix::default().encode())),
         response => response.ok(),
@@ -215,7 +229,12 @@ pub(super) async fn start_offset(
     replica: &Partition,
     broker: u32,
 ) -> Option<Option<i64>> {
-    match ask(partitions, replica, broker, Question::StartOffset).await? {
+    let response = ask(partitions, replica, broker, Question::StartOffset).await?;
+    start_offset_of(&response, level_max(partitions, broker))
+}
+
+fn start_offset_of(response: &Response, _level_max: FeatureLevel) -> Option<Option<i64>> {
+    match *response {
         Response::StartOffset(offset) => Some(Some(offset)),
         _ => Some(None),
     }
@@ -249,5 +268,33 @@ pub(super) async fn batches(
             Some(records.collect())
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_broker_is_not_taken_for_one_without_a_prefix() {
+        let response = |level_max| {
+            let unknown = CallError::UnknownService(2, Service::Compaction as u8);
+            response_of(Err(unknown), FeatureLevel(level_max))
+        };
+        let empty = Prefix::default().encode();
+        assert!(matches!(response(2), Some(Response::Prefix(bytes)) if bytes == empty));
+        assert!(response(3).is_none());
+        assert!(response(KNOWN.max).is_none());
+    }
+
+    #[test]
+    fn a_closed_replica_is_not_taken_for_one_that_cannot_report_its_log_start_offset() {
+        let (old, new) = (FeatureLevel(7), FeatureLevel(8));
+        assert_eq!(start_offset_of(&Response::Nothing, old), Some(None));
+        assert_eq!(start_offset_of(&Response::Nothing, new), None);
+        assert_eq!(
+            start_offset_of(&Response::StartOffset(5), new),
+            Some(Some(5))
+        );
     }
 }
