@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drave_base::limits::PREFIX_COPY_BYTES;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
-use drave_metadata::state::feature_level::{FeatureLevel, KNOWN};
+use drave_metadata::state::feature_level::{COMPACTION, FeatureLevel, KNOWN};
 use drave_raft::{CallError, FormatError, ReplicaId};
 use drave_storage::RunRecord;
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,8 @@ use crate::log::prefix::Prefix;
 use crate::{Partition, Partitions};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A broker that supports this level knows [`Question::StartOffset`].
+const REPORTS_START_OFFSET: FeatureLevel = FeatureLevel(8);
 
 /// A request about one partition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -182,10 +184,13 @@ fn level_max(partitions: &Partitions, broker: u32) -> FeatureLevel {
 }
 
 /// Interprets the result of a call to a broker with the given [`level_max`].
-fn response_of(called: Result<Response, CallError>, _level_max: FeatureLevel) -> Option<Response> {
+fn response_of(called: Result<Response, CallError>, level_max: FeatureLevel) -> Option<Response> {
     match called {
-        // It is still to be upgraded: before that, no log is compacted.
-        Err(CallError::UnknownService(..)) => Some(Response::Prefix(Prefix::default().encode())),
+        // No log is compacted until that broker is upgraded. A newer broker returns the same error
+        // while it starts, and may have a prefix.
+        Err(CallError::UnknownService(..)) if level_max < COMPACTION => {
+            Some(Response::Prefix(Prefix::default().encode()))
+        }
         response => response.ok(),
     }
 }
@@ -223,7 +228,7 @@ pub(super) async fn prefix(
 }
 
 /// Returns the log start offset of another replica: `None` without a response, `Some(None)` if the
-/// broker can't report it.
+/// broker's version can't report it.
 pub(super) async fn start_offset(
     partitions: &Partitions,
     replica: &Partition,
@@ -233,10 +238,12 @@ pub(super) async fn start_offset(
     start_offset_of(&response, level_max(partitions, broker))
 }
 
-fn start_offset_of(response: &Response, _level_max: FeatureLevel) -> Option<Option<i64>> {
+fn start_offset_of(response: &Response, level_max: FeatureLevel) -> Option<Option<i64>> {
     match *response {
         Response::StartOffset(offset) => Some(Some(offset)),
-        _ => Some(None),
+        _ if level_max < REPORTS_START_OFFSET => Some(None),
+        // The broker is stopping, or its replica is not open.
+        _ => None,
     }
 }
 
