@@ -20,6 +20,7 @@ use drave_raft::GroupId;
 use futures_util::StreamExt;
 
 use super::compaction::peers;
+use super::log::ReadError;
 use super::{Partition, Partitions};
 
 /// Requests to leaders that are in flight at the same time.
@@ -47,6 +48,11 @@ impl Obsolete {
     fn extend_deleted(&self, end: i64) -> bool {
         self.deleted_end.fetch_max(end, Ordering::Relaxed) < end
     }
+}
+
+/// Whether a compaction step that failed with `error` calls for [`release_deleted`].
+pub(crate) fn releases_deleted(error: &ReadError) -> bool {
+    matches!(error, ReadError::NoRoom { .. })
 }
 
 /// Called when compaction lacks disk space. A confirmed round no longer needs the deleted records

@@ -12,6 +12,7 @@ use crate::command::Command;
 use crate::log::ReadError;
 use crate::log::prefix::Prefix;
 use crate::log::tests::replica::Replica;
+use crate::obsolete::releases_deleted;
 
 /// A replica whose prefix has one batch at each of 600 offsets, and several points.
 fn cleaned() -> (Replica, Prefix) {
@@ -153,6 +154,19 @@ fn a_prefix_that_is_trimmed_ahead_of_the_log_start_offset_is_not_misread() {
     check(&replica);
     let replica = replica.reopened(&replica.checkpoint());
     check(&replica);
+}
+
+#[test]
+fn a_confirmed_round_whose_input_is_purged_does_not_hold_deleted_records() {
+    let (mut replica, prefix) = cleaned();
+    append(&mut replica, PLAIN, &[(Some(1), Some(1))]);
+    let round = ordered(&mut replica);
+    confirm(&mut replica, 2, 7);
+    let offset = prefix.points[2].base_offset.0;
+    replica.push(Command::TrimPrefix { offset }.encode());
+    replica.log.trim_prefix(offset).expect("trimmed");
+    let ran = run_round(&replica, &round, &TestSpace::unlimited(), &mut None);
+    assert!(ran.is_err_and(|error| releases_deleted(&error)));
 }
 
 #[test]

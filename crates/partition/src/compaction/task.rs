@@ -34,7 +34,7 @@ use super::step::{Step, digest_of_majority, next_step};
 use crate::command::Command;
 use crate::log::ReadError;
 use crate::log::prefix::Prefix;
-use crate::obsolete::release_deleted;
+use crate::obsolete::{release_deleted, releases_deleted};
 use crate::{Partition, Partitions};
 
 /// Replicas are checked at this interval, or at `log.cleaner.backoff.ms` if that is shorter.
@@ -194,9 +194,11 @@ fn delete_former(replica: &Partition) {
 /// Reports a failed step, and delays the next one. The replica is not busy meanwhile, so it can
 /// copy a prefix for its leader's checkpoint.
 fn pause(partitions: &Partitions, replica: &Partition, error: &ReadError) {
+    if releases_deleted(error) {
+        release_deleted(replica);
+    }
     let delay = if let ReadError::NoRoom { bytes } = error {
         postpone(partitions, replica, *bytes);
-        release_deleted(replica);
         RETRY_POSTPONED
     } else {
         let (topic, partition) = (&replica.topic, replica.index);
