@@ -6,7 +6,7 @@
 //!
 //! - those before the leader's log start offset, if the follower refuses entries and no round of
 //!   compaction is open;
-//! - those before its own log start offset, if it has no space for a confirmed round;
+//! - those before its own log start offset, if it lacks the space or input for a confirmed round;
 //! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy of
 //!   that prefix fits only in their place.
 //!
@@ -52,11 +52,12 @@ impl Obsolete {
 
 /// Whether a compaction step that failed with `error` calls for [`release_deleted`].
 pub(crate) fn releases_deleted(error: &ReadError) -> bool {
-    matches!(error, ReadError::NoRoom { .. })
+    matches!(error, ReadError::NoRoom { .. } | ReadError::Missing { .. })
 }
 
-/// Called when compaction lacks disk space. A confirmed round no longer needs the deleted records
-/// of this replica, which can copy the result instead.
+/// Called when compaction lacks disk space or its input. A confirmed round no longer needs the
+/// deleted records of this replica, which can copy the result instead. If no replica has that
+/// result, the round stays pending, and must not block the purging of later deletions.
 pub(crate) fn release_deleted(replica: &Partition) {
     // Read first: a round that is ordered after the next check starts at this offset or later.
     let start = replica.view.log_start_offset();
