@@ -9,10 +9,12 @@ use drave_raft::{Applied, Parts, StateMachine};
 use proptest::prelude::*;
 use uuid::Uuid;
 
+use super::assigned::kind::Kind;
+use super::assigned::stored::{Changes, Member};
 use super::command::{
-    CommitOffsets, CommitPendingOffsets, DeleteGroup, DeleteOffsets, DropTopics, EndPendingOffsets,
-    ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord, MemberRecord, PartitionCommit,
-    StoreGroup, StoreTransaction, TopicCommit, Unsubscribed,
+    ChangeMembers, CommitOffsets, CommitPendingOffsets, DeleteGroup, DeleteOffsets, DropTopics,
+    EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord, MemberRecord,
+    PartitionCommit, StoreGroup, StoreTransaction, TopicCommit, Unsubscribed,
 };
 use super::machine::{CoordinatorMachine, Outcome, StateView};
 use super::offsets::CommittedOffset;
@@ -112,6 +114,37 @@ fn offset(view: &StateView, topic: Uuid) -> Option<CommittedOffset> {
         .partitions
         .get(&0)
         .cloned()
+}
+
+#[test]
+fn a_consumer_group_that_replaces_a_streams_group_is_stored_as_a_consumer_group() {
+    let (mut machine, view) = new_machine();
+    let mut change = |changes: Changes| {
+        let group = "g".to_owned();
+        let command = GroupCommand::ChangeMembers(ChangeMembers { group, changes });
+        assert_eq!(run(&mut machine, 1, command), Outcome::Done);
+        groups(&view)["g"].consumer.kind.clone()
+    };
+    let streams = Kind::Streams(Arc::default());
+    let created = Changes {
+        revision: 1,
+        kind: Some(streams.clone()),
+        ..Changes::default()
+    };
+    assert_eq!(change(created), streams);
+    let incremental = Changes {
+        revision: 2,
+        ..Changes::default()
+    };
+    assert_eq!(change(incremental), streams);
+    // A classic group was converted before its first rebalance had been stored.
+    let converted = Changes {
+        revision: 3,
+        is_whole: true,
+        members: [("a".to_owned(), Some(Member::default()))].into(),
+        ..Changes::default()
+    };
+    assert_eq!(change(converted), Kind::Consumer);
 }
 
 #[test]
