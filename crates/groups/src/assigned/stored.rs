@@ -93,7 +93,8 @@ pub(crate) struct Changes {
     pub metadata_index: u64,
     /// By member id; `None` for those that have left.
     pub members: BTreeMap<String, Option<Member>>,
-    /// `None`: the group stays what it is, and a new one is a consumer group. The command's tag says so.
+    /// `None`: the group keeps its type. A new group, or one that `is_whole` replaces, is then a
+    /// consumer group. Encoded in the command's tag.
     #[serde(skip)]
     pub kind: Option<Kind>,
 }
@@ -112,6 +113,8 @@ impl StoredAssignedGroup {
         if changes.is_whole {
             self.members.clear();
             self.removed_at = changes.revision;
+            // A group of another type may have had this id.
+            self.kind = Kind::Consumer;
         }
         for (id, member) in changes.members {
             match member {
