@@ -183,6 +183,11 @@ fn furthest(copies: &BTreeMap<u32, &ReplicaReport>, prefer: Option<u32>) -> u32 
     let reach = |id: &u32| copies[id].lineage.last().map(|(index, term)| (term, index));
     let mut candidates: Vec<u32> = copies.keys().copied().collect();
     let mut by_priority = candidates.clone();
+    // A learner cannot be elected, and no voter would reach the end of its log without a leader.
+    let is_voter = |id: &u32| copies[id].voters.contains(id);
+    if candidates.iter().any(is_voter) {
+        candidates.retain(is_voter);
+    }
     by_priority
         .sort_by_key(|id| Reverse((prefer == Some(*id), copies[id].committed_end, reach(id))));
     for id in &by_priority {
@@ -361,6 +366,17 @@ mod tests {
                 copies.swap(step % 2, step % 2 + 1);
             }
         }
+    }
+
+    #[test]
+    fn the_copy_of_a_learner_is_not_kept() {
+        let reports: Vec<_> = (1..)
+            .zip([30, 40, 35, 50])
+            .map(|(id, end)| report(id, copy(PARTITION, &[(1, 0)], end, end)))
+            .collect();
+        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let group = &plan.groups[1];
+        assert_eq!((group.leader, group.last), (2, (39, 1)));
     }
 
     #[test]
