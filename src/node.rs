@@ -10,9 +10,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use drave_auth::accounts::Accounts;
+use drave_auth::audit::recorder::Recorder;
+use drave_auth::authorizer::Authorizer;
 use drave_auth::expiry;
 use drave_auth::peers::PeerTls;
 use drave_base::version;
+use drave_broker::audit_writer;
 use drave_broker::broker::Broker;
 use drave_broker::descriptors::{Shares, raise_limit};
 use drave_broker::disk_reports;

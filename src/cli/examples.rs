@@ -162,8 +162,8 @@ fn text(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
     use crate::cli::Cli;
+    use clap::CommandFactory;
 
     use super::*;
 

@@ -32,8 +32,6 @@ mod store;
 
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
-pub use space::disk_space::DiskSpace;
-pub use space::ledger::{Ledger, Priority, Reservation};
 pub use directory::{DataDirectory, incarnations, unusable_directory};
 pub use durations::{DurationCounts, DurationHistogram};
 pub use engine::{Engine, EngineOptions};
@@ -47,4 +45,6 @@ pub use log::{
 pub use memory::MemoryDisk;
 pub use poison::Unpoisoned;
 pub use scrub::cursor::{ScrubCursor, ScrubStep};
+pub use space::disk_space::DiskSpace;
+pub use space::ledger::{Ledger, Priority, Reservation};
 pub use store::{LogStore, SharedStore, StoreActivity};

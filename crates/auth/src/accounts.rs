@@ -17,8 +17,8 @@ use tokio::sync::Semaphore;
 
 use super::failures::Failures;
 use super::login::Basis;
-use crate::scram::Hashing;
 use super::scram::{Credential, Mechanism};
+use crate::scram::Hashing;
 
 /// Can always log in, to add the others.
 pub const ADMIN: &str = "admin";

@@ -69,12 +69,7 @@ impl PendingOffsets {
     }
 
     /// Adds offsets that a producer has committed in its transaction.
-    pub fn commit(
-        &mut self,
-        producer_id: i64,
-        producer_epoch: i16,
-        topics: Vec<TopicCommit>,
-    ) {
+    pub fn commit(&mut self, producer_id: i64, producer_epoch: i16, topics: Vec<TopicCommit>) {
         for topic in topics {
             let known = self.topics.entry(topic.id).or_default();
             known.name = topic.name;

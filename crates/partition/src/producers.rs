@@ -215,12 +215,7 @@ impl Producers {
     }
 
     /// Records a batch that is appended at `base_offset`. Returns the transaction that it aborts, if it does.
-    pub fn record(
-        &mut self,
-        batch: &Batch<'_>,
-        base_offset: i64,
-        clock: i64,
-    ) -> Option<Aborted> {
+    pub fn record(&mut self, batch: &Batch<'_>, base_offset: i64, clock: i64) -> Option<Aborted> {
         let (id, epoch) = (batch.producer_id(), batch.producer_epoch());
         if id < 0 {
             return None;

@@ -100,11 +100,7 @@ pub struct Access {
 
 impl Access {
     /// With a `broker`, HTTP clients authenticate as its users, and its ACLs apply.
-    pub fn new(
-        tls: Option<Arc<Tls>>,
-        broker: Option<Arc<Broker>>,
-        by_certificate: bool,
-    ) -> Access {
+    pub fn new(tls: Option<Arc<Tls>>, broker: Option<Arc<Broker>>, by_certificate: bool) -> Access {
         let judge = broker.map(|broker| -> Judge {
             let remembered = Arc::new(Remembered::default());
             Arc::new(move |proof, address| {

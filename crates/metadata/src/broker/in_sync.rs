@@ -183,10 +183,15 @@ impl Teller {
         let mut calls = JoinSet::new();
         for process in uninformed {
             let (raft, message) = (metadata.raft.clone(), message.clone());
+            let is_old = (peers.iter())
+                .any(|peer| peer.broker == process.0 && peer.levels.max <= SILENT_LEVEL_MAX);
             calls.spawn(async move {
-                let answer = peer_calls::tell(&raft, process.0, &*message, CALL_TIMEOUT);
-                // An earlier program has no use for it.
-                let is_told = matches!(answer.await, Ok(_) | Err(CallError::UnknownService(..)));
+                // A broker that is starting lacks the service too, but needs the findings.
+                let is_told =
+                    match peer_calls::tell(&raft, process.0, &*message, CALL_TIMEOUT).await {
+                        Ok(_) => true,
+                        Err(error) => is_old && matches!(error, CallError::UnknownService(..)),
+                    };
                 is_told.then_some(process)
             });
         }

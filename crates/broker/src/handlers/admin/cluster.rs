@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drave_base::verify_message;
 use drave_auth::authorizer::Resource;
+use drave_base::verify_message;
 use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;

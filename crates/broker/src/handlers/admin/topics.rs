@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::audit_topic;
 use drave_auth::authorizer::{Resource, Rights};
+use drave_metadata::audit_topic;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::{Command, Refusal, TopicCreated};

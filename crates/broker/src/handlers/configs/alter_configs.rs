@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_metadata::audit_topic;
 use drave_base::limits::CONFIGURED_GROUPS_MAX;
 use drave_base::log_levels;
+use drave_metadata::audit_topic;
 use drave_metadata::state::command::{Command, ConfigResource, Refusal};
 use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, ROLES};
 use drave_metadata::state::group_configs::{self, Bounds};

@@ -188,8 +188,13 @@ async fn fetch(
                 break;
             }
             let has_none = records_left == member.records_max;
-            match deliver(partitions, member, *at, (records_left, bytes_left, has_none))
-                .await
+            match deliver(
+                partitions,
+                member,
+                *at,
+                (records_left, bytes_left, has_none),
+            )
+            .await
             {
                 Ok(Delivery::Records(delivered)) => {
                     records_left -= delivered.count();

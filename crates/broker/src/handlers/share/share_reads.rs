@@ -95,113 +95,115 @@ pub(crate) enum Delivery {
     Nothing(Seen),
 }
 
-    /// Acquires records of a partition for a member. The tuple has the records and bytes that still fit
+/// Acquires records of a partition for a member. The tuple has the records and bytes that still fit
 /// into the response, and whether the response is empty so far.
-    pub(crate) async fn deliver(
-        partitions: &Arc<Partitions>,
-        member: &Member,
-        at: TopicPartition,
-        (records_left, bytes_left, has_none): (i64, usize, bool),
-    ) -> Result<Delivery, ResponseError> {
-        let registry = partitions.registry();
-        let (replica, epoch) = find(&registry, at)?.leader()?;
-        let sharing = sharing(partitions, &replica, epoch, member).await?;
-        let (shares, settings) = (&replica.shares, &member.settings);
-        let reading = sharing.reading.lock().await;
-        let releases = sharing.releases();
-        shares.expire(&sharing, settings.rules).await?;
-        let mut end_offset;
-        loop {
-            end_offset = replica.view.end_offset(settings.isolation);
-            let next = shares.next_offset(&sharing, settings.acquired_max);
-            let next = next?.filter(|next| *next < end_offset);
-            let Some(offset) = next else { break };
-            let range = ReadRange {
-                offset,
-                bytes_max: bytes_left.min(SHARE_READ_BYTES_MAX),
-                at_least_one: has_none,
-                isolation: settings.isolation,
-            };
-            let (read, permit) = record_reads::read(partitions, &replica, range).await?;
-            let records = Bytes::from(read.chunks.concat());
-            let batches = batches(&records, read.aborted);
-            let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
-            let wanted = Wanted {
-                records_max: records_left,
-                is_strict: member.is_strict,
-                range_records: member.range_records,
-                acquired_max: settings.acquired_max,
-                deliveries_max: settings.rules.deliveries_max,
-            };
-            let acquired = shares.acquire(
-                &sharing,
-                &member.id,
-                (offset, &fetched),
-                wanted,
-                settings.lock,
-            );
-            let (acquired, had_unreadable) = acquired.await?;
-            if !acquired.is_empty() {
-                let records = records.slice(bytes_of(&acquired, &batches));
-                replica.traffic.sent(records.len());
-                return Ok(Delivery::Records(Delivered {
-                    records,
-                    acquired,
-                    replica,
-                    sharing: Arc::clone(&sharing),
-                    permit,
-                }));
-            }
-            if !had_unreadable {
-                break;
-            }
+pub(crate) async fn deliver(
+    partitions: &Arc<Partitions>,
+    member: &Member,
+    at: TopicPartition,
+    (records_left, bytes_left, has_none): (i64, usize, bool),
+) -> Result<Delivery, ResponseError> {
+    let registry = partitions.registry();
+    let (replica, epoch) = find(&registry, at)?.leader()?;
+    let sharing = sharing(partitions, &replica, epoch, member).await?;
+    let (shares, settings) = (&replica.shares, &member.settings);
+    let reading = sharing.reading.lock().await;
+    let releases = sharing.releases();
+    shares.expire(&sharing, settings.rules).await?;
+    let mut end_offset;
+    loop {
+        end_offset = replica.view.end_offset(settings.isolation);
+        let next = shares.next_offset(&sharing, settings.acquired_max);
+        let next = next?.filter(|next| *next < end_offset);
+        let Some(offset) = next else { break };
+        let range = ReadRange {
+            offset,
+            bytes_max: bytes_left.min(SHARE_READ_BYTES_MAX),
+            at_least_one: has_none,
+            isolation: settings.isolation,
+        };
+        let (read, permit) = record_reads::read(partitions, &replica, range).await?;
+        let records = Bytes::from(read.chunks.concat());
+        let batches = batches(&records, read.aborted);
+        let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
+        let wanted = Wanted {
+            records_max: records_left,
+            is_strict: member.is_strict,
+            range_records: member.range_records,
+            acquired_max: settings.acquired_max,
+            deliveries_max: settings.rules.deliveries_max,
+        };
+        let acquired = shares.acquire(
+            &sharing,
+            &member.id,
+            (offset, &fetched),
+            wanted,
+            settings.lock,
+        );
+        let (acquired, had_unreadable) = acquired.await?;
+        if !acquired.is_empty() {
+            let records = records.slice(bytes_of(&acquired, &batches));
+            replica.traffic.sent(records.len());
+            return Ok(Delivery::Records(Delivered {
+                records,
+                acquired,
+                replica,
+                sharing: Arc::clone(&sharing),
+                permit,
+            }));
         }
-        drop(reading);
-        Ok(Delivery::Nothing(Seen {
-            end_offset,
-            releases,
-            next_deadline: shares.next_deadline(&sharing),
-            view: Arc::clone(&replica.view),
-            sharing,
-        }))
+        if !had_unreadable {
+            break;
+        }
     }
+    drop(reading);
+    Ok(Delivery::Nothing(Seen {
+        end_offset,
+        releases,
+        next_deadline: shares.next_deadline(&sharing),
+        view: Arc::clone(&replica.view),
+        sharing,
+    }))
+}
 
-    /// Returns the state of the member's group in a partition. A new group starts at the offset that
+/// Returns the state of the member's group in a partition. A new group starts at the offset that
 /// its `share.auto.offset.reset` selects.
-    async fn sharing(
-        partitions: &Arc<Partitions>,
-        replica: &Arc<Partition>,
-        epoch: i32,
-        member: &Member,
-    ) -> Result<Arc<Sharing>, ResponseError> {
-        if let Some(sharing) = replica.shares.get(&member.group, epoch) {
-            return Ok(sharing);
-        }
-        let (image, mut time) = (partitions.image(), None);
-        let start_offset = match partitions.share_settings_in(&image, &member.group).reset {
-            OffsetReset::Earliest => replica.view.log_start_offset(),
-            OffsetReset::Latest => replica.view.high_watermark(),
-            OffsetReset::ByDuration { ms } => {
-                let now_ms = *time.insert(partitions.now_ms());
-                let (log, from) = (Arc::clone(&replica.log), now_ms.saturating_sub(ms));
-                let found = partitions.run_blocking(move || log.find_by_timestamp(from)).await;
-                let found = found.map_err(|error| record_reads::code_of(replica, error))?;
-                found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
-            }
-        };
-        let start = ShareStart {
-            group: member.group.clone(),
-            start_offset,
-        };
-        let decision = (replica.decide(start, &image))
-            .given([Premise::GroupConfigs(member.group.clone())])
-            .given(time.map(Premise::Time));
-        let start = partitions.confirm(decision).await;
-        let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
-        replica.start_sharing(start).await?;
-        let sharing = replica.shares.get(&member.group, epoch);
-        sharing.ok_or(ResponseError::NotLeaderOrFollower)
+async fn sharing(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    epoch: i32,
+    member: &Member,
+) -> Result<Arc<Sharing>, ResponseError> {
+    if let Some(sharing) = replica.shares.get(&member.group, epoch) {
+        return Ok(sharing);
     }
+    let (image, mut time) = (partitions.image(), None);
+    let start_offset = match partitions.share_settings_in(&image, &member.group).reset {
+        OffsetReset::Earliest => replica.view.log_start_offset(),
+        OffsetReset::Latest => replica.view.high_watermark(),
+        OffsetReset::ByDuration { ms } => {
+            let now_ms = *time.insert(partitions.now_ms());
+            let (log, from) = (Arc::clone(&replica.log), now_ms.saturating_sub(ms));
+            let found = partitions
+                .run_blocking(move || log.find_by_timestamp(from))
+                .await;
+            let found = found.map_err(|error| record_reads::code_of(replica, error))?;
+            found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
+        }
+    };
+    let start = ShareStart {
+        group: member.group.clone(),
+        start_offset,
+    };
+    let decision = (replica.decide(start, &image))
+        .given([Premise::GroupConfigs(member.group.clone())])
+        .given(time.map(Premise::Time));
+    let start = partitions.confirm(decision).await;
+    let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
+    replica.start_sharing(start).await?;
+    let sharing = replica.shares.get(&member.group, epoch);
+    sharing.ok_or(ResponseError::NotLeaderOrFollower)
+}
 
 /// Batches with the places of their bytes. Markers and records of the `aborted` transactions are not for consumers.
 fn batches(
