@@ -133,3 +133,14 @@ fn may_pass(code: i16) -> bool {
     let error = ResponseError::try_from_code(code);
     error.is_none_or(|error| error.is_retriable() || error == ResponseError::TopicAlreadyExists)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_creation_is_retried_while_too_few_brokers_are_available() {
+        assert!(may_pass(ResponseError::InvalidReplicationFactor.code()));
+        assert!(!may_pass(ResponseError::InvalidTopicException.code()));
+    }
+}
