@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_base::log_message_rate;
 use drave_metadata::controller::planning::{Assignment, NewTopic};
 use drave_metadata::state::command::Reply;
 use drave_metadata::state::group_configs::{self, DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC};
@@ -12,6 +13,7 @@ use drave_metadata::state::topic_configs::{
 };
 use drave_raft::GroupId;
 use kafka_protocol::ResponseError;
+use tracing::warn;
 use uuid::Uuid;
 
 use crate::broker::Broker;
@@ -79,6 +81,15 @@ impl Broker {
             Ok(Reply::Refused(refusal)) => Some(refusal),
             _ => None,
         };
+        if let Some(refusal) = &refusal
+            && refusal.code == ResponseError::InvalidReplicationFactor.code()
+            && let Some(withheld) = log_message_rate::pass("dead-letter topic not created")
+        {
+            warn!(
+                reason = refusal.message.as_str(),
+                withheld, "too few brokers are available to create a dead-letter topic, retrying"
+            );
+        }
         match refusal.filter(|refusal| !may_pass(refusal.code)) {
             Some(refusal) => Fault::Refused(refusal.message),
             None => Fault::Passing,
@@ -128,10 +139,15 @@ impl Broker {
     }
 }
 
-/// Whether the request may succeed when it is repeated; another broker may have created the topic, too.
+/// Whether a retry may succeed. Another broker may have created the topic, and the replication
+/// factor is also refused while brokers are down or cordoned.
 fn may_pass(code: i16) -> bool {
     let error = ResponseError::try_from_code(code);
-    error.is_none_or(|error| error.is_retriable() || error == ResponseError::TopicAlreadyExists)
+    error.is_none_or(|error| {
+        error.is_retriable()
+            || error == ResponseError::TopicAlreadyExists
+            || error == ResponseError::InvalidReplicationFactor
+    })
 }
 
 #[cfg(test)]
