@@ -10,9 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use drave_auth::accounts::Accounts;
-use drave_auth::audit::recorder::Recorder;
-use drave_auth::authorizer::Authorizer;
 use drave_auth::expiry;
 use drave_auth::peers::PeerTls;
 use drave_base::version;

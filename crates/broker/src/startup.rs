@@ -9,7 +9,6 @@ use drave_auth::authorizer::Authorizer;
 use drave_auth::oauth::Provider;
 use drave_config::{AuditFailurePolicy, Config};
 use drave_groups::{Groups, GroupsConfig, offset_expiry};
-use drave_kafka_server::listener::Server;
 use drave_metadata::audit_topic;
 use drave_metadata::broker::follower_lag;
 use drave_metadata::state::image::Endpoint;
