@@ -16,8 +16,15 @@ use crate::log_targets::with_current_paths;
 /// Stands for all modules without a level of their own.
 pub const ROOT: &str = "root";
 /// Crates of the broker that log.
-const CRATES: [&str; 5] = [
+const CRATES: [&str; 12] = [
     "drave",
+    "drave_auth",
+    "drave_broker",
+    "drave_console",
+    "drave_groups",
+    "drave_kafka_server",
+    "drave_metadata",
+    "drave_partition",
     "drave_protocol",
     "drave_raft",
     "drave_storage",
@@ -150,7 +157,7 @@ mod tests {
         ] {
             assert_eq!(levels.of(module), level, "{module}");
         }
-        assert_eq!(levels.all().len(), 7);
+        assert_eq!(levels.all().len(), CRATES.len() + 2);
         assert_eq!(Levels::parse("").of(ROOT), LevelFilter::ERROR);
     }
 
