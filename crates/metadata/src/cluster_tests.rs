@@ -294,3 +294,16 @@ async fn who_catches_up_sees_all_that_was_committed_before_and_says_so_if_that_c
     assert!(asked.is_err(), "{asked:?}");
     last.stop().await;
 }
+
+/// Two new clusters have the same counter, like a cluster and its restored backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_same_metadata_does_not_yield_the_same_producer_ids() {
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let node = cluster(1).await.0.pop().unwrap();
+        node.sees("itself", all_registered(1)).await;
+        ids.push(node.metadata.next_producer_id().await.unwrap());
+        node.stop().await;
+    }
+    assert_ne!(ids[0], ids[1]);
+}

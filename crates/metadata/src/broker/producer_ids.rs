@@ -1,6 +1,7 @@
 //! Producer ids. Each broker allocates a block of them from the controller at a time.
 
 use tokio::sync::Mutex;
+use uuid::Uuid;
 
 use crate::Metadata;
 use crate::state::command::{Command, PRODUCER_ID_BLOCK, Refusal, Reply};
@@ -16,15 +17,24 @@ impl Metadata {
         if let Some(id) = block.next() {
             return Ok(id);
         }
+        // Restored metadata can be older than a partition's producer state, and the partition would
+        // discard batches with a reused id as duplicates. The first block of each process therefore
+        // follows a random gap of up to 2^31 ids.
+        let gap = if block.end == 0 {
+            Uuid::new_v4().as_fields().0 >> 1
+        } else {
+            0
+        };
         match self
             .submit(Command::AllocateProducerIds {
-                count: PRODUCER_ID_BLOCK,
+                count: gap + PRODUCER_ID_BLOCK,
             })
             .await
         {
             Ok(Reply::ProducerIds { first, count }) => {
-                *block = first + 1..first + i64::from(count);
-                Ok(first)
+                let id = first + i64::from(gap);
+                *block = id + 1..first + i64::from(count);
+                Ok(id)
             }
             Ok(Reply::Refused(refusal)) => Err(refusal),
             Ok(other) => Err(Refusal::unexpected(&other)),
