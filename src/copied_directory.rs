@@ -51,7 +51,11 @@ pub(crate) fn leave_former_peers(
         leave_unless_known(config, directory, store, &others)?;
     }
     // Last: a start that is interrupted before has to decide again.
-    fs::write(&path, now).with_context(|| format!("can't write {}", path.display()))
+    match fs::write(&path, now) {
+        // A broker with a full disk must start, so that topics can be deleted.
+        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+        written => written.with_context(|| format!("can't write {}", path.display())),
+    }
 }
 
 fn leave_unless_known(
