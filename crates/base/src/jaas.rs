@@ -29,17 +29,25 @@ impl fmt::Debug for LoginModule {
 /// Why a JAAS configuration cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
+    /// The entry does not start with a class name.
     #[error("the login module is missing: the format is `CLASS required NAME=\"VALUE\" …;`")]
     LoginModule,
+    /// The control flag after the class name is missing or unknown.
     #[error("the login module must be followed by required, requisite, sufficient or optional")]
     ControlFlag,
+    /// An option is not of the form `NAME=VALUE`.
     #[error(
         "option {position} is not NAME=\"VALUE\": quote each value, and escape a quote inside it \
          as \\\" (in a properties file as \\\\\")"
     )]
-    Option { position: usize },
+    Option {
+        /// Position of the option in its login module, counted from 1.
+        position: usize,
+    },
+    /// A quoted value has no closing quote.
     #[error("a quote is not closed")]
     Quote,
+    /// The entry does not end with a semicolon.
     #[error(
         "the final semicolon is missing: check that each continued line ends with a backslash, \
          and that values with a slash are quoted"

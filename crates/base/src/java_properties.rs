@@ -14,6 +14,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 /// One entry of a file.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Property {
+    /// The key, with escape sequences decoded.
     pub key: String,
     /// Includes trailing whitespace, as in Java. Kafka trims a value when it reads the setting.
     pub value: String,
@@ -30,12 +31,20 @@ impl fmt::Debug for Property {
 /// Why a file cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ParseError {
+    /// The file contains bytes that are not text.
     #[error("line {line} is not text: save the file as UTF-8")]
-    Encoding { line: usize },
+    Encoding {
+        /// Line number, counted from 1.
+        line: usize,
+    },
+    /// A `\uXXXX` escape sequence is malformed.
     #[error(
         "line {line} has a malformed \\uXXXX escape: write a literal backslash as two backslashes"
     )]
-    UnicodeEscape { line: usize },
+    UnicodeEscape {
+        /// Line number, counted from 1.
+        line: usize,
+    },
 }
 
 /// Returns the entries in file order. If a key is repeated, Java uses the last entry.

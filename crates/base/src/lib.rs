@@ -1,4 +1,5 @@
-//! Utilities for all layers of drave: limits, logging, text files and an HTTP client.
+//! Utilities for all layers of drave: limits, logging, version information, parsers for text files
+//! and Java's configuration formats, an HTTP client, and the messages of `drave cluster verify`.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]

@@ -1,8 +1,8 @@
 //! The broker's fixed limits on bytes and counts, with assertions for those that depend on each
 //! other.
 //!
-//! Limits that an operator can change are settings in `config`. Most timeouts and intervals are
-//! defined where they are used.
+//! Limits that an operator can change are settings in `drave-config`. Most timeouts and intervals
+//! are defined where they are used.
 
 use drave_protocol::limits::{UNPACKED_BYTES_FREE, WRITE_COPY_BYTES_MAX};
 
@@ -25,26 +25,26 @@ pub use scaled;
 /// Whether this build is for the simulation of whole brokers.
 pub const IS_SIMULATED: bool = cfg!(feature = "simulation");
 
-/// Largest request of a client that has still to log in.
+/// Maximum size of a request from an unauthenticated client.
 pub const LOGIN_REQUEST_BYTES_MAX: usize = 64 * KIB;
-/// Bytes of the requests of all clients that have still to log in.
+/// Total size of the requests of all unauthenticated clients.
 pub const LOGIN_BYTES_MAX: usize = 32 * MIB;
-/// Connections that have still to complete their TLS handshake or to log in …
+/// Connections that have not completed the TLS handshake or authentication.
 pub const VISITORS_MAX: usize = 2_048;
-/// … and those from one address.
+/// The share of [`VISITORS_MAX`] that one IP address can use.
 pub const VISITORS_PER_ADDRESS_MAX: usize = 256;
-/// TLS handshakes for which a processor core computes keys and signatures at the same time.
+/// Concurrent TLS handshake computations per CPU core.
 pub const HANDSHAKES_PER_CORE_MAX: usize = 2;
-/// Passwords that are compared at the same time, if that leaves half of the cores to others.
+/// Concurrent password checks. Half the number of CPU cores applies if that is lower.
 pub const PASSWORDS_CHECKED_MAX: usize = 8;
-/// Places for addresses whose logins have failed.
+/// Slots in the hash table of addresses with failed authentications.
 pub const LOGIN_FAILURES_TRACKED: usize = 4_096;
 /// Initial capacity of the buffer of a large request; it doubles as bytes arrive.
 pub const FRAME_STEP_BYTES: usize = 2 * MIB;
-/// A request's charge to the byte budget grows in steps as large as the bytes that have arrived, but
-/// no smaller than this …
+/// Smallest step of a request's charge to the byte budget. The charge grows in steps as large as
+/// the bytes that have arrived.
 pub const FRAME_CHARGE_BYTES_MIN: usize = 16 * KIB;
-/// … and no larger than this.
+/// Largest step of a request's charge to the byte budget.
 pub const FRAME_CHARGE_BYTES_MAX: usize = 256 * KIB;
 /// A request that waits this long for the byte budget may overdraw it, one request at a time:
 /// requests that are partly read could wait for each other forever.
@@ -65,7 +65,7 @@ pub const WRITE_CHUNKS_MAX: usize = 64;
 pub const FETCH_BYTES_MAX: usize = 55 * MIB;
 /// A client that reads nothing of its responses for this long is disconnected.
 pub const WRITE_STALLED_MS_MAX: u64 = 60_000;
-/// Replaces [`WRITE_STALLED_MS_MAX`] while there is no room for more responses.
+/// Replaces [`WRITE_STALLED_MS_MAX`] while the memory for responses is exhausted.
 pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 
 // The whole broker, its metadata and consumer groups.
@@ -74,39 +74,41 @@ pub const WRITE_STALLED_CROWDED_MS_MAX: u64 = 2_000;
 pub const PEERS_MAX: usize = 4_096;
 /// HTTP connections. Each may have a whole response of `/metrics` in memory.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
-/// A request that the console sends to another broker.
+/// Maximum size of a request that the console forwards to another broker.
 pub const ENVELOPE_BYTES_MAX: usize = MIB;
-/// What is on its way between the console's client and the connections between brokers.
+/// Buffer size of the pipe between the console's client and the inter-broker connections.
 pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
-/// A change that the console is asked for. A record may be written as base64, or with escapes.
+/// Maximum size of a change request to the console. A record in it may be base64-encoded or
+/// escaped.
 pub const CONSOLE_CHANGE_BYTES_MAX: usize = 4 * MIB;
-/// An expression by which the console finds records …
+/// Maximum length of a record filter expression in the console.
 pub const CONSOLE_EXPRESSION_BYTES_MAX: usize = KIB;
-/// … and a key, value or header that one can be asked about.
+/// Largest key, value or header on which a filter expression is evaluated.
 pub const CONSOLE_EXPRESSION_VALUE_BYTES_MAX: usize = 256 * KIB;
-/// Schemas that the console keeps.
+/// Schemas that the console caches.
 pub const CONSOLE_SCHEMAS_MAX: usize = 1_000;
-/// Searches for records at a time; each has some fetched batches in memory.
+/// Concurrent record searches. Each holds some fetched batches in memory.
 pub const CONSOLE_SEARCHES_MAX: usize = 2;
-/// Records that the console gets at a time …
+/// Records in one response to the console.
 pub const CONSOLE_RECORDS_MAX: usize = 500;
-/// … and those that are kept to find the newest among them.
+/// Candidate records that a search retains to select the newest ones.
 pub const CONSOLE_CANDIDATES_MAX: usize = 4_000;
-/// Bytes of a key, value or header that a list of records shows …
+/// Bytes of a key, value or header that are shown in a list of records.
 pub const CONSOLE_SHOWN_BYTES_MAX: usize = 2 * KIB;
-/// … and a record by itself.
+/// Bytes of a key, value or header that are shown for a single record.
 pub const CONSOLE_RECORD_BYTES_MAX: usize = MIB;
-/// Partitions that are searched at once: each has its place in the address of the next request.
+/// Partitions in one search. The URL of the next request contains a position for each.
 pub const CONSOLE_PARTITIONS_MAX: usize = 1_500;
-/// Samples of lag that a broker keeps of all its groups: with more than a thousand of them, their curves are shorter.
+/// Lag samples that a broker retains for all its groups. With more than 1,000 groups, the charts
+/// cover less time.
 pub const CONSOLE_LAG_SAMPLES_MAX: usize = 180_000;
-/// Committed offsets that a broker samples in one interval: more of them are sampled less often.
+/// Committed offsets that a broker samples per interval. Beyond this, sampling is less frequent.
 pub const CONSOLE_LAG_OFFSETS_MAX: usize = 50_000;
-/// Offsets about which a leader is asked in one call how much is unread behind them …
+/// Offsets in one consumer lag request to a partition leader.
 pub const LAG_POSITIONS_MAX: usize = 20_000;
-/// … and records that it reads from disk to tell their age.
+/// Records that the leader reads from disk per lag request to determine their age.
 pub const LAG_DISK_READS_MAX: usize = 100;
-/// Length of a topic's name, as Kafka has it. `apply` checks it, so it never changes.
+/// Maximum length of a topic name, as in Kafka. `apply` checks it, so it must never change.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Partitions in one DescribeTopicPartitions response, as Kafka's
 /// `max.request.partition.size.limit`.
@@ -117,31 +119,32 @@ pub const PARTITIONS_PER_COMMAND_MAX: usize = 10_000;
 pub const ACLS_MAX: usize = 100_000;
 /// Delegation tokens of the cluster, which every broker has in memory.
 pub const TOKENS_MAX: usize = 100_000;
-/// Those that one user has had made.
+/// Delegation tokens that one user can have requested.
 pub const TOKENS_PER_USER_MAX: usize = 1_000;
-/// Names in one of them.
+/// Total length of the owner and renewer principals of a delegation token.
 pub const TOKEN_BYTES_MAX: usize = 8 * KIB;
 /// Roles of the cluster, which every broker has in memory.
 pub const ROLES_MAX: usize = 10_000;
-/// Members of one of them, and its other configs.
+/// Members and other configs of one role.
 pub const ROLE_CONFIGS_MAX: usize = 10_000;
-/// Denials that are not logged again for a while.
+/// Recent denials that are tracked to suppress repeated log messages.
 pub const DENIALS_REMEMBERED_MAX: usize = 1_000;
-/// Of a text that a client has chosen, in the audit.
+/// Maximum length of a client-supplied string in an audit record.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
-/// Records of the audit that wait to be written.
+/// Total size of the audit records that are queued for writing.
 pub const AUDIT_QUEUED_BYTES_MAX: usize = 4 * MIB;
-/// Those that are written as one batch.
+/// Size of the audit records that are written as one batch.
 pub const AUDIT_BATCH_BYTES_MAX: usize = MIB;
-/// Logins of the console and of `/metrics` that are not checked again for a while.
+/// Cached authentications for the console and `/metrics`.
 pub const HTTP_LOGINS_REMEMBERED_MAX: usize = 1_000;
 /// Bytes of one read for `drave cluster verify`.
 pub const VERIFY_READ_BYTES: usize = MIB;
-/// One request of `drave cluster verify` scans this many bytes of a replica …
+/// Bytes of a replica that one request of `drave cluster verify` scans.
 pub const VERIFY_SCAN_BYTES_MAX: usize = 16 * MIB;
-/// … or this many batches.
+/// Batches that one request of `drave cluster verify` scans.
 pub const VERIFY_SPANS_MAX: usize = 16_384;
-/// Ranges of offsets that it lists for a partition; further ones are merged into the last.
+/// Offset ranges that `drave cluster verify` lists per partition. Further ranges are merged into
+/// the last one.
 pub const VERIFY_DIFFERENCES_MAX: usize = 100;
 /// The scrubber reads at least this fast, unless its rate limit is lower.
 pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = MIB as u64;
@@ -149,13 +152,13 @@ pub const SCRUB_BYTES_PER_SECOND_MIN: u64 = MIB as u64;
 pub const SCRUB_STEP_BYTES_MIN: u64 = 64 * KIB as u64;
 /// Corrupt entries whose repair the scrubber follows. The next pass finds the others again.
 pub const SCRUB_UNREPAIRED_MAX: usize = 1_000;
-/// Each file of a broker in `drave doctor --bundle`, and what it keeps of its log.
+/// Size of each file of a broker in `drave doctor --bundle`, and of the in-memory log tail.
 pub const REPORT_FILE_BYTES_MAX: usize = MIB;
-/// Raft groups that are listed there.
+/// Raft groups that are listed in the bundle.
 pub const REPORT_GROUPS_MAX: usize = 2_000;
-/// Threads that are watched for it.
+/// Threads that are profiled for the bundle.
 pub const PROFILED_THREADS_MAX: usize = 128;
-/// Functions that are listed in it.
+/// Functions that are listed in the bundle's profile.
 pub const PROFILE_LINES_MAX: usize = 200;
 /// Topic deletions that the metadata machine recognises when the request is repeated.
 pub const DELETIONS_REMEMBERED_MAX: usize = 1_000;
@@ -163,7 +166,8 @@ pub const DELETIONS_REMEMBERED_MAX: usize = 1_000;
 pub const METADATA_CHECKPOINT_BYTES: u64 = scaled!(MIB as u64, 8 * KIB as u64);
 /// Groups whose members this broker changes at the same time, after a disk was replaced.
 pub const RECONCILED_GROUPS_MAX: usize = 8;
-/// Those of them that only move to other brokers. One fills a replica while the other changes its voters.
+/// The share of [`RECONCILED_GROUPS_MAX`] for reassignments. One group fills a replica while the
+/// other changes its voters.
 pub const MOVED_GROUPS_MAX: usize = 2;
 /// Groups that this broker checks at the same time when another one wants to discard its data.
 pub const REDUNDANCY_CHECKS_MAX: usize = 128;
@@ -173,28 +177,30 @@ pub const COORDINATOR_CHECKPOINT_BYTES: u64 = scaled!(4 * MIB as u64, 32 * KIB a
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 /// Recent producers for which a group coordinator fences former transaction coordinators.
 pub const FENCED_PRODUCERS_MAX: usize = 10_000;
-/// Protocol metadata of all members of a group; and, counted apart, their assignments.
+/// Protocol metadata of all members of a group. The limit applies separately to their assignments.
 pub const GROUP_BYTES_MAX: usize = 4 * MIB;
 /// Consumer groups with configs of their own, which every broker has in memory.
 pub const CONFIGURED_GROUPS_MAX: usize = 10_000;
 /// Users, clients and addresses with quotas or credentials, which every broker has in memory.
 pub const CLIENT_ENTITIES_MAX: usize = 10_000;
-/// Names whose use of a quota is tracked, for each kind of quota. Others that have it by default share it.
+/// Entities whose usage is tracked, per kind of quota. Further clients under a default quota share
+/// that quota.
 pub const USAGES_MAX: usize = 10_000;
-/// Of a client id, as quotas see it.
+/// Bytes of a client id that are significant for quotas.
 pub const CLIENT_ID_BYTES_TRACKED: usize = 256;
-/// Users for whom `/metrics` says how long quotas had them wait.
+/// Users whose throttle time `/metrics` reports.
 pub const THROTTLED_USERS_MAX: usize = 1_000;
-/// Different regular expressions that the members of a consumer group are subscribed to. All are matched with all
-/// topics.
+/// Distinct regular expressions that the members of a consumer group subscribe to. Each is matched
+/// against all topics.
 pub const GROUP_PATTERNS_MAX: usize = 100;
 /// Tasks of a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
-/// Members of all groups of one coordinator; and, counted apart, what it has stored of groups and transactions.
+/// Size of the members of all groups of one coordinator. The limit applies separately to its stored
+/// groups and transactions.
 pub const COORDINATOR_BYTES_MAX: usize = 128 * MIB;
 /// Names of the partitions and groups in one transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 4 * MIB;
-/// Transactional ids of one coordinator beyond which those are deleted that were not used for
+/// Size of a coordinator's transactional ids above which it deletes those that were unused for
 /// `transactional.id.expiration.ms`.
 pub const TRANSACTIONAL_IDS_BYTES_KEPT: usize = 8 * MIB;
 /// Transactions that are aborted or ended at the same time after a timeout or a change of leaders.
@@ -208,7 +214,7 @@ pub const ROOM_POLL_MS: u64 = 20;
 pub const FRAME_READ_MS_MAX: u64 = 60_000;
 /// In each window of this length, [`FRAME_PROGRESS_BYTES_MIN`] of a request have to arrive.
 pub const FRAME_WINDOW_MS: u64 = 10_000;
-/// Fewer are enough for the end of a request.
+/// Bytes of a request that must arrive per [`FRAME_WINDOW_MS`], unless fewer remain.
 pub const FRAME_PROGRESS_BYTES_MIN: usize = 64 * KIB;
 /// Slowest rate at which a large request may arrive.
 pub const FRAME_BYTES_PER_MS_MIN: usize = 256;
@@ -216,9 +222,9 @@ pub const FRAME_BYTES_PER_MS_MIN: usize = 256;
 pub const DRAIN_MS_MAX: u64 = 5_000;
 /// Pause after a failed `accept`, for example without free file descriptors.
 pub const ACCEPT_RETRY_MS: u64 = 100;
-/// TCP keepalive: idle time before the first probe …
+/// TCP keepalive: idle time before the first probe.
 pub const KEEPALIVE_IDLE_S: u64 = 60;
-/// … and between probes.
+/// TCP keepalive: interval between probes.
 pub const KEEPALIVE_PROBES_S: u64 = 10;
 /// Time for an HTTP client to send its request.
 pub const HTTP_REQUEST_MS_MAX: u64 = 5_000;
@@ -226,23 +232,24 @@ pub const HTTP_REQUEST_MS_MAX: u64 = 5_000;
 pub const HTTP_CONNECTION_MS_MAX: u64 = 30_000;
 /// Default of `message.max.bytes`, as in Kafka.
 pub(crate) const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
-/// Unpacked bytes of a compressed batch that are validated by the connection's task; larger
-/// batches are validated on a blocking thread.
+/// Decompressed bytes of a batch that the connection's task validates. Larger batches are validated
+/// on a blocking thread.
 pub const QUICK_CHECK_UNPACKED_BYTES_MAX: u64 = 256 * KIB as u64;
-/// Compressed batches above this size go to the blocking thread without a try.
+/// Compressed batches above this size are always validated on a blocking thread.
 pub const QUICK_CHECK_PACKED_BYTES_MAX: usize = 64 * KIB;
-/// Records of one request, unpacked, that are compressed again by the connection's task; more are compressed on a
-/// blocking thread.
+/// Decompressed bytes of one request that the connection's task recompresses. Larger requests are
+/// recompressed on a blocking thread.
 pub const QUICK_RECOMPRESSION_BYTES_MAX: u64 = 8 * KIB as u64;
 /// Default of `producers_per_partition_max`.
 pub const PRODUCERS_MAX_DEFAULT: u32 = 65_536;
 
 /// Bytes of one Raft entry with appended batches, unless one batch alone is larger.
 pub const APPEND_ENTRY_BYTES_MAX: usize = scaled!(MIB, 8 * KIB);
-/// Entries of one partition in flight, below which queued batches are sent at once …
+/// Entries of one partition in flight, below which queued batches are sent immediately.
 pub const APPENDS_IN_FLIGHT_PROMPT: usize = 2;
-/// … and the same while [`PARTITIONS_BUSY_MIN`] partitions have entries in flight: together they
-/// keep disk and peers busy, and one larger entry costs less than two.
+/// Replaces [`APPENDS_IN_FLIGHT_PROMPT`] while [`PARTITIONS_BUSY_MIN`] partitions have entries in
+/// flight. Together they keep the disk and the peers busy, and one larger entry costs less than
+/// two.
 pub const APPENDS_IN_FLIGHT_PROMPT_BUSY: usize = 1;
 /// See [`APPENDS_IN_FLIGHT_PROMPT_BUSY`].
 pub const PARTITIONS_BUSY_MIN: usize = 64;
@@ -265,7 +272,7 @@ pub const FETCH_SESSION_PARTITIONS_MAX: usize = 1_000_000;
 pub const PARTITION_SHARE_GROUPS_MAX: usize = 1_000;
 /// Requests of share groups whose changes go into one entry of a partition's log.
 pub const SHARE_ENTRY_UPDATES_MAX: usize = 256;
-/// Length of the id of a share group, or of its member, at a partition, which stores the first.
+/// Maximum length of a share group id or member id at a partition, which stores the group id.
 pub const SHARE_ID_LENGTH_MAX: usize = KIB;
 /// Record bytes of one partition in a ShareFetch response, unless one batch alone is larger.
 pub const SHARE_READ_BYTES_MAX: usize = MIB;
@@ -279,7 +286,7 @@ pub const DEAD_LETTER_WRITERS_MAX: usize = 16;
 pub const SHARE_SESSIONS_MAX: usize = 2_000;
 /// Partitions of all share sessions.
 pub const SHARE_SESSION_PARTITIONS_MAX: usize = 1_000_000;
-/// Threads that read from the store. What they hold in memory and what they ask of the disk have limits of their own.
+/// Threads that read from the store. Their memory and disk I/O are limited separately.
 pub const STORE_READS_MAX: usize = 128;
 /// Compacted logs that are cleaned at the same time.
 pub const CLEANERS_MAX: usize = 8;
@@ -287,7 +294,7 @@ pub const CLEANERS_MAX: usize = 8;
 pub const REPLICAS_CHANGING_MAX: usize = 16;
 /// Batches remembered of each idempotent producer; clients have at most as many in flight.
 pub const PRODUCER_BATCHES_MAX: usize = 5;
-/// Clients that fetch from a partition, of which its leader knows when they did so last.
+/// Fetching clients per partition whose last fetch time the leader tracks.
 pub const PARTITION_READERS_MAX: usize = 16;
 /// Open transactions in a partition. All replicas must agree: part of the format.
 pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
@@ -309,35 +316,36 @@ pub const INDEX_POSITIONS_MAX: usize = scaled!(64, 4);
 pub const INDEX_POINTS_MAX: usize = scaled!(1_024, 2);
 /// Newest entries with dead batches of a partition that are in memory.
 pub const INDEX_DEAD_MAX: usize = scaled!(4_096, 2);
-/// Keys of a batch that are noted before it is known that all of its records can be read. One with more is read twice.
+/// Keys of a batch that are buffered before all its records are known to be readable. A batch with
+/// more keys is read twice.
 pub const CLEANED_BATCH_KEYS_MAX: usize = 16 * KIB;
 /// Smallest read of a partition's log from the store.
 pub const LOG_READ_BYTES_MIN: usize = scaled!(64 * KIB, KIB);
 /// Bytes of expired records that one retention check reads of a partition. The next one continues.
 pub const EXPIRY_SCAN_BYTES_MAX: usize = scaled!(32 * MIB, 4 * KIB);
-/// Deleted records that are not purged yet may take one in so many bytes of a broker's disk.
+/// Deleted records that are not purged yet may occupy the disk's size divided by this number.
 pub const SLACK_DISK_SHARE: u64 = scaled!(50, u64::MAX);
-/// A replica with fewer such bytes is not worth a checkpoint.
+/// Bytes of deleted records below which a replica is not worth a checkpoint.
 pub const SLACK_BYTES_MIN: u64 = scaled!(4 * KIB as u64, 1_500);
 /// Bytes of deleted records that are replayed to rebuild checkpoints before those logs are purged.
 pub const SLACK_REPLAY_BYTES_MAX: u64 = 256 * MIB as u64;
-/// Bytes behind a compacted log with which it is cleaned again without a wait for more, whatever `segment.bytes` says.
+/// Uncompacted bytes that suffice for another compaction round, even if `segment.bytes` is larger.
 pub const DIRTY_BYTES_ENOUGH: u64 = 16 * MIB as u64;
-/// Bytes that a round of cleaning reads at once.
+/// Size of one read of a compaction round.
 pub const CLEANER_READ_BYTES: usize = scaled!(MIB, 2 * KIB);
-/// Bytes that it reads and writes before it looks at its pace.
+/// Bytes that a compaction round reads and writes between checks of its rate limit.
 pub const CLEANER_STEP_BYTES: usize = 128 * KIB;
-/// Offsets for which a round of cleaning has the aborted transactions in memory.
+/// Offsets for which a compaction round holds the aborted transactions in memory.
 pub const CLEANER_ABORTED_OFFSETS: i64 = scaled!(64 * KIB as i64, 8);
 /// Bytes of a compacted log that are written at once, as one file of the store.
 pub const PREFIX_WRITE_BYTES: usize = scaled!(8 * MIB, KIB);
-/// Compacted logs that are copied from other replicas at once, each with so many bytes in memory.
+/// Compacted logs that are copied from other replicas concurrently.
 pub const PREFIX_COPIES_MAX: usize = 4;
-/// Bytes of a compacted log that one replica asks another one for at once.
+/// Bytes of a compacted log that a replica fetches from another replica in one request.
 pub const PREFIX_COPY_BYTES: usize = scaled!(256 * KIB, 512);
-/// Bytes between two points where a search in a compacted log can begin, while it is small.
+/// Initial distance in bytes between the index points of a compacted log.
 pub const PREFIX_POINT_BYTES: u64 = scaled!(16 * KIB as u64, 256);
-/// Such points of a log. With more, every second one goes.
+/// Index points of a compacted log. Beyond this, every second point is dropped.
 pub const PREFIX_POINTS_MAX: usize = scaled!(4_096, 4);
 /// Keys of a partition's index that are read or deleted at once.
 pub const INDEX_KEYS_SCANNED_MAX: usize = scaled!(4_096, 3);

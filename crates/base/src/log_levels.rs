@@ -13,7 +13,7 @@ use tracing_subscriber::filter::{LevelFilter, ParseError};
 
 use crate::log_targets::with_current_paths;
 
-/// Stands for all modules without a level of their own.
+/// The logger name for all modules without their own level.
 pub const ROOT: &str = "root";
 /// Crates of the broker that log.
 const CRATES: [&str; 12] = [
@@ -105,7 +105,7 @@ fn without_false_errors(filter: EnvFilter) -> EnvFilter {
     })
 }
 
-/// Notes the filter that is in force, and how to replace it.
+/// Records the initial filter and the callback that replaces it.
 pub fn start(filter: &str, reload: Reload) {
     *LEVELS.lock().unpoisoned() = Some((Levels::parse(filter), reload));
 }
@@ -118,7 +118,7 @@ pub fn all() -> BTreeMap<String, LevelFilter> {
         .map_or_else(BTreeMap::new, |(levels, _)| levels.all())
 }
 
-/// Sets levels of modules that [`all`] names; one with `None` has no level of its own any more.
+/// Sets the levels of modules listed by [`all`]. `None` removes a module's own level.
 pub fn alter(changes: Vec<(String, Option<LevelFilter>)>) {
     let mut levels = LEVELS.lock().unpoisoned();
     let Some((levels, reload)) = levels.as_mut() else {

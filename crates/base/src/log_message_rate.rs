@@ -11,8 +11,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// By kind: time of the last message, and number of events withheld since.
 static LOGGED: Mutex<BTreeMap<&str, (Instant, u64)>> = Mutex::new(BTreeMap::new());
 
-/// Returns the number of events withheld since the last message of this kind; `None` if this one is to be
-/// withheld too.
+/// Returns the number of messages of this kind suppressed since the last logged one; `None` if this
+/// message must be suppressed too.
 pub fn pass(kind: &'static str) -> Option<u64> {
     let mut logged = LOGGED.lock().unpoisoned();
     let now = Instant::now();

@@ -10,7 +10,7 @@ use crate::limits::REPORT_FILE_BYTES_MAX;
 
 static TAIL: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 
-/// Writes to standard error, and remembers it.
+/// A writer to standard error that also keeps the last lines in memory.
 pub struct Log;
 
 impl Write for Log {

@@ -12,6 +12,7 @@ pub struct Pattern(Option<Regex>);
 pub struct InvalidPattern;
 
 impl Pattern {
+    /// Compiles a regular expression, within limits on its length and its compiled size.
     pub fn parse(text: &str) -> Result<Pattern, InvalidPattern> {
         if text.is_empty() {
             return Ok(Pattern(None));
@@ -30,6 +31,7 @@ impl Pattern {
         compile(&format!(r"\A(?:{text})\z")).map(|whole| Pattern(Some(whole)))
     }
 
+    /// Whether the pattern matches all of `name`, not only a substring.
     pub fn matches(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|whole| whole.is_match(name))
     }

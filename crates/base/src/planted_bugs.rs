@@ -19,37 +19,37 @@ pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-off
 /// A producer can still write in transactions after another one with its transactional id was initialised.
 pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 
-/// A record that deletes its key goes with its first round of cleaning, before slow consumers have read it.
+/// The first compaction round removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
-/// Broker 1 reads, besides what a round of cleaning has left, the values that the former one had left.
+/// Broker 1 serves values from the previous compaction round along with those of the current one.
 pub const MIX_ROUNDS: PlantedBug = PlantedBug::named("mix-rounds");
 
-/// Members of a share group are told that records are settled before that is committed.
+/// Share consumers get a response to their acknowledgements before these are committed.
 pub const ACKNOWLEDGE_SHARES_EARLY: PlantedBug = PlantedBug::named("acknowledge-shares-early");
 
-/// A member of a share group that fetches ends the locks of all others.
+/// A fetch by one member of a share group releases the record locks of all other members.
 pub const FORGET_LOCKS: PlantedBug = PlantedBug::named("forget-locks");
 
-/// Steps of a round of cleaning. Each can be the last thing that a broker does.
+/// Crash points after each step of a compaction round.
 pub mod last_step {
     use super::PlantedBug;
 
-    /// As the leader, the broker has ordered the round.
+    /// The leader has ordered the round.
     pub const ORDERED: PlantedBug = PlantedBug::named("end-after-order");
-    /// It has read the keys that the round cleans.
+    /// The broker has read the keys that the round compacts.
     pub const READ: PlantedBug = PlantedBug::named("end-after-keys");
-    /// It has written some of the batches that are left.
+    /// The broker has written some of the retained batches.
     pub const WRITTEN: PlantedBug = PlantedBug::named("end-after-batches");
-    /// It has written all of them, and that they are complete.
+    /// The broker has written all retained batches and marked them complete.
     pub const COMPLETE: PlantedBug = PlantedBug::named("end-after-prefix");
-    /// As the leader, it knows that a majority has the same.
+    /// The leader knows that a majority has the same result.
     pub const AGREED: PlantedBug = PlantedBug::named("end-after-digests");
-    /// It knows from the log that the round is confirmed.
+    /// The broker has seen the round's confirmation in the log.
     pub const CONFIRMED: PlantedBug = PlantedBug::named("end-after-confirmation");
-    /// It reads what the round has left.
+    /// The broker serves reads from the round's result.
     pub const REPLACED: PlantedBug = PlantedBug::named("end-after-replacement");
-    /// It has deleted what the former round had left.
+    /// The broker has deleted the previous round's result.
     pub const DELETED: PlantedBug = PlantedBug::named("end-after-deletion");
 
     #[cfg(feature = "planted-bugs")]
@@ -58,7 +58,7 @@ pub mod last_step {
     ];
 }
 
-/// Ends this process as kill -9 does, if this is to be its last step.
+/// Kills the process as `kill -9` does, if this crash point is enabled.
 pub fn end_after(step: PlantedBug) {
     if step.is_planted() {
         let killed = kill_process(getpid(), Signal::KILL);

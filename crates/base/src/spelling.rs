@@ -1,6 +1,6 @@
 //! Suggests the closest known name for a misspelled one.
 
-/// The name that a few slips would have turned into `typed`.
+/// Returns the name closest to `typed`; `None` if it matches exactly or needs too many edits.
 pub fn nearest<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let slips_max = (typed.len() / 3).clamp(1, 3);
     let small = typed.to_lowercase();

@@ -17,7 +17,7 @@ const READ_BYTES: usize = 64 << 10;
     "line {line} is not UTF-8: save the file in that encoding, or convert it with `iconv -f WINDOWS-1252 -t UTF-8`"
 )]
 pub struct NotUtf8 {
-    /// From 1 on.
+    /// Line number, counted from 1.
     pub line: usize,
 }
 
@@ -30,7 +30,7 @@ impl NotUtf8 {
     }
 }
 
-/// Reads a text file. The error names a line that is no text.
+/// Reads a text file. The error identifies the first line that cannot be decoded.
 pub fn read_file(path: &Path) -> io::Result<String> {
     String::from_utf8(to_utf8(&std::fs::read(path)?)).map_err(|error| {
         let found = NotUtf8::find(error.as_bytes());
@@ -47,7 +47,7 @@ pub fn to_utf8(bytes: &[u8]) -> Vec<u8> {
     text
 }
 
-/// How an encoding is told.
+/// How the encoding is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marks {
     /// By byte-order marks only.
@@ -146,7 +146,7 @@ impl Decoder {
     }
 }
 
-/// Text that comes piece by piece, as UTF-8.
+/// An asynchronous reader that converts a text stream to UTF-8.
 pub struct TextReader<R> {
     inner: R,
     decoder: Decoder,
@@ -158,6 +158,7 @@ pub struct TextReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> TextReader<R> {
+    /// Wraps `inner`, whose encoding is detected as `marks` specifies.
     pub fn new(inner: R, marks: Marks) -> TextReader<R> {
         TextReader {
             inner,

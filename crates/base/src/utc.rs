@@ -16,7 +16,7 @@ pub fn now_ms() -> i64 {
     })
 }
 
-/// Prints milliseconds since 1970; `-` if they say no time.
+/// Formats milliseconds since the Unix epoch; `-` if the value is not positive or out of range.
 pub fn text(ms: i64) -> String {
     let time = DateTime::from_timestamp_millis(ms).filter(|_| ms > 0);
     time.map_or_else(

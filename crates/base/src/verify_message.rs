@@ -16,11 +16,15 @@ const VERSION: u8 = 1;
 /// Requests the state of one replica, and optionally a scan of its records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
+    /// Topic name.
     pub topic: String,
+    /// Partition index.
     pub partition: i32,
+    /// `None` requests only the replica's state.
     pub scan: Option<ScanRequest>,
 }
 
+/// The records to scan, and the level of detail of the result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScanRequest {
     /// The broker limits the work of one request, so the scan may end earlier.
@@ -29,29 +33,37 @@ pub struct ScanRequest {
     pub with_spans: bool,
 }
 
+/// A broker's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
-    /// The partition is not assigned to this broker. `has_data`: its former replica is not deleted
-    /// yet.
-    Unassigned { has_data: bool },
+    /// The partition is not assigned to this broker.
+    Unassigned {
+        /// Whether the broker's former replica is not deleted yet.
+        has_data: bool,
+    },
     /// The replica can't be read at the moment, for example while it is being opened.
     NotReady,
     /// `state` was read after the scan, and the compaction round did not change during the scan.
     Replica {
+        /// The replica's offsets and status.
         state: ReplicaState,
+        /// `None` if no scan was requested.
         scan: Option<Scan>,
     },
 }
 
+/// The offsets and status of one replica, as seen by its broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaState {
     /// The Raft group; a topic that is created again has other groups.
     pub group: u64,
     /// The number of applied Raft entries.
     pub applied: u64,
+    /// The log start offset.
     pub log_start: i64,
     /// The offset after the last record of the applied entries.
     pub log_end: i64,
+    /// The high watermark known to this replica.
     pub high_watermark: i64,
     /// The compaction round whose result readers get; 0 if there is none.
     pub compaction_round: u64,
@@ -66,6 +78,7 @@ pub struct ReplicaState {
 /// What a replica serves from the requested offset to `end`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
+    /// The offset at which the scan stopped, exclusive.
     pub end: i64,
     /// Bytes of the batches that were read.
     pub bytes: u64,
@@ -75,27 +88,35 @@ pub struct Scan {
     pub spans: Vec<Span>,
 }
 
+/// One record batch or one unreadable range in a [`Scan`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
+    /// The offsets that the span covers.
     pub offsets: Range<i64>,
+    /// The result of reading these offsets.
     pub content: Content,
 }
 
+/// The result of reading a [`Span`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// The digest of one record batch.
     Batch(u64),
+    /// The broker could not read the offsets.
     Unreadable {
+        /// The error message, for the operator.
         reason: String,
         /// A log entry is corrupt, and the broker has started to repair it from another replica.
         is_being_repaired: bool,
     },
 }
 
+/// Encodes a request or a response, prefixed with the format version.
 pub fn encode(message: &impl Serialize) -> Bytes {
     codec::encode(VERSION, message)
 }
 
+/// Decodes the output of [`encode`]. Fails on another format version or truncated input.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, FormatError> {
     codec::decode(VERSION, bytes)
 }

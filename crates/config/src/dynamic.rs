@@ -6,7 +6,7 @@ use drave_base::limits::FETCH_BYTES_MAX;
 
 use crate::{Config, SETTINGS, Setting, ValueType};
 
-/// The words of a list.
+/// Splits a list value into its elements.
 pub fn split(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
@@ -267,7 +267,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
     ]
 };
 
-/// Dynamic configs of brokers that are no topic's default, ordered by name: these, and the settings that can be altered.
+/// Dynamic broker configs that are not topic defaults, including the alterable settings, ordered by
+/// name.
 pub static BROKER_CONFIGS: LazyLock<Vec<TopicConfig>> = LazyLock::new(|| {
     let defaults = Config::default();
     let settings = SETTINGS.iter().filter(|setting| setting.is_alterable);

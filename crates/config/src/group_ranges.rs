@@ -3,10 +3,10 @@
 
 use super::Config;
 
-/// The least, the broker's own value, and the most.
+/// The minimum, the broker's own value, and the maximum.
 pub type Range = [u32; 3];
 
-/// There is no most: any number that a config can have.
+/// The maximum of an unbounded range: the largest value of a config.
 pub const NO_MAX: u32 = i32::MAX as u32;
 
 /// Config of a group, and what it may be on a broker with these settings.
@@ -96,7 +96,8 @@ pub const GROUP_RANGES: [Ranged; 12] = [
     }),
 ];
 
-/// Configs of each kind of group whose first has to be more than the second.
+/// The session timeout and heartbeat interval configs of each group type. The timeout must exceed
+/// the interval.
 pub const SESSIONS_AND_HEARTBEATS: [[&str; 2]; 3] = [
     [
         "consumer.session.timeout.ms",

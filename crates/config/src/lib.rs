@@ -1,4 +1,5 @@
-//! Configuration of a broker. Configs of topics are in `metadata::state::topic_configs`.
+//! Configuration of a broker. [`dynamic`] defines the topic configs and dynamic broker configs;
+//! the `drave-metadata` crate stores their values.
 //!
 //! Each setting has one row in `settings!` below. It defines the field of [`Config`], the key in
 //! the file, the `DRAVE_*` variable, the flag and its help. `.`, `-` and `_` are the same in keys,
@@ -482,7 +483,7 @@ impl Config {
         brokers
     }
 
-    /// Address under which the other brokers reach this one.
+    /// The address that other brokers use to connect to this broker.
     pub fn peer_advertised(&self) -> &HostPort {
         let mut peers = self.peers.0.iter();
         let here = peers.find(|(id, _)| *id == self.node_id);

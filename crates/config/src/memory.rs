@@ -18,7 +18,8 @@ pub(crate) const BYTES_MIN: u64 = 64 << 20;
 /// Bytes of the store's caches for keys, and of what it has not written to tables yet, with [`BYTES`].
 const STORE_CACHE_BYTES: u64 = 16 << 20;
 
-/// Bytes for each purpose. Records on their way from a socket to the disk are there once, and count in several of them.
+/// Memory budgets in bytes. A record in transit from a socket to the disk is held once, but counts
+/// against several budgets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Memory {
     /// Recent records, for readers and for the other replicas.
@@ -31,14 +32,14 @@ pub struct Memory {
     pub fetched: usize,
     /// All responses that are not sent yet.
     pub responses: usize,
-    /// What waits for the disk.
+    /// Writes that are queued for the disk.
     pub store_queue: usize,
     /// The store's cache, and each of its memtables.
     pub store_cache: usize,
 }
 
 impl Memory {
-    /// What `config` says, and shares of the whole for the rest.
+    /// Uses the budgets that `config` sets, and derives the others from the total.
     pub fn of(config: &Config) -> Memory {
         let all = config.memory_max_bytes.unwrap_or_else(default_bytes);
         let share = |parts: u64| usize::try_from(all / parts).unwrap_or(usize::MAX);

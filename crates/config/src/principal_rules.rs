@@ -16,7 +16,7 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(rule).unwrap()
 });
 
-/// The first that matches a subject decides.
+/// The rules of `ssl.principal.mapping.rules`. The first rule that matches a subject applies.
 #[derive(Debug)]
 pub struct PrincipalRules {
     text: String,
@@ -61,7 +61,7 @@ enum Case {
 }
 
 impl PrincipalRules {
-    /// The error has the rule.
+    /// Parses the setting. The error quotes the invalid rule.
     pub fn parse(text: &str) -> Result<PrincipalRules, String> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {

@@ -25,10 +25,12 @@ impl SecurityProtocol {
         (SecurityProtocol::SaslSsl, "SASL_SSL"),
     ];
 
+    /// Whether connections are encrypted with TLS.
     pub fn has_tls(self) -> bool {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
+    /// Whether clients authenticate with SASL.
     pub fn has_login(self) -> bool {
         matches!(
             self,
@@ -36,6 +38,7 @@ impl SecurityProtocol {
         )
     }
 
+    /// Kafka's name of the protocol, such as `SASL_SSL`.
     pub fn name(self) -> &'static str {
         let mut all = SecurityProtocol::ALL.iter();
         all.find(|(it, _)| *it == self)
@@ -43,14 +46,16 @@ impl SecurityProtocol {
     }
 }
 
-/// The listener that a client came in by. Of every broker, the client is told the address of that one.
+/// The listener that a client connected to. The client gets each broker's address for that
+/// listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientListener {
-    /// In capitals.
+    /// The name in upper case.
     pub name: String,
+    /// Used to choose an endpoint of a broker that has no listener with this name.
     pub protocol: SecurityProtocol,
-    /// Whether this broker's first listener has the same protocol. Then the brokers' first ones are taken to have it that have
-    /// registered no more than an address.
+    /// Whether this broker's first listener has the same protocol. If so, brokers that registered
+    /// only an address are assumed to use that protocol too.
     pub is_like_first: bool,
 }
 

@@ -1,10 +1,11 @@
 //! The SASL mechanisms that a listener can enable.
 
-/// A way to log in.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
+    /// Salted challenge-response authentication, which does not send the password.
     Scram(ScramMechanism),
-    /// Name and password as they are.
+    /// Sends the user name and the password unprotected.
     Plain,
     /// A token of an identity provider.
     OAuthBearer,
@@ -19,6 +20,7 @@ impl Mechanism {
         Mechanism::OAuthBearer,
     ];
 
+    /// The name in SaslHandshake and in `sasl.enabled.mechanisms`.
     pub fn name(self) -> &'static str {
         match self {
             Mechanism::Scram(mechanism) => mechanism.name(),
@@ -31,7 +33,7 @@ impl Mechanism {
         Mechanism::ALL.into_iter().find(|it| it.name() == name)
     }
 
-    /// Whether others who read it could log in too.
+    /// Whether an eavesdropper could reuse the credentials.
     pub fn shows_secret(self) -> bool {
         matches!(self, Mechanism::Plain | Mechanism::OAuthBearer)
     }
@@ -40,19 +42,23 @@ impl Mechanism {
 /// Kafka's SCRAM mechanisms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScramMechanism {
+    /// `SCRAM-SHA-256`.
     Sha256,
+    /// `SCRAM-SHA-512`.
     Sha512,
 }
 
 impl ScramMechanism {
+    /// All mechanisms, ordered by their Kafka numbers.
     pub const ALL: [ScramMechanism; 2] = [ScramMechanism::Sha256, ScramMechanism::Sha512];
 
-    /// By Kafka's number in requests about credentials.
+    /// Returns the mechanism with this Kafka number; `None` if the number is unknown.
     pub fn by_number(number: i8) -> Option<ScramMechanism> {
         let mut all = ScramMechanism::ALL.into_iter();
         all.find(|mechanism| mechanism.number() == number)
     }
 
+    /// Kafka's number in DescribeUserScramCredentials and AlterUserScramCredentials.
     pub fn number(self) -> i8 {
         match self {
             ScramMechanism::Sha256 => 1,
@@ -60,6 +66,7 @@ impl ScramMechanism {
         }
     }
 
+    /// The SASL name, such as `SCRAM-SHA-256`.
     pub fn name(self) -> &'static str {
         match self {
             ScramMechanism::Sha256 => "SCRAM-SHA-256",

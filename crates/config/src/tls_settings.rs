@@ -10,7 +10,9 @@ use crate::principal_rules::PrincipalRules;
 /// The TLS settings of one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
+    /// The source of the broker's private key and certificate chain.
     pub keystore: Keystore,
+    /// The enabled TLS versions and cipher suites.
     pub protocols: Protocols,
     /// `None` if clients are not asked for certificates.
     pub clients: Option<ClientCertificates>,
@@ -19,8 +21,11 @@ pub struct TlsSettings {
 /// How client certificates are validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificates {
+    /// Whether a client without a certificate is refused.
     pub are_required: bool,
+    /// The source of the trusted CAs and client certificates.
     pub truststore: Truststore,
+    /// The file with certificate revocation lists; `None` if revocation is not checked.
     pub crls: Option<PathBuf>,
     /// Map a subject to a principal. `None` where SASL determines the principal.
     pub principal_rules: Option<Arc<PrincipalRules>>,

@@ -41,7 +41,7 @@ impl TopicDefaults {
         self.values.extend(others.values);
     }
 
-    /// Sets the default that has this key in any spelling; `None` if there is no such.
+    /// Sets a default by its key in any spelling; `None` if the key is not a topic default.
     pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
         let has_key = |name: &str| super::canonical(name) == super::canonical(key);
         let coarser = COARSER.iter().find(|(name, ..)| has_key(name));

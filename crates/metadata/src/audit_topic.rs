@@ -11,7 +11,7 @@ use kafka_protocol::ResponseError;
 use crate::state::command::Refusal;
 use crate::state::names::collision_key;
 
-/// Its name.
+/// Name of the audit log topic.
 pub const AUDIT_TOPIC: &str = "__audit";
 /// The configs that clients may alter. Tools set the last two while they move replicas.
 const ALTERABLE: [&str; 4] = [
@@ -25,18 +25,20 @@ const ALTERABLE: [&str; 4] = [
 const RETENTION_MS_MIN: i64 = 24 * 60 * 60 * 1_000;
 const RETENTION_BYTES_MIN: i64 = 64 << 20;
 
-/// Whether a broker with these settings records what happens: where ACLs count, or are tried, unless it says otherwise.
+/// Whether the audit log is enabled. By default it is if `authorizer` is `on` or `audit`.
 pub fn is_on(config: &Config) -> bool {
     let default = || mode_of(config) != AuthorizerMode::Off;
     config.audit_topic_enable.unwrap_or_else(default)
 }
 
-/// Whether a topic is the one that only brokers write. Without an audit, one of that name is a topic like others.
+/// Whether `topic` is the audit topic, which only brokers write. If the audit log is disabled, a
+/// topic with that name is an ordinary topic.
 pub fn is_protected(config: &Config, topic: &str) -> bool {
     topic == AUDIT_TOPIC && is_on(config)
 }
 
-/// Refuses to let a client have a topic with this name, or one that is the same to Kafka's metrics.
+/// Refuses a client's creation of the audit topic, or of a topic whose name collides with it in
+/// Kafka's metrics.
 pub fn check_creation(config: &Config, topic: &str) -> Result<(), Refusal> {
     if collision_key(topic) == AUDIT_TOPIC && is_on(config) {
         return Err(refusal("clients cannot create it"));
@@ -44,7 +46,8 @@ pub fn check_creation(config: &Config, topic: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a change of the topic other than of its retention, and one that keeps next to nothing. `altered` has names and values.
+/// Refuses config changes to the audit topic other than of its retention, and a retention that is
+/// too low. `altered` has names and values.
 pub fn check_configs<'a>(
     config: &Config,
     topic: &str,
@@ -75,7 +78,7 @@ pub fn check_configs<'a>(
     Ok(())
 }
 
-/// Refuses to delete or enlarge the topic.
+/// Refuses to delete the audit topic or to add partitions to it.
 pub fn check_change(config: &Config, topic: &str) -> Result<(), Refusal> {
     if is_protected(config, topic) {
         return Err(refusal("clients cannot delete it or add partitions to it"));

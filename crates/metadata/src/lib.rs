@@ -15,6 +15,8 @@
 //!   to the groups that this broker leads.
 //! - [`broker::outage`] logs why there is no controller.
 //!
+//! [`state`] is the replicated state machine, [`placement`] plans where replicas go, and
+//! [`peer_calls`] defines the inter-broker RPCs of all crates.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]
@@ -59,18 +61,19 @@ pub const SUBMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of the configuration that the metadata needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where clients connect, by listener; one at least.
+    /// The advertised endpoint of each client listener; never empty.
     pub endpoints: Vec<Endpoint>,
     /// Address that other brokers connect to.
     pub peer_address: HostPort,
+    /// This broker's rack; `None` if it is not configured.
     pub rack: Option<String>,
     /// Brokers in the static configuration, including this one.
     pub peers: Vec<(u32, HostPort)>,
     /// Coordinator groups of a new cluster.
     pub coordinator_groups: usize,
-    /// Replicas of a new topic unless it says how many; 0: three, or as many as there are brokers.
+    /// Default replication factor of a new topic. 0 means 3, or the number of brokers if less.
     pub default_replication_factor: u16,
-    /// Partitions of the whole cluster above which none are created.
+    /// Maximum number of partitions in the cluster.
     pub partitions_max: usize,
 }
 
@@ -104,6 +107,7 @@ pub struct Metadata {
     raft: Arc<RaftNode>,
     image: watch::Receiver<Arc<Image>>,
     settings: Settings,
+    /// Disk usage of the brokers, as last seen by this broker.
     pub capacity: Capacity,
     /// Locked by the controller from placing replicas until its image has them, so that the next
     /// placement counts them.
@@ -196,7 +200,7 @@ impl Metadata {
         self.in_sync.lags(group, replica)
     }
 
-    /// Whether all replicas are in sync, as far as their leaders have told.
+    /// Whether all replicas are in sync, as last reported by their leaders.
     pub fn is_all_in_sync(&self) -> bool {
         self.in_sync.is_nobody_behind()
     }
@@ -310,8 +314,9 @@ impl Metadata {
         matches!(timeout_at(deadline, applied).await, Ok(Ok(_)))
     }
 
-    /// Waits for the feature level of a new cluster, which comes before its first coordinators, if it is below `level`. What needs
-    /// that is refused if it does not come.
+    /// Waits for the feature level of a new cluster, if the current level is below `level`. The
+    /// level is set before the first coordinators are placed. After a timeout, requests that need
+    /// the level are refused.
     pub async fn wait_for_feature(&self, level: FeatureLevel) {
         if self.image().feature_level < level {
             self.wait_until_formed(Instant::now() + SUBMIT_TIMEOUT)

@@ -17,51 +17,72 @@ use tracing::warn;
 /// Version of requests and responses.
 const VERSION: u8 = 1;
 
-/// The services, by the numbers that are sent: never reuse one. 8 was that of moves.
+/// Inter-broker services and their wire ids. Never reuse an id; 8 was used for reassignments.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub enum Service {
+    /// Requests to the controller.
     Metadata = 1,
+    /// Queries the status of an initial voter while a cluster is bootstrapped.
     Bootstrap = 2,
+    /// Waits until a broker has applied a metadata entry.
     WaitApplied = 3,
+    /// Lists the brokers and their peer addresses, for a new broker.
     Brokers = 4,
+    /// Checks whether a broker can safely discard its data.
     Redundancy = 5,
+    /// Transaction verification and transaction markers.
     Transactions = 6,
+    /// Compares and copies compacted logs between replicas.
     Compaction = 7,
+    /// Reads and alters a share group's offsets at the partition leaders.
     Share = 9,
+    /// Fetches the log end of each metadata replica from the leader.
     ReplicaEnds = 10,
-    /// Dead letters, and since then other records of brokers.
+    /// Appends records that brokers produce, such as dead letters.
     BrokerRecords = 11,
+    /// Publishes a leader's out-of-sync replicas to the other brokers.
     InSync = 12,
+    /// Forwards a Kafka request on behalf of a principal.
     Envelope = 13,
+    /// Fetches a broker's recent metrics for the console.
     History = 14,
+    /// Queries a partition leader for consumer lag.
     Unread = 15,
+    /// Fetches a broker's recent consumer lag samples for the console.
     LagHistory = 16,
+    /// Fetches a broker's disk usage.
     DescribeDisk = 21,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.
 pub trait PeerRequest: Serialize + DeserializeOwned + Send + 'static {
+    /// The response type, which is also part of the wire format.
     type Response: Serialize + DeserializeOwned + Send;
+    /// The service that handles this request type.
     const SERVICE: Service;
 
-    /// What is answered to a request that can't be decoded, or with `None` by a broker that stops.
+    /// The response to a request that cannot be decoded. `error` is `None` if the broker is
+    /// stopping.
     fn refuse(error: Option<FormatError>) -> Self::Response;
 
+    /// Encodes the request, prefixed with the format version.
     fn encode(&self) -> Bytes {
         codec::encode(VERSION, self)
     }
 
+    /// Decodes a request on the serving broker.
     fn decode(bytes: &Bytes) -> Result<Self, FormatError> {
         codec::decode(VERSION, bytes)
     }
 
+    /// Decodes a response on the calling broker.
     fn decode_response(bytes: &Bytes) -> Result<Self::Response, FormatError> {
         codec::decode(VERSION, bytes)
     }
 }
 
-/// Has `owner` answer the requests of all brokers, as long as it exists.
+/// Registers `answer` as the handler of requests from all brokers, for as long as `owner` exists.
 pub fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
     raft: &RaftNode,
     owner: &Arc<O>,

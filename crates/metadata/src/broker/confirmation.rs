@@ -31,8 +31,11 @@ pub enum Premise {
     /// The partition is this Raft group, and its placement, the topic's configs and the brokers'
     /// default configs are unchanged.
     Partition {
+        /// Topic name.
         topic: String,
+        /// Partition index.
         index: i32,
+        /// The Raft group, which differs if the topic was deleted and created again.
         group: GroupId,
     },
     /// The configs of this consumer or share group, and the brokers' defaults, are unchanged.
@@ -40,7 +43,12 @@ pub enum Premise {
     /// The partition or coordinator has this placement.
     Placement(Place, Placement),
     /// The group has not been placed on the broker since the decision.
-    NotPlaced { group: GroupId, broker: u32 },
+    NotPlaced {
+        /// The Raft group of a partition or coordinator.
+        group: GroupId,
+        /// Broker id.
+        broker: u32,
+    },
     /// The replica leads this term. See [`Premise::leader`].
     Leader(Replica, Option<u64>),
     /// This time, in ms since 1970, has been reached by more than this broker's own clock.
@@ -50,12 +58,16 @@ pub enum Premise {
 /// Why an action must not be carried out. The caller may decide again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unconfirmed {
+    /// The catch-up with the controller failed or timed out.
     #[error("no controller has confirmed that this broker's metadata is current")]
     NoController,
+    /// A premise about the metadata no longer holds.
     #[error("the metadata has changed since the decision")]
     Changed,
+    /// The replica no longer leads the term of the decision.
     #[error("this replica has lost leadership since the decision")]
     NotLeader,
+    /// The time of a [`Premise::Time`] is not confirmed by the other brokers.
     #[error("the other brokers do not confirm this broker's clock")]
     Clock,
 }
@@ -143,10 +155,12 @@ impl<A> Decision<A> {
 pub struct Confirmed<A>(A);
 
 impl<A> Confirmed<A> {
+    /// Borrows the action without consuming the confirmation.
     pub fn action(&self) -> &A {
         &self.0
     }
 
+    /// Consumes the confirmation and returns the action.
     pub fn into_action(self) -> A {
         self.0
     }

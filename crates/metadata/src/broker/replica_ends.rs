@@ -52,7 +52,7 @@ fn known(metadata: &Metadata) -> ReplicaEnds {
     ends
 }
 
-/// Asks the leader. Without an answer, what this broker knows.
+/// Requests the log ends from the leader. Falls back to this broker's view if there is no response.
 pub async fn ask(metadata: &Metadata) -> ReplicaEnds {
     let here = known(metadata);
     let Some(leadership) = metadata.quorum().leadership else {

@@ -14,6 +14,7 @@ pub struct ClusterView<'a> {
     raft: &'a RaftNode,
     in_sync: &'a InSync,
     peers: Vec<PeerStatus>,
+    /// The metadata image at the time the view was taken.
     pub image: Arc<Image>,
     /// Live brokers on their directories: a replica on another disk is not alive.
     alive: BTreeMap<u32, ReplicaId>,
@@ -28,7 +29,9 @@ pub struct PartitionInfo {
     pub replicas: Vec<i32>,
     /// Replicas without those of a move that has not ended.
     pub replication_factor: usize,
+    /// Broker ids of the live replicas that are not known to lag (the ISR).
     pub in_sync: Vec<i32>,
+    /// Broker ids of the replicas whose broker is down or has another data directory.
     pub offline: Vec<i32>,
 }
 
@@ -88,6 +91,7 @@ impl<'a> ClusterView<'a> {
             .map(|known| (known.leader.broker, known.term as i32))
     }
 
+    /// Returns a partition's leader, replicas and ISR as this broker sees them.
     pub fn partition(&self, placement: &Placement) -> PartitionInfo {
         let leader = self.leader(placement);
         let out_of_sync = match leader {

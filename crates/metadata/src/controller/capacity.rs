@@ -38,12 +38,14 @@ pub struct Capacity {
 /// Requests a [`DiskReport`]. Sent between brokers.
 #[derive(Serialize, Deserialize)]
 pub struct DescribeDisk {
+    /// Whether to fill [`DiskReport::replica_bytes`].
     pub with_replicas: bool,
 }
 
 /// Sent between brokers.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DiskReport {
+    /// Size and usage of the responding broker's disk.
     pub disk: Disk,
     /// Size of each replica on the broker by Raft group, if requested.
     pub replica_bytes: BTreeMap<u64, u64>,

@@ -18,9 +18,11 @@ use crate::state::names;
 /// A requested topic. Its name and counts are not validated yet.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NewTopic {
+    /// Topic name, as the client sent it.
     pub name: String,
     /// Random id, made by the broker that got the client's request.
     pub id: Uuid,
+    /// The number of partitions, and how their brokers are chosen.
     pub partitions: Assignment,
     /// Config overrides, validated by that broker.
     pub configs: Vec<(String, String)>,
@@ -31,6 +33,7 @@ pub struct NewTopic {
 pub enum Assignment {
     /// The controller chooses the brokers.
     Automatic {
+        /// Number of partitions.
         partitions: u32,
         /// 0 for the default.
         replication_factor: u16,
@@ -52,6 +55,7 @@ impl Assignment {
 /// Requested partitions for an existing topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NewPartitions {
+    /// Topic id.
     pub topic: Uuid,
     /// Number of partitions after the change.
     pub total: u32,
@@ -62,6 +66,7 @@ pub struct NewPartitions {
 /// Requested brokers of a group's replicas. Sent between brokers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RequestedMove {
+    /// The partition or coordinator to reassign.
     pub place: Place,
     /// Preferred leader first; `None` cancels the move.
     pub brokers: Option<Vec<i32>>,

@@ -101,18 +101,23 @@ pub(crate) enum Response {
 pub enum MemberChange {
     /// Makes a live broker a voter.
     AddVoter {
+        /// Id of the broker to promote.
         broker: u32,
         /// Only if the broker is on this directory.
         directory: Option<u128>,
     },
     /// Makes a voter a learner.
     RemoveVoter {
+        /// Id of the broker to demote.
         broker: u32,
         /// Only if the broker is on this directory.
         directory: Option<u128>,
     },
     /// Removes a dead broker from the cluster.
-    ForgetBroker { broker: u32 },
+    ForgetBroker {
+        /// Id of the broker to remove.
+        broker: u32,
+    },
 }
 
 impl MemberChange {

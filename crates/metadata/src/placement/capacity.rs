@@ -24,6 +24,7 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Creates a disk from its total and free bytes.
     pub fn new(total: u64, free: u64, load_max: f64, is_full: bool) -> Disk {
         Disk {
             used: total.saturating_sub(free),

@@ -30,11 +30,13 @@ const SIGNIFICANT_BYTES: u64 = 64 << 20;
 pub struct Broker {
     /// A broker without a rack counts as a rack of its own.
     pub rack: Option<String>,
+    /// Whether the broker is alive. A broker that is down never leads a new partition.
     pub is_up: bool,
     /// False if the operator wants no new replicas on the broker.
     pub accepts_replicas: bool,
     /// `None` if the broker has not reported its disk. No limit applies then.
     pub disk: Option<Disk>,
+    /// The replicas that the broker hosts or is planned to host.
     pub load: Load,
 }
 
@@ -43,6 +45,7 @@ pub struct Broker {
 pub struct Load {
     /// Partitions whose preferred leader it is.
     pub leaders: usize,
+    /// Number of replicas, including those that the broker leads.
     pub replicas: usize,
     /// Size of those replicas.
     pub bytes: u64,
@@ -62,6 +65,7 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// Creates an unchanged partition from its current replicas and the size of one replica.
     pub fn new(replicas: Vec<u32>, bytes: u64) -> Partition {
         Partition {
             before: replicas.clone(),
@@ -75,6 +79,7 @@ impl Partition {
         &self.before
     }
 
+    /// Whether the plan changes the replicas or their order.
     pub fn is_changed(&self) -> bool {
         self.replicas != self.before
     }
@@ -95,12 +100,22 @@ impl Partition {
 /// Why new partitions can't be placed. The messages are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FactorError {
+    /// The replication factor is 0 or exceeds the number of brokers that accept replicas.
     #[error("Replication factor: {factor} larger than available brokers: {brokers}.")]
-    TooFewBrokers { factor: usize, brokers: usize },
+    TooFewBrokers {
+        /// The requested replication factor.
+        factor: usize,
+        /// Number of brokers that accept replicas, whether they are up or not.
+        brokers: usize,
+    },
+    /// Too few brokers are up for a new partition to elect a leader.
     #[error("Replication factor: {factor} needs {needed} live brokers, but the cluster has {up}.")]
     NoMajority {
+        /// The requested replication factor.
         factor: usize,
+        /// The majority of `factor`.
         needed: usize,
+        /// Number of live brokers that accept replicas.
         up: usize,
     },
 }
@@ -119,7 +134,9 @@ pub enum NoTarget {
 pub struct Stranded {
     /// Position in the planned partitions.
     pub partition: usize,
+    /// Id of the broker that keeps the replica.
     pub broker: u32,
+    /// Why no other broker can take the replica.
     pub reason: NoTarget,
 }
 
@@ -130,6 +147,7 @@ pub struct Planner {
 }
 
 impl Planner {
+    /// Creates a planner from brokers and their ids.
     pub fn new(brokers: impl IntoIterator<Item = (u32, Broker)>) -> Planner {
         Planner {
             brokers: brokers.into_iter().collect(),

@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 pub use self::filter::{Filter, PatternFilter};
 pub use self::hosts::AddressRange;
 
-/// Of the one resource of type `Cluster`.
+/// Name of the only resource of type `Cluster`.
 pub const CLUSTER: &str = "kafka-cluster";
-/// As the name of a resource or a host, all of them.
+/// The wildcard for a resource name or a host.
 pub const ANY: &str = "*";
 /// Every user, also one who has not logged in.
 pub(crate) const EVERYONE: &str = "User:*";
@@ -30,10 +30,11 @@ macro_rules! words {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum $type {
-            $($variant = $number,)+
+            $(#[doc = concat!("Kafka's `", $name, "`.")] $variant = $number,)+
         }
 
         impl $type {
+            /// All variants, in declaration order.
             pub const ALL: &[$type] = &[$($type::$variant,)+];
 
             /// Kafka's number in requests.
@@ -41,11 +42,12 @@ macro_rules! words {
                 self as i8
             }
 
+            /// Returns the variant with this Kafka number; `None` if there is no such variant.
             pub fn by_number(number: i8) -> Option<$type> {
                 $type::ALL.iter().copied().find(|it| it.number() == number)
             }
 
-            /// As Kafka's tools write it.
+            /// The name that Kafka's tools use.
             pub fn name(self) -> &'static str {
                 match self {
                     $($type::$variant => $name,)+
@@ -56,7 +58,7 @@ macro_rules! words {
 }
 
 words! {
-    /// What an ACL is about.
+    /// The type of resource that an ACL applies to.
     ResourceType {
         Topic = 2 "TOPIC",
         Group = 3 "GROUP",
@@ -68,7 +70,7 @@ words! {
 }
 
 words! {
-    /// Whether an ACL's name is a resource's, or what the names of several begin with.
+    /// Whether an ACL's name is a literal resource name or a prefix.
     PatternType {
         Literal = 3 "LITERAL",
         Prefixed = 4 "PREFIXED",
@@ -76,7 +78,7 @@ words! {
 }
 
 words! {
-    /// What somebody wants to do.
+    /// An operation on a resource.
     Operation {
         All = 2 "ALL",
         Read = 3 "READ",
@@ -96,7 +98,7 @@ words! {
 }
 
 words! {
-    /// What an ACL says.
+    /// Whether an ACL allows or denies its operation.
     Permission {
         Deny = 2 "DENY",
         Allow = 3 "ALLOW",
@@ -106,14 +108,19 @@ words! {
 /// One ACL. Persisted.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Acl {
+    /// The type of the resources that the ACL applies to.
     pub resource_type: ResourceType,
+    /// Whether `name` is a literal name or a prefix.
     pub pattern: PatternType,
+    /// A resource name, a prefix, or [`ANY`].
     pub name: String,
     /// Type and name, as `User:alice`.
     pub principal: String,
     /// An IP address, a range of them as `10.0.0.0/8`, or [`ANY`].
     pub host: String,
+    /// The operation that is allowed or denied.
     pub operation: Operation,
+    /// Whether the ACL allows or denies. A denial takes precedence.
     pub permission: Permission,
 }
 
@@ -164,13 +171,15 @@ impl Names {
     }
 }
 
-/// Who asks for something.
+/// The client whose request is authorized.
 #[derive(Clone, Debug)]
 pub struct Subject {
     /// Type and name, as `User:alice`.
     pub principal: Arc<str>,
+    /// The client's IP address.
     pub host: IpAddr,
-    /// Principals of the roles that an identity provider gives the client. Those of the cluster come with each question.
+    /// Role principals from the identity provider. The cluster's own roles are passed to each
+    /// authorization check.
     pub roles: Arc<[String]>,
 }
 
@@ -184,7 +193,7 @@ impl Subject {
     }
 }
 
-/// An ACL where it is kept.
+/// A reference to a stored ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found<'a> {
     resource_type: ResourceType,
@@ -225,15 +234,16 @@ impl fmt::Display for Found<'_> {
     }
 }
 
-/// What the ACLs say to a question.
+/// The result of an authorization check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// By this one, which may be one of several.
+    /// Denied by this ACL, which may be one of several.
     Denied(Found<'a>),
+    /// Allowed by this ACL, and denied by none.
     Allowed(Found<'a>),
-    /// None is about the principal, the host and the operation.
+    /// No ACL of the resource matches the principal, the host and the operation.
     Unmentioned,
-    /// None is about the resource.
+    /// No ACL matches the resource.
     WithoutAcls,
 }
 
@@ -245,16 +255,17 @@ pub struct Acls {
 }
 
 impl Acls {
+    /// Number of ACLs, in constant time.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there was no change since then.
+    /// Whether the ACLs are unchanged since `earlier`.
     pub fn are_as(&self, earlier: &Acls) -> bool {
         self.by_type.ptr_eq(&earlier.by_type)
     }
 
-    /// Adds one, unless it is there.
+    /// Adds an ACL unless it already exists.
     pub fn insert(&mut self, acl: Acl) {
         let names = self.by_type.entry((acl.resource_type, acl.pattern));
         let Names { entries, lengths } = names.or_default();
@@ -271,7 +282,7 @@ impl Acls {
         self.count += usize::from(of_principal.insert(entry));
     }
 
-    /// Removes one, if it is there.
+    /// Removes an ACL if it exists.
     pub fn remove(&mut self, acl: &Acl) {
         let Some(names) = self.by_type.get_mut(&(acl.resource_type, acl.pattern)) else {
             return;
@@ -302,7 +313,7 @@ impl Acls {
         }
     }
 
-    /// All of them, in order.
+    /// Iterates over all ACLs in order.
     pub fn iter(&self) -> impl Iterator<Item = Acl> {
         let mut all = Vec::with_capacity(self.count);
         for ((of, pattern), names) in &self.by_type {
@@ -338,7 +349,7 @@ impl Acls {
         (literal.chain(prefixed)).map(|(pattern, (name, entries))| (pattern, name, entries))
     }
 
-    /// Decides as Kafka does: one that denies is stronger than all that allow.
+    /// Authorizes an operation as Kafka does: a denying ACL overrides all allowing ACLs.
     pub fn decide(
         &self,
         subject: &Subject,

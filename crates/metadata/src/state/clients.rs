@@ -1,4 +1,4 @@
-//! Client quotas ([`drave_auth::quotas`]) and the SCRAM credentials of users ([`drave_auth`]).
+//! Client quotas and the SCRAM credentials of users. The `drave-auth` crate enforces both.
 //!
 //! Commands and checkpoints store both as dynamic broker configs, so they work at every feature
 //! level. The key is the entity as JSON, which can't collide with a broker id. The image has
@@ -10,14 +10,16 @@ use std::net::IpAddr;
 use drave_base::limits::CLIENT_ENTITIES_MAX;
 use imbl::OrdMap;
 
-/// Kafka's entity types.
+/// Kafka's entity type for a user.
 pub const USER: &str = "user";
+/// Kafka's entity type for a client id.
 pub const CLIENT_ID: &str = "client-id";
+/// Kafka's entity type for a client's IP address.
 pub const IP: &str = "ip";
-/// Not one of Kafka's: the members of a role, who share its quota. From feature level 7 on.
+/// drave's entity type for a role, whose members share its quota. Requires feature level 7.
 pub const ROLE: &str = "role";
 
-/// All of them.
+/// All entity types.
 pub const TYPES: [&str; 4] = [USER, CLIENT_ID, IP, ROLE];
 
 /// A quota or credential entity: a name for each entity type. `None` is the default entity.
@@ -31,6 +33,7 @@ type Configs = BTreeMap<String, String>;
 /// The client quotas and SCRAM credentials of the cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Clients {
+    /// The entities that have quotas, including default entities.
     pub quotas: OrdMap<Entity, Quotas>,
     /// Users who have credentials.
     pub users: OrdMap<String, Credentials>,
@@ -178,7 +181,7 @@ impl Clients {
         deleted
     }
 
-    /// Adds them to the configs of brokers, where checkpoints have them.
+    /// Adds the quotas and credentials to the broker configs, where checkpoints store them.
     pub fn store(&self, configs: &mut OrdMap<String, Configs>) {
         let users = self.users.keys().map(|name| user(name));
         for entity in self.quotas.keys().cloned().chain(users) {

@@ -28,23 +28,37 @@ pub(crate) const PRODUCER_ID_BLOCK: u32 = 1_000;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// Sets the cluster id, once.
-    FormCluster { cluster_id: Uuid },
+    FormCluster {
+        /// The id of the new cluster.
+        cluster_id: Uuid,
+    },
     /// Registers a broker that has started, unfenced.
     RegisterBroker(BrokerRegistration),
     /// Marks a broker as dead.
     FenceBroker {
+        /// Broker id.
         broker: u32,
         /// Of the dead process. If the broker has registered with another one, the command is refused.
         incarnation: u64,
     },
     /// Marks a broker as alive again.
-    UnfenceBroker { broker: u32, incarnation: u64 },
+    UnfenceBroker {
+        /// Broker id.
+        broker: u32,
+        /// Identifies the process. The command is refused if the broker has registered with another
+        /// incarnation.
+        incarnation: u64,
+    },
     /// Creates topics; each is accepted or refused on its own.
     CreateTopics(Vec<TopicToCreate>),
     /// Deletes a topic and its partitions' groups.
-    DeleteTopic { id: Uuid },
+    DeleteTopic {
+        /// Topic id.
+        id: Uuid,
+    },
     /// Adds partitions at the end of a topic.
     CreatePartitions {
+        /// Topic id.
         topic: Uuid,
         /// Index of the first new partition, which is the number of partitions that the proposer saw.
         first: u32,
@@ -53,6 +67,7 @@ pub enum Command {
     },
     /// Sets and removes configs.
     AlterConfigs {
+        /// The owner of the configs.
         resource: ConfigResource,
         /// New value of each key; `None` resets it to the default.
         changes: Vec<(String, Option<String>)>,
@@ -60,7 +75,10 @@ pub enum Command {
         replace_all: bool,
     },
     /// Allocates a block of producer ids.
-    AllocateProducerIds { count: u32 },
+    AllocateProducerIds {
+        /// Number of ids in the block.
+        count: u32,
+    },
     /// Places the coordinator groups, once.
     CreateCoordinators {
         /// Replicas of each group, preferred leader first.
@@ -68,12 +86,14 @@ pub enum Command {
     },
     /// Removes a fenced broker without replicas from the cluster.
     ForgetBroker {
+        /// Broker id.
         broker: u32,
         /// Of the dead process. If the broker has registered with another one, the command is refused.
         incarnation: u64,
     },
     /// As `DeleteTopic`, but succeeds again if the same request is repeated.
     DeleteTopicOnce {
+        /// Topic id.
         id: Uuid,
         /// Random id of the request.
         request: Uuid,
@@ -85,23 +105,35 @@ pub enum Command {
     MoveReplicas(Vec<PlacementChange>),
     /// Ends a move: the group has the members that are placed, and no others. From feature level 5 on.
     EndMove {
+        /// The partition or coordinator that was reassigned.
         place: Place,
         /// See `Move::since` of the image.
         since: u64,
     },
     /// Adds and removes ACLs. From feature level 7 on.
-    AlterAcls { add: Vec<Acl>, remove: Vec<Acl> },
+    AlterAcls {
+        /// ACLs to create. Those that already exist are ignored.
+        add: Vec<Acl>,
+        /// ACLs to delete. Those that do not exist are ignored.
+        remove: Vec<Acl>,
+    },
     /// As `RegisterBroker`, with the listeners for clients. From feature level 7 on.
     RegisterListeners(BrokerRegistration, Vec<Endpoint>),
-    /// Makes a delegation token. From feature level 7 on.
+    /// Creates a delegation token. From feature level 7 on.
     CreateToken(Token),
-    /// Has a delegation token end at another time, or now. From feature level 7 on.
+    /// Renews or expires a delegation token. From feature level 7 on.
     EndToken {
+        /// Token id.
         id: String,
+        /// The new expiry time in ms since the Unix epoch; `None` removes the token immediately.
         expires_at_ms: Option<i64>,
     },
-    /// Removes the delegation tokens that have ended. From feature level 7 on.
-    RemoveEndedTokens { now_ms: i64 },
+    /// Removes expired delegation tokens. From feature level 7 on.
+    RemoveEndedTokens {
+        /// The proposer's time in ms since the Unix epoch, so that all replicas remove the same
+        /// tokens.
+        now_ms: i64,
+    },
     /// Sets the cluster's secret, once. From feature level 7 on.
     SetSecret(Secret),
 }
@@ -109,11 +141,13 @@ pub enum Command {
 /// A topic with its placement and validated configs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicToCreate {
+    /// Topic name.
     pub name: String,
     /// Random id. A command with the id of an existing topic is a repetition of the one that created it.
     pub id: Uuid,
     /// Replicas of each partition, preferred leader first.
     pub placements: Vec<Vec<ReplicaId>>,
+    /// Config overrides as names and values.
     pub configs: Vec<(String, String)>,
 }
 
@@ -139,8 +173,13 @@ pub enum Reply {
     Refused(Refusal),
     /// One outcome for each topic of `CreateTopics`.
     Topics(Vec<Result<TopicCreated, Refusal>>),
-    /// `count` producer ids from `first` on.
-    ProducerIds { first: i64, count: u32 },
+    /// A block of consecutive producer ids.
+    ProducerIds {
+        /// The lowest id in the block.
+        first: i64,
+        /// Number of ids in the block.
+        count: u32,
+    },
     /// One outcome for each change of `MoveReplicas`.
     Moves(Vec<Result<(), Refusal>>),
 }
@@ -148,6 +187,7 @@ pub enum Reply {
 /// A topic that was created, or would have been by a request that only validates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicCreated {
+    /// Topic id.
     pub id: Uuid,
     /// Number of partitions.
     pub partitions: u32,
@@ -161,7 +201,7 @@ pub struct TopicCreated {
 pub struct Refusal {
     /// Kafka's error code.
     pub code: i16,
-    /// One sentence for people.
+    /// A one-sentence error message.
     pub message: String,
 }
 

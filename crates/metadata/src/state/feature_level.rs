@@ -23,7 +23,7 @@
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
-/// Levels that this program supports.
+/// The levels that this version supports.
 pub const KNOWN: Levels = Levels { min: 1, max: 8 };
 /// From this level on there are transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
@@ -37,7 +37,8 @@ pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
 /// ([`drave_raft::ReplicaId::arrived_at`]). Before it none is moved to another broker by this program: it could return
 /// under the id that it had.
 pub const ARRIVALS: FeatureLevel = FeatureLevel(7);
-/// From this level on the log of a partition says what its leaders withhold from readers.
+/// From this level on, a partition's log records which records its leaders hold above the high
+/// watermark.
 pub const NOTED_WITHHELD: FeatureLevel = FeatureLevel(7);
 /// A broker that supports this level is sent the group ids of the partitions in a transaction.
 pub const VERIFIED_GROUP_IDS: FeatureLevel = FeatureLevel(8);

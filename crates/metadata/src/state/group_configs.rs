@@ -46,7 +46,7 @@ pub const STREAMS_STANDBYS: &str = "streams.num.standby.replicas";
 pub const STREAMS_INITIAL_DELAY_MS: &str = "streams.initial.rebalance.delay.ms";
 /// `streams.rack.aware.assignment.tags`
 pub const STREAMS_TAGS: &str = "streams.rack.aware.assignment.tags";
-/// The isolation level that leaves out what was aborted.
+/// The isolation level that omits the records of aborted transactions.
 pub const READ_COMMITTED: &str = "read_committed";
 
 /// The source of a config's default value.
@@ -62,8 +62,11 @@ pub enum GroupDefault {
 
 /// A config of a group.
 pub struct GroupConfig {
+    /// Kafka's name of the config.
     pub name: &'static str,
+    /// The value for groups that do not set the config.
     pub default: GroupDefault,
+    /// Description for DescribeConfigs.
     pub doc: &'static str,
 }
 

@@ -62,7 +62,7 @@ pub struct Image {
     /// Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub roles: Roles,
-    /// What only brokers know. Stored beside the image, from level 7 on.
+    /// The cluster's secret, known only to brokers. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub secret: Option<Secret>,
     /// Configs by consumer group. Stored beside the image, from level 4 on.
@@ -88,7 +88,7 @@ impl Image {
         self.coordinators.iter().chain(partitions)
     }
 
-    /// A broker, unless its address is that of another cluster, which no client is to be told.
+    /// Returns a broker, unless its address belongs to another cluster and must not be advertised.
     pub fn broker_here(&self, broker: u32) -> Option<&Arc<BrokerRegistration>> {
         let known = self.brokers.get(&broker);
         known.filter(|_| !self.elsewhere.contains(&broker))
@@ -195,6 +195,7 @@ pub struct BrokerRegistration {
     pub port: u16,
     /// Address that other brokers connect to.
     pub peer_address: HostPort,
+    /// The broker's rack; `None` if it is not configured.
     pub rack: Option<String>,
     /// Dead according to the controller: it gets no new replicas and is not in Metadata responses.
     pub fenced: bool,
@@ -204,8 +205,8 @@ pub struct BrokerRegistration {
 }
 
 impl BrokerRegistration {
-    /// Host and port for clients that came in by a listener, here or on another broker. While brokers get other listeners one by
-    /// one, some lack that one: then another will do on which clients speak the same.
+    /// Returns the host and port to advertise to clients of a listener. During a rolling change of
+    /// listeners, a broker may lack that listener; then one with the same protocol is used.
     pub fn endpoint(&self, listener: &ClientListener) -> Option<(&str, u16)> {
         if self.endpoints.is_empty() {
             return (listener.is_like_first).then_some((&self.host, self.port));
@@ -221,16 +222,16 @@ impl BrokerRegistration {
 /// Where clients of a listener connect. Persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// The listener's name, in capitals.
+    /// The listener's name in upper case.
     pub listener: String,
-    /// What clients speak there.
+    /// The listener's security protocol.
     pub protocol: SecurityProtocol,
-    /// What they are told.
+    /// The address advertised to clients.
     pub address: HostPort,
 }
 
 impl Endpoint {
-    /// Where a broker without such settings has its clients connect.
+    /// The endpoint of a broker without listener settings.
     pub fn of(address: HostPort) -> Endpoint {
         let ClientListener { name, protocol, .. } = ClientListener::default();
         Endpoint {
@@ -244,9 +245,13 @@ impl Endpoint {
 /// A topic. One that is created again under the same name has another id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
+    /// Kafka's topic id.
     pub id: Uuid,
+    /// The name, unique among the existing topics.
     pub name: String,
+    /// The placement of each partition, by partition index.
     pub partitions: Vec<Placement>,
+    /// Config overrides by name, without defaults.
     pub configs: BTreeMap<String, String>,
 }
 
@@ -263,6 +268,7 @@ impl Topic {
 /// directory, which is empty, the new replica takes the old one's place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
+    /// The id of the Raft group.
     pub group: GroupNumber,
     /// Preferred leader first.
     pub replicas: Vec<ReplicaId>,
@@ -338,7 +344,12 @@ impl Placement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Place {
     /// A partition of the topic with this id.
-    Partition { topic: Uuid, index: u32 },
+    Partition {
+        /// Topic id.
+        topic: Uuid,
+        /// Partition index.
+        index: u32,
+    },
     /// Position among the coordinators.
     Coordinator(u32),
 }
@@ -357,6 +368,7 @@ pub struct Move {
 /// New replicas of a group. Persisted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementChange {
+    /// The partition or coordinator to reassign.
     pub place: Place,
     /// Preferred leader first; `None` cancels the move.
     pub replicas: Option<Vec<ReplicaId>>,

@@ -108,6 +108,7 @@ impl Placement {
 }
 
 impl Image {
+    /// Returns the placement of a partition or coordinator; `None` if it does not exist.
     pub fn placement(&self, place: Place) -> Option<&Placement> {
         match place {
             Place::Partition { topic, index } => {

@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 
 use imbl::{HashMap, OrdMap};
-/// What the names of a tenant's topics, groups and transactional ids begin with.
+/// Role config: the name prefix of a tenant's topics, groups and transactional ids.
 pub const PREFIX: &str = "prefix";
-/// Partitions of all topics whose names begin so.
+/// Role config: the maximum total number of partitions of the topics with that prefix.
 pub const PARTITIONS_MAX: &str = "partitions.max";
-/// With a principal behind it: that is a member.
+/// Prefix of the role configs that declare members. The member's principal follows it.
 pub const MEMBER: &str = "member.";
 /// Kafka's type of principals, as there would be one for roles.
 const ROLE: &str = "Role:";

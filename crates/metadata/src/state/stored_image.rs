@@ -37,8 +37,8 @@ pub fn groups(image: &Image) -> impl Iterator<Item = (GroupId, String)> {
     groups.map(|group| (group, image.describe(group)))
 }
 
-/// The replica of a node in a group of which nobody has any data: it is on a new disk, and so is or was every other
-/// replica. Such a group can only begin anew.
+/// Returns a node's replica of a group whose data is lost entirely: the node is on a new disk, and
+/// so is or was every other replica. Such a group can only restart empty.
 pub fn left_with_nothing(
     image: &Image,
     store: &SharedStore,

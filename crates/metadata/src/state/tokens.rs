@@ -12,10 +12,10 @@ use aws_lc_rs::constant_time;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// As long as Kafka's, which are HMACs with SHA-512.
+/// Length of a token's secret, the same as that of Kafka's HMAC-SHA-512.
 pub const SECRET_BYTES: usize = 64;
 
-/// What proves a token. Clients get it once it is made, and use it, in base64, as a password.
+/// A token's secret. The client receives it at creation and uses it, in base64, as the password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub Vec<u8>);
 
@@ -28,32 +28,36 @@ impl fmt::Debug for Secret {
 /// One token. Persisted. Principals have their type, as `User:alice`; times are in milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
+    /// The token id, which the client uses as its SCRAM user name.
     pub id: String,
-    /// For whom one logs in with it.
+    /// The principal that the token authenticates.
     pub owner: String,
-    /// Who had it made.
+    /// The principal that requested the token.
     pub requester: String,
-    /// Who may renew it and have it end, besides its owner.
+    /// The principals that can renew or expire the token, besides its owner.
     pub renewers: Vec<String>,
+    /// The creation time.
     pub issued_at_ms: i64,
-    /// It ends then unless it is renewed …
+    /// The expiry time, unless the token is renewed.
     pub expires_at_ms: i64,
-    /// … which moves that to no later than this.
+    /// The latest expiry time that a renewal can set.
     pub expires_at_ms_max: i64,
+    /// The credential that Kafka calls the token's HMAC.
     pub secret: Secret,
 }
 
 impl Token {
+    /// Whether the token has expired. It is still valid at exactly `expires_at_ms`.
     pub fn is_over(&self, now_ms: i64) -> bool {
         self.expires_at_ms < now_ms
     }
 
-    /// Whether somebody may renew it and have it end.
+    /// Whether the principal can renew or expire the token.
     pub fn is_renewed_by(&self, principal: &str) -> bool {
         self.owner == principal || self.renewers.iter().any(|it| it == principal)
     }
 
-    /// Whether somebody may see it, whatever ACLs say.
+    /// Whether the principal can describe the token regardless of ACLs.
     pub fn is_known_to(&self, principal: &str) -> bool {
         self.requester == principal || self.is_renewed_by(principal)
     }
@@ -64,24 +68,28 @@ impl Token {
 pub struct Tokens(OrdMap<String, Arc<Token>>);
 
 impl Tokens {
+    /// Number of tokens, including expired ones that are not removed yet.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
+    /// Iterates over the tokens in order of their ids.
     pub fn iter(&self) -> impl Iterator<Item = &Token> {
         self.0.values().map(Arc::as_ref)
     }
 
+    /// Finds a token by its id, even if it has expired.
     pub fn get(&self, id: &str) -> Option<&Token> {
         self.0.get(id).map(Arc::as_ref)
     }
 
-    /// The one that somebody has shown the secret of.
+    /// Finds a token by its secret. Each comparison takes constant time.
     pub fn by_secret(&self, secret: &[u8]) -> Option<&Token> {
         self.iter()
             .find(|it| constant_time::verify_slices_are_equal(&it.secret.0, secret).is_ok())
     }
 
+    /// Adds a token, replacing any token with the same id.
     pub fn insert(&mut self, token: Token) {
         self.0.insert(token.id.clone(), Arc::new(token));
     }
@@ -101,6 +109,7 @@ impl Tokens {
         }
     }
 
+    /// Removes the tokens for which `is_kept` returns false.
     pub fn retain(&mut self, is_kept: impl Fn(&Token) -> bool) {
         let gone = self.iter().filter(|token| !is_kept(token));
         let gone: Vec<String> = gone.map(|token| token.id.clone()).collect();

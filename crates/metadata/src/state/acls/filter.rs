@@ -5,26 +5,35 @@ use super::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
 /// What the name in a [`Filter`] is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatternFilter {
-    /// Names as they are, in patterns of either type.
+    /// Exact names, in patterns of either type.
     Any,
-    /// All patterns that are about the resource of this name.
+    /// All patterns that apply to the resource with this name.
     Match,
+    /// Exact names, in patterns of this type only.
     Of(PatternType),
 }
 
-/// `None` stands for all.
+/// Selects ACLs for DescribeAcls and DeleteAcls.
 #[derive(Clone, Debug)]
 pub struct Filter {
+    /// `None` matches every resource type.
     pub resource_type: Option<ResourceType>,
+    /// How `name` is compared with an ACL's resource pattern.
     pub pattern: PatternFilter,
+    /// `None` matches every resource name.
     pub name: Option<String>,
+    /// Compared literally; `None` matches every principal.
     pub principal: Option<String>,
+    /// Compared literally, not as an address range; `None` matches every host.
     pub host: Option<String>,
+    /// Compared exactly, without implied operations; `None` matches every operation.
     pub operation: Option<Operation>,
+    /// `None` matches both allowing and denying ACLs.
     pub permission: Option<Permission>,
 }
 
 impl Filter {
+    /// Whether the ACL satisfies every field of the filter.
     pub fn matches(&self, acl: &Acl) -> bool {
         fn is<T: PartialEq>(asked: &Option<T>, has: &T) -> bool {
             asked.as_ref().is_none_or(|asked| asked == has)

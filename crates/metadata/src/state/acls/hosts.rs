@@ -11,7 +11,7 @@ pub(super) fn covers(pattern: &str, host: IpAddr) -> bool {
         || AddressRange::parse(pattern).is_some_and(|range| range.contains(host))
 }
 
-/// Addresses that have their first bits in common.
+/// A range of IP addresses in CIDR notation.
 pub struct AddressRange {
     network: IpAddr,
     bits: u32,

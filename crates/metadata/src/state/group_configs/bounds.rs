@@ -13,7 +13,7 @@ use super::text;
 use crate::state::command::Refusal;
 use crate::state::image::Image;
 
-/// The bounds of one broker. What it has itself is always within them.
+/// One broker's bounds on group configs. They always include the broker's own values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds([Range; GROUP_RANGES.len()]);
 
@@ -24,6 +24,7 @@ impl Default for Bounds {
 }
 
 impl Bounds {
+    /// Reads the bounds from the settings, and widens them to include the broker's own values.
     pub fn of(config: &Config) -> Bounds {
         Bounds(GROUP_RANGES.map(|(_, range)| {
             let [min, own, max] = range(config);
@@ -38,7 +39,7 @@ impl Bounds {
         Some(self.0[place])
     }
 
-    /// The number that holds for a group: what it has set, else the broker's own. Only for configs that have a range.
+    /// Returns the group's own value, or else the broker's. Only for configs that have a range.
     pub fn value(&self, image: &Image, group: &str, name: &str) -> u32 {
         let [min, own, max] = self.range(name).expect("the config has a range");
         let set = text(image, group, name).and_then(|value| value.parse::<u32>().ok());
@@ -60,7 +61,7 @@ impl Bounds {
         }
     }
 
-    /// Refuses configs of a group by which its members would be taken for dead between two heartbeats.
+    /// Refuses group configs under which a session would time out between two heartbeats.
     pub fn check_together(&self, own: &BTreeMap<String, String>) -> Result<(), Refusal> {
         for names in SESSIONS_AND_HEARTBEATS {
             if !names.iter().any(|name| own.contains_key(*name)) {

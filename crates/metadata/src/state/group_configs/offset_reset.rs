@@ -3,10 +3,13 @@
 /// Value of `share.auto.offset.reset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetReset {
+    /// Starts at the log start offset.
     Earliest,
+    /// Starts at the end of the log.
     Latest,
-    /// With the first record that is no older than this.
+    /// Starts at the first record that is no older than a duration.
     ByDuration {
+        /// The duration in milliseconds.
         ms: i64,
     },
 }
@@ -14,7 +17,7 @@ pub enum OffsetReset {
 const BY_DURATION: &str = "by_duration:";
 
 impl OffsetReset {
-    /// `None` if it is no value of the config.
+    /// Parses a config value; `None` if it is invalid.
     pub fn parse(text: &str) -> Option<OffsetReset> {
         match text {
             "earliest" => Some(OffsetReset::Earliest),
