@@ -20,7 +20,7 @@ use super::login::Basis;
 use super::scram::{Credential, Mechanism};
 use crate::scram::Hashing;
 
-/// Can always log in, to add the others.
+/// The built-in user that bootstraps the other accounts. It can always authenticate.
 pub const ADMIN: &str = "admin";
 /// Of the admin's credential, and of those who are unknown. Kafka's default.
 const ITERATIONS: u32 = 4_096;
@@ -28,17 +28,18 @@ const ITERATIONS: u32 = 4_096;
 const SALT_BITS: u32 = 130;
 const PASSWORD_LENGTH_MIN: usize = 8;
 
-/// See above.
+/// Looks up the credentials of the admin user, SCRAM users and delegation tokens.
 pub struct Accounts {
     /// By mechanism; none without logins.
     admin: Vec<(Mechanism, Credential)>,
+    /// Recent authentication failures by client address.
     pub failures: Failures,
-    /// Permits to compare a password, which takes some milliseconds.
+    /// Limits concurrent password checks, each of which takes milliseconds of CPU time.
     pub checking: Arc<Semaphore>,
 }
 
 impl Accounts {
-    /// Reads the admin's password, which nobody else may read.
+    /// Reads the admin password from a file that other users must not be able to read.
     pub fn load(file: Option<&str>) -> anyhow::Result<Accounts> {
         // Whoever guesses passwords is not to have every core.
         let cores = available_parallelism().map_or(1, NonZero::get);
@@ -70,7 +71,7 @@ impl Accounts {
         })
     }
 
-    /// Whether what somebody has logged in with is still there.
+    /// Whether the credential that a session authenticated with still exists.
     pub fn know(&self, image: &Image, basis: &Basis) -> bool {
         match basis {
             Basis::Password(user) => **user == *ADMIN || image.clients.users.contains_key(&**user),
@@ -90,8 +91,8 @@ impl Accounts {
         Credential::parse(credentials.get(mechanism.name())?)
     }
 
-    /// What somebody unknown is asked to prove, which nobody can. The salt is always the same, as that of a user is; nobody can
-    /// tell that it follows from the name.
+    /// A decoy credential for an unknown user, which matches no password. Its salt is stable, like
+    /// a real user's, and a client can't derive it from the name.
     pub fn made_up(image: &Image, user: &str, mechanism: Mechanism) -> Credential {
         let salt = salt_of(image, user, mechanism);
         let never = random().unwrap_or_default();
@@ -99,7 +100,8 @@ impl Accounts {
     }
 }
 
-/// With what a delegation token is checked that a client names, also if there is none. Takes milliseconds of a processor.
+/// The credential for a delegation token id, whether or not the token exists. Takes milliseconds of
+/// CPU time.
 pub fn of_token(image: &Image, id: &str, mechanism: Mechanism) -> Credential {
     let salt = salt_of(image, id, mechanism);
     let known = image.tokens.get(id).map(|token| token.secret.0.clone());

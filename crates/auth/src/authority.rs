@@ -16,14 +16,14 @@ use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use x509_parser::revocation_list::CertificateRevocationList;
 
-/// Makes certificates.
+/// A certificate authority (CA) that issues and revokes certificates.
 pub struct Authority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new one. `name` is for people.
+    /// Generates a CA with the display name `name`.
     pub fn new(name: &str, days: u32) -> anyhow::Result<Authority> {
         // Authorities are told apart by their names.
         let mut params = params(&format!("{name} {:08x}", rand::random::<u32>()), days)?;
@@ -36,7 +36,7 @@ impl Authority {
         })
     }
 
-    /// One that was made before, in PEM.
+    /// Loads an existing CA from its certificate and key in PEM.
     pub fn read(certificate: String, key: &str) -> anyhow::Result<Authority> {
         let key = KeyPair::from_pem(key).context("no unencrypted PEM private key found")?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key);
@@ -46,12 +46,12 @@ impl Authority {
         })
     }
 
-    /// Its own certificate in PEM, for those who trust it.
+    /// The CA certificate in PEM, for truststores.
     pub fn certificate(&self) -> &str {
         &self.certificate
     }
 
-    /// Its private key in PEM. Whoever has it could pass for any broker.
+    /// The CA's private key in PEM. Its holder can impersonate any broker.
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
     }
@@ -82,15 +82,15 @@ impl Authority {
         self.sign(params)
     }
 
-    /// Makes those of a client, whom ACLs know as `CN=NAME`.
+    /// Issues a key and a certificate for a client, whose name in ACLs is `CN=NAME`.
     pub fn issue_to_client(&self, name: &str, days: u32) -> anyhow::Result<String> {
         let mut params = params(name, days)?;
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
     }
 
-    /// Makes another key and certificate for whom an `earlier` one is.
-    /// `revoked` is the list of those that count no more.
+    /// Issues a new key and certificate for the subject of an `earlier` certificate. `revoked` is
+    /// the certificate revocation list (CRL).
     pub fn renew(&self, earlier: &str, revoked: Option<&str>, days: u32) -> anyhow::Result<String> {
         let earlier = CertificateDer::from_pem_slice(earlier.as_bytes())?;
         let (_, earlier) = parse_x509_certificate(&earlier)?;
@@ -126,8 +126,8 @@ impl Authority {
         self.sign(params)
     }
 
-    /// Makes a list of certificates that count no more, in PEM: these, and those of an `earlier` list. It should be replaced
-    /// within so many `days`.
+    /// Creates a CRL in PEM with the given certificates and those of an `earlier` CRL. Its next
+    /// update is due in `days`.
     pub fn revoke(
         &self,
         earlier: Option<&str>,

@@ -25,16 +25,20 @@ const BROKER: &str = "Broker:";
 /// The same denial is logged once in this time.
 const DENIAL_LOGGED_AGAIN: Duration = Duration::from_secs(60);
 
-/// Something that somebody does something to.
+/// A resource that ACLs protect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
+    /// A topic, by name.
     Topic(&'a str),
+    /// A group, by id.
     Group(&'a str),
+    /// A producer's `transactional.id`.
     TransactionalId(&'a str),
-    /// By its id.
+    /// A delegation token, by id.
     DelegationToken(&'a str),
     /// Type and name, as `User:alice`.
     User(&'a str),
+    /// The cluster, for administrative operations.
     Cluster,
 }
 
@@ -51,12 +55,12 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// The principal of a broker. Clients are users, whatever they log in with.
+/// The principal of a broker. Clients always have the principal type `User`.
 pub fn broker_principal(id: u32) -> Arc<str> {
     format!("{BROKER}{id}").into()
 }
 
-/// Decides by the ACLs in the newest metadata image.
+/// Authorizes operations against the ACLs in the newest metadata image.
 pub struct Authorizer {
     mode: AuthorizerMode,
     /// Type and name, as `User:alice`.
@@ -71,6 +75,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
+    /// Creates an authorizer whose super users are those of `super.users` and the admin user.
     pub fn new(config: &Config, image: watch::Receiver<Arc<Image>>) -> Authorizer {
         let super_users = config.super_users.as_deref().unwrap_or_default().split(';');
         let super_users = super_users.map(str::trim).filter(|it| !it.is_empty());
@@ -92,6 +97,7 @@ impl Authorizer {
         Authorizer { audit, ..self }
     }
 
+    /// The configured enforcement mode.
     pub fn mode(&self) -> AuthorizerMode {
         self.mode
     }
@@ -101,12 +107,12 @@ impl Authorizer {
         self.denials.count.load(Ordering::Relaxed)
     }
 
-    /// What a client may do. `principal` is type and name, as `User:alice`.
+    /// The permissions of a client. `principal` is type and name, such as `User:alice`.
     pub fn rights_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Rights {
         self.rights_with(principal, host, Roles::default())
     }
 
-    /// The same of one to whom an identity provider gives roles.
+    /// The permissions of a client that has roles from an identity provider.
     pub fn rights_with(
         self: &Arc<Self>,
         principal: Arc<str>,
@@ -176,7 +182,7 @@ impl Authorizer {
     }
 }
 
-/// What the client of a request may do; by default everything.
+/// The permissions of a request's client. The default is unrestricted.
 #[derive(Clone, Default)]
 pub struct Rights(Option<Limited>);
 
@@ -194,32 +200,34 @@ impl std::fmt::Debug for Rights {
 }
 
 impl Rights {
+    /// Permissions that allow every operation.
     pub fn everything() -> Rights {
         Rights(None)
     }
 
-    /// Whether there is nothing to ask.
+    /// Whether the permissions are unrestricted.
     pub fn are_all(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The client, if it may not do everything.
+    /// The client, or `None` if its permissions are unrestricted.
     pub fn subject(&self) -> Option<&Subject> {
         self.0.as_ref().map(|limited| &limited.subject)
     }
 
-    /// Whether the client may do what it asks for.
+    /// Authorizes an operation that the client has requested.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, true)
     }
 
-    /// The same where the client has not asked for this resource, but for all, or could have another right.
+    /// Checks a permission that the client did not request explicitly: when filtering a list of
+    /// resources, or when another permission would also suffice.
     pub fn have(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, false)
     }
 
-    /// The same for what outlives the moment, such as another's token: that nobody forbids it, or that ACLs are only tried, is not
-    /// enough.
+    /// Checks a permission with lasting effect, such as access to another user's token. Neither the
+    /// absence of ACLs nor audit mode grants it.
     pub fn have_by_acl(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(Limited {
             authorizer,
@@ -231,6 +239,7 @@ impl Rights {
         authorizer.has_acl(subject, operation, resource)
     }
 
+    /// Whether the operation is allowed on at least one topic. Always true in audit mode.
     pub fn have_any_topic(&self, operation: Operation) -> bool {
         let Some(Limited {
             authorizer,
@@ -242,7 +251,7 @@ impl Rights {
         authorizer.mode == AuthorizerMode::Audit || authorizer.allows_any_topic(subject, operation)
     }
 
-    /// Whether the operation is allowed to all topics that there are, or may be.
+    /// Whether the operation is allowed on all existing and future topics.
     pub fn have_every_topic(&self, operation: Operation) -> bool {
         let Some(Limited {
             authorizer,
@@ -269,7 +278,7 @@ impl Rights {
             || authorizer.mode == AuthorizerMode::Audit
     }
 
-    /// Those of `operations`, Kafka's bit field, that the client may do.
+    /// The allowed subset of `operations`, which is Kafka's bit field of authorized operations.
     pub fn among(&self, operations: i32, resource: Resource<'_>) -> i32 {
         let all = Operation::ALL.iter();
         let allowed =
@@ -284,7 +293,7 @@ impl Rights {
         image.topic_by_id(id).map(|topic| topic.name.clone())
     }
 
-    /// Whether the client may do something to the topic with this id. One that no topic has is left to the handler.
+    /// Authorizes an operation on a topic by id. An unknown id is left for the handler to reject.
     pub fn may_to_id(&self, operation: Operation, id: &Uuid) -> bool {
         let name = self.topic_name(id);
         name.is_none_or(|name| self.may(operation, Resource::Topic(&name)))
@@ -302,12 +311,13 @@ impl Rights {
             .collect()
     }
 
-    /// Whether the broker creates topics when somebody who may do so first uses them.
+    /// Whether the broker automatically creates a topic when an authorized client first uses it.
     pub fn create_topics(&self) -> bool {
         let limited = self.0.as_ref();
         limited.is_none_or(|limited| limited.authorizer.creates_topics)
     }
 
+    /// Whether the topic exists. Always true if the permissions are unrestricted.
     pub fn is_topic(&self, name: &str) -> bool {
         let limited = self.0.as_ref();
         limited.is_none_or(|limited| limited.authorizer.image.borrow().topic(name).is_some())

@@ -15,7 +15,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// An address begins anew after this time without a failure.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
 
-/// Failures by address. Two addresses can share a place, and then wait for each other's.
+/// Authentication failures by address. Two addresses can share a slot, and thus a delay.
 pub struct Failures {
     places: Mutex<Vec<Option<(Duration, Instant)>>>,
     hasher: RandomState,
@@ -31,7 +31,7 @@ impl Default for Failures {
 }
 
 impl Failures {
-    /// Notes a failure, and returns how long its answer waits.
+    /// Records a failure and returns the delay for its response.
     pub fn pause(&self, address: IpAddr, now: Instant) -> Duration {
         let place = self.hasher.hash_one(network(address)) as usize % LOGIN_FAILURES_TRACKED;
         let last = &mut self.places.lock().unpoisoned()[place];

@@ -1,8 +1,12 @@
-//! Authentication and authorization of clients and other brokers.
+//! Authentication, authorization, quotas and the audit log.
 //!
-//! [`tls`] serves TLS to clients and [`peers`] to other brokers, both with the policy of [`drave_tls`]. [`principal_rules`] maps a
-//! certificate to a principal, and [`oauth`] a token. [`scram`] is the server side of RFC 5802, [`login`] the SASL state of a
-//! connection, [`accounts`] the known credentials, and [`authorizer`] enforces ACLs.
+//! - TLS: [`tls`] serves clients and [`peers`] other brokers, both with the policy of
+//!   [`drave_tls`]. [`drave_config::principal_rules`] maps a certificate to a principal.
+//!   [`authority`] issues certificates, and [`expiry`] tracks when they expire.
+//! - SASL: [`login`] is the state of a connection, [`scram`] the server side of RFC 5802, and
+//!   [`accounts`] the known credentials. [`oauth`] maps a token to a principal.
+//! - [`authorizer`] enforces ACLs, [`quotas`] throttles clients, and [`audit`] queues the events
+//!   of the audit log.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]

@@ -13,7 +13,7 @@ use super::scram;
 /// A client may log in again after this time, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether an API is for clients that have still to log in.
+/// Whether an API is available before authentication.
 pub fn is_before_login(api_key: i16) -> bool {
     const BEFORE: [ApiKey; 3] = [
         ApiKey::ApiVersions,
@@ -23,49 +23,53 @@ pub fn is_before_login(api_key: i16) -> bool {
     BEFORE.iter().any(|api| *api as i16 == api_key)
 }
 
-/// The mechanism that the doctor asks for, to learn which there are. It is none.
+/// A placeholder mechanism that `drave doctor` requests to list the enabled mechanisms.
 pub const ANY_MECHANISM: &str = "?";
 
-/// How a connection's client logs in.
+/// The SASL mechanisms that a connection accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// It does not.
+    /// SASL is disabled.
     Nobody,
-    /// By any mechanism.
+    /// The connection is private, so every mechanism is accepted.
     Private,
-    /// The connection can be read by others: by any that does not show a secret.
+    /// The connection is not private, so only mechanisms that don't reveal a secret are accepted.
     Readable,
     /// By the mechanisms of `sasl.enabled.mechanisms`, whether or not the connection is private.
     Only([Option<Mechanism>; Mechanism::ALL.len()]),
 }
 
 impl Rule {
+    /// Accepts exactly the `enabled` mechanisms.
     pub fn only(enabled: &[Mechanism]) -> Rule {
         Rule::Only(Mechanism::ALL.map(|it| enabled.contains(&it).then_some(it)))
     }
 }
 
-/// How far a client has come.
+/// The state of a SASL exchange.
 pub enum Step {
-    /// It has not said how.
+    /// The client has not chosen a mechanism.
     Silent,
+    /// The client has chosen this mechanism.
     Chosen(Mechanism),
-    /// It has sent its name.
+    /// The client has sent its first SCRAM message.
     Named(Box<scram::Exchange>),
-    /// It is this user.
+    /// The client is authenticated.
     Proven(Proof),
-    /// It was told what is wrong with its token, and has to confirm that.
+    /// The broker has rejected the client's token and waits for the acknowledgement.
     Told,
+    /// Authentication has failed.
     Failed,
 }
 
-/// Who a client has shown to be.
+/// The identity of an authenticated client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
+    /// User name, without the principal type.
     pub user: Arc<str>,
     /// Id of the delegation token that took the place of a password.
     pub token: Option<Arc<str>>,
-    /// As ACLs name them: those that the identity provider gives the user.
+    /// The user's roles from the identity provider, as ACL principals.
     pub roles: Roles,
 }
 
@@ -73,6 +77,7 @@ pub struct Proof {
 pub(crate) type Roles = Arc<[String]>;
 
 impl Proof {
+    /// The identity of a user without a delegation token or roles.
     pub fn of(user: impl Into<Arc<str>>) -> Proof {
         Proof {
             user: user.into(),
@@ -88,7 +93,7 @@ impl From<&str> for Proof {
     }
 }
 
-/// A login counts as long as this is there.
+/// The credential behind a session, which is valid only while the credential exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Basis {
     /// The password of this user.
@@ -108,7 +113,7 @@ struct Session {
     until: Option<Instant>,
 }
 
-/// The login of one connection.
+/// The authentication state of one connection.
 pub struct Login {
     rule: Rule,
     /// Who the client is by its certificate.
@@ -144,6 +149,7 @@ impl std::fmt::Debug for Login {
 }
 
 impl Login {
+    /// Creates the state of a connection that has not authenticated yet.
     pub fn new(rule: Rule) -> Login {
         Login {
             rule,
@@ -158,12 +164,12 @@ impl Login {
         }
     }
 
-    /// Notes who the client is by its certificate. That counts if it does not log in.
+    /// Sets the principal from the client's certificate. It applies unless the client uses SASL.
     pub fn certify(&mut self, principal: Option<Arc<str>>) {
         self.certified = principal;
     }
 
-    /// The mechanisms that the client may choose; none if it has nothing to prove.
+    /// The mechanisms that the client may choose; none if SASL is disabled.
     pub fn mechanisms(&self) -> impl Iterator<Item = Mechanism> {
         let rule = self.rule;
         let allowed = move |mechanism: &Mechanism| match rule {
@@ -175,13 +181,13 @@ impl Login {
         Mechanism::ALL.into_iter().filter(allowed)
     }
 
-    /// Whether the client has still to log in, or to do so again.
+    /// Whether the client must still authenticate or re-authenticate.
     pub fn is_missing(&self) -> bool {
         // The clock is only asked where somebody logs in: this is on the way of every request.
         self.rule != Rule::Nobody && !(self.progress.lock().unpoisoned()).is_current(Instant::now())
     }
 
-    /// Why a request can't be handled now.
+    /// The reason to reject a request of this API in the current state, if any.
     pub fn refuses(&self, api_key: i16) -> Option<&'static str> {
         if !self.is_missing() {
             return None;
@@ -197,7 +203,7 @@ impl Login {
             .then_some("the client sent an unexpected request during SASL authentication")
     }
 
-    /// The user who has logged in.
+    /// The authenticated user.
     pub fn user(&self) -> Option<Arc<str>> {
         if self.rule == Rule::Nobody {
             return None;
@@ -209,7 +215,7 @@ impl Login {
             .map(|session| session.proof.user.clone())
     }
 
-    /// What the client has logged in with, if the cluster knows it.
+    /// The credential that the client authenticated with, if the cluster manages it.
     pub fn basis(&self) -> Option<Basis> {
         if self.rule == Rule::Nobody {
             return None;
@@ -224,7 +230,7 @@ impl Login {
         })
     }
 
-    /// Who the client has proven to be, as ACLs name it, if it has proven that.
+    /// The client's principal, or `None` if it is not authenticated.
     pub fn proven_principal(&self) -> Option<Arc<str>> {
         match self.rule {
             Rule::Nobody => self.certified.clone(),
@@ -232,12 +238,12 @@ impl Login {
         }
     }
 
-    /// Who the client is, with Kafka's type, as ACLs name it.
+    /// The client's principal as ACLs name it, including the type.
     pub fn principal(&self) -> Arc<str> {
         self.principal_and_roles().0
     }
 
-    /// The same, with the roles that the client's identity provider gives it.
+    /// The client's principal and its roles from the identity provider.
     pub fn principal_and_roles(&self) -> (Arc<str>, Roles) {
         static ANONYMOUS: LazyLock<Arc<str>> = LazyLock::new(|| "User:ANONYMOUS".into());
         if self.rule == Rule::Nobody {
@@ -251,8 +257,8 @@ impl Login {
         }
     }
 
-    /// Whether the client may say how it wants to log in. It may say that once, and again where logins end: who fails has to
-    /// connect again.
+    /// Whether the client may start a SASL handshake: once, and again to renew a session that
+    /// expires. After a failure, the client must reconnect.
     pub fn may_begin(&self) -> bool {
         let progress = self.progress.lock().unpoisoned();
         match (&progress.step, &progress.session) {
@@ -264,7 +270,7 @@ impl Login {
         }
     }
 
-    /// Notes how the client wants to log in: again only as before.
+    /// Sets the client's mechanism. Re-authentication must use the same mechanism.
     pub fn choose(&self, mechanism: Mechanism) -> bool {
         if !self.may_begin() {
             return false;
@@ -282,12 +288,12 @@ impl Login {
         is_allowed
     }
 
-    /// Notes that the client sends the messages of its mechanism as they are, as before Kafka 1.0.
+    /// Expects raw SASL tokens instead of SaslAuthenticate requests, as before Kafka 1.0.
     pub fn speak_bare(&self) {
         self.progress.lock().unpoisoned().is_bare = true;
     }
 
-    /// Whether the next thing that the client sends is such a message.
+    /// Whether the client's next message is a raw SASL token.
     pub fn is_bare(&self) -> bool {
         if self.rule == Rule::Nobody {
             return false;
@@ -296,13 +302,13 @@ impl Login {
         progress.is_bare && !matches!(progress.step, Step::Proven(_))
     }
 
-    /// Takes the step that the client is at. Until [`Login::put`], it is one that has failed.
+    /// Takes the current step. The state is [`Step::Failed`] until [`Login::put`] is called.
     pub fn take(&self) -> Step {
         std::mem::replace(&mut self.progress.lock().unpoisoned().step, Step::Failed)
     }
 
-    /// Notes the next step; `lifetime` is how long a login counts, if it ends. Returns `false` if the client was somebody else
-    /// before.
+    /// Sets the next step; `lifetime` limits the session. Returns `false` if the client previously
+    /// authenticated with a different identity.
     pub fn put(&self, step: Step, lifetime: Option<Duration>) -> bool {
         let mut progress = self.progress.lock().unpoisoned();
         if let Step::Proven(proof) = &step {
@@ -324,7 +330,7 @@ impl Login {
         true
     }
 
-    /// Waits until the client has logged in, or has nothing to prove.
+    /// Waits until the client is authenticated, if authentication is required.
     pub async fn proven(&self) {
         while self.rule != Rule::Nobody && self.user().is_none() {
             self.proven.notified().await;

@@ -140,6 +140,7 @@ pub struct PeerTls {
     watched: Watched,
     is_optional: bool,
     keys: ArcSwap<Keys>,
+    /// When this broker's inter-broker certificate expires.
     pub expiry: Arc<Expiry>,
     /// The address and reason of each refused peer.
     refusals: broadcast::Sender<(IpAddr, String)>,

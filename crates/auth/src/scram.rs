@@ -51,9 +51,10 @@ impl Hashing for Mechanism {
     }
 }
 
-/// What the server keeps of a password: enough to check a proof, not enough to give one.
+/// A stored SCRAM credential, which can verify a client's proof but not produce one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credential {
+    /// PBKDF2 iteration count of the salted password.
     pub iterations: u32,
     salt: Vec<u8>,
     stored_key: Vec<u8>,
@@ -61,7 +62,7 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// Of a password that the client has salted.
+    /// Derives a credential from a password that the client has salted.
     pub fn of_salted(
         mechanism: Mechanism,
         iterations: u32,
@@ -86,13 +87,13 @@ impl Credential {
         Credential::of_salted(mechanism, iterations, salt, &salted)
     }
 
-    /// Whether it is of this password. Takes milliseconds of a processor.
+    /// Whether the password matches. Takes milliseconds of CPU time.
     pub fn is_of(&self, mechanism: Mechanism, password: &[u8]) -> bool {
         let other = Credential::of_password(mechanism, self.iterations, &self.salt, password);
         constant_time::verify_slices_are_equal(&other.stored_key, &self.stored_key).is_ok()
     }
 
-    /// As Kafka's tools and the metadata have it.
+    /// Encodes the credential in the text format of Kafka's tools and the metadata.
     pub fn to_text(&self) -> String {
         let encode = |bytes: &[u8]| BASE64_STANDARD.encode(bytes);
         format!(
@@ -104,6 +105,7 @@ impl Credential {
         )
     }
 
+    /// Parses the format of [`Credential::to_text`]; `None` if a field is missing or invalid.
     pub fn parse(text: &str) -> Option<Credential> {
         let field = |name: &str| {
             let mut fields = text.split(',');
@@ -119,11 +121,13 @@ impl Credential {
     }
 }
 
-/// Why a login ends.
+/// Why a SCRAM exchange failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
+    /// A message is invalid or uses an unsupported feature.
     #[error("a malformed message")]
     Malformed,
+    /// The user is unknown or the proof does not match.
     #[error("a wrong name or password")]
     Wrong,
 }
@@ -131,6 +135,7 @@ pub enum Refused {
 /// The client's first message.
 #[derive(Debug, PartialEq, Eq)]
 pub struct First<'a> {
+    /// The unescaped user name.
     pub user: String,
     /// Whether `user` is the id of a delegation token, as Kafka's clients say it (`tokenauth`).
     pub by_token: bool,
@@ -141,6 +146,7 @@ pub struct First<'a> {
 }
 
 impl<'a> First<'a> {
+    /// Parses a `client-first-message`. Channel binding is not supported.
     pub fn parse(message: &'a [u8]) -> Result<First<'a>, Refused> {
         let text = std::str::from_utf8(message).map_err(|_| Refused::Malformed)?;
         let mut parts = text.splitn(3, ',');
@@ -180,7 +186,7 @@ impl<'a> First<'a> {
         })
     }
 
-    /// Answers it. `nonce` is the server's own.
+    /// Creates the server's first message. `nonce` is the server's part of the nonce.
     pub fn answer(
         self,
         mechanism: Mechanism,
@@ -223,7 +229,7 @@ pub(crate) fn unescape(name: &str) -> Option<String> {
     Some(plain)
 }
 
-/// A login whose proof is still to come.
+/// A SCRAM exchange that waits for the client's proof.
 pub struct Exchange {
     mechanism: Mechanism,
     credential: Credential,

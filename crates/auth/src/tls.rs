@@ -73,6 +73,7 @@ pub struct Tls {
     served: ArcSwap<Served>,
     /// Limits the handshakes that compute at the same time.
     turns: Semaphore,
+    /// When the served certificate expires.
     pub expiry: Arc<Expiry>,
 }
 

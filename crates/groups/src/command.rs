@@ -65,27 +65,35 @@ pub(crate) enum GroupCommand {
     ExpireUnsubscribed(ExpireUnsubscribed),
 }
 
+/// The offsets that one request commits for a group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitOffsets {
+    /// Group id.
     pub group: String,
     /// -1 from a consumer that is no member of the group.
     pub generation: i32,
+    /// The offsets, by topic.
     pub topics: Vec<TopicCommit>,
 }
 
+/// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicCommit {
     /// A topic that is created again has another id.
     pub id: Uuid,
+    /// Name of the topic at the time of the commit.
     pub name: String,
     /// Index of the metadata that had the topic. An older image that lacks it does not prove that it was
     /// deleted.
     pub metadata_index: u64,
+    /// The offsets, by partition.
     pub partitions: Vec<PartitionCommit>,
 }
 
+/// The offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PartitionCommit {
+    /// Partition index within the topic.
     pub partition: i32,
     /// Offset of the next record to read.
     pub offset: i64,
@@ -115,11 +123,14 @@ pub struct GroupRecord {
     pub protocol: Option<String>,
     /// Member id; `None` without members.
     pub leader: Option<String>,
+    /// The members of this generation.
     pub members: Vec<MemberRecord>,
 }
 
+/// The stored state of a member of a classic group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MemberRecord {
+    /// Member id, unique within the group.
     pub id: String,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
@@ -192,16 +203,23 @@ pub(crate) struct DropTopics {
     pub topics: Vec<Uuid>,
 }
 
+/// Offsets committed in a transaction. They take effect when the transaction commits.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitPendingOffsets {
+    /// The producer that owns the transaction.
     pub producer_id: i64,
+    /// The producer's epoch in the transaction.
     pub producer_epoch: i16,
+    /// The group and its offsets.
     pub commit: CommitOffsets,
 }
 
+/// Commits or discards the pending offsets of a transaction in one group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EndPendingOffsets {
+    /// Group id.
     pub group: String,
+    /// The producer whose transaction has ended.
     pub producer_id: i64,
     /// Offsets of a greater epoch belong to a later transaction.
     pub producer_epoch: i16,

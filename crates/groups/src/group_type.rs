@@ -4,12 +4,17 @@ use drave_metadata::state::feature_level::{
     CONSUMER_PROTOCOL, FeatureLevel, SHARE_GROUPS, STREAMS_GROUPS,
 };
 
+/// The protocol that the members of a group use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum GroupType {
+    /// JoinGroup and SyncGroup, with client-side assignment.
     #[default]
     Classic,
+    /// The consumer rebalance protocol (KIP-848).
     Consumer,
+    /// A share group (KIP-932).
     Share,
+    /// The Kafka Streams rebalance protocol (KIP-1071).
     Streams,
 }
 

@@ -1,4 +1,5 @@
-//! Consumer groups, transactional ids, and this broker's replicas of their coordinators.
+//! Consumer, share and streams groups, transactional ids, and this broker's replicas of their
+//! coordinators.
 //!
 //! A group or transactional id belongs to the coordinator at position `crc32c(id) mod count` of
 //! `Image::coordinators`, whose Raft group is `COORDINATOR_GROUP_MIN + position`. Persisted data
@@ -86,10 +87,12 @@ pub struct GroupsConfig {
     pub share_members_max: usize,
     /// `group.streams.max.size`
     pub streams_members_max: usize,
+    /// Defaults and allowed ranges of the settings that a group can override.
     pub bounds: Bounds,
-    /// Protocol metadata of all members of a group; and, counted apart, their assignments.
+    /// Maximum size of the protocol metadata of a group's members and, separately, of their
+    /// assignments.
     pub group_bytes_max: usize,
-    /// Members of all groups of one coordinator; and, counted apart, what it has stored.
+    /// Maximum size of the members of a coordinator's groups and, separately, of its stored state.
     pub coordinator_bytes_max: usize,
     /// `offset.metadata.max.bytes`
     pub offset_metadata_length_max: usize,
@@ -98,6 +101,7 @@ pub struct GroupsConfig {
 }
 
 impl GroupsConfig {
+    /// Derives the group settings from the broker's configuration and fixed limits.
     pub fn of(config: &Config) -> GroupsConfig {
         GroupsConfig {
             initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms.into(),
@@ -121,8 +125,11 @@ impl GroupsConfig {
 /// Response to FindCoordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoordinatorAddress {
+    /// Id of the broker that leads the coordinator.
     pub broker: u32,
+    /// The broker's advertised host for the client's listener.
     pub host: String,
+    /// The broker's advertised port for the client's listener.
     pub port: u16,
 }
 
@@ -161,6 +168,7 @@ impl Groups {
         (groups, task)
     }
 
+    /// The settings common to all groups.
     pub fn config(&self) -> &GroupsConfig {
         &self.config
     }
@@ -260,7 +268,7 @@ impl Groups {
         Ok(leadership.leader.broker)
     }
 
-    /// Address of that broker.
+    /// Address of the broker that leads the coordinator of a group or transactional id.
     pub fn find(
         &self,
         id: &str,
@@ -309,7 +317,7 @@ impl Groups {
     }
 }
 
-/// Position of the coordinator of a group or transactional id. Persisted: see the module's documentation.
+/// Position of the coordinator of a group or transactional id. Persisted: see the crate's documentation.
 pub fn position(id: &str, count: usize) -> Option<usize> {
     usize::try_from(crc32c::crc32c(id.as_bytes()))
         .ok()?

@@ -11,21 +11,25 @@ use super::command::TopicCommit;
 /// Estimated memory of an offset besides its metadata.
 const OFFSET_BYTES: usize = 64;
 
+/// The committed offsets of one group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupOffsets {
     /// By topic id. A topic that is created again has another id.
     pub topics: BTreeMap<Uuid, TopicOffsets>,
 }
 
+/// A group's committed offsets in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicOffsets {
-    /// At the last commit.
+    /// Name of the topic at the last commit.
     pub name: String,
     /// Newest metadata index at which a commit has found the topic.
     pub metadata_index: u64,
+    /// Committed offsets by partition index.
     pub partitions: BTreeMap<i32, CommittedOffset>,
 }
 
+/// A group's committed position in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     /// Offset of the next record to read.
@@ -45,6 +49,7 @@ impl CommittedOffset {
 }
 
 impl GroupOffsets {
+    /// Iterates over the committed offsets of all topics.
     pub fn all(&self) -> impl Iterator<Item = &CommittedOffset> {
         let topics = self.topics.values();
         topics.flat_map(|topic| topic.partitions.values())

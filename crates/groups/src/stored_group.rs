@@ -31,10 +31,12 @@ mod version {
     pub(super) const STREAMS: u8 = 5;
 }
 
+/// The replicated state of one group: its members and offsets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupState {
     /// Members that use the classic protocol.
     pub classic: StoredGroup,
+    /// Committed offsets, excluding those in open transactions.
     pub offsets: GroupOffsets,
     /// Offsets in open transactions.
     #[serde(skip)]

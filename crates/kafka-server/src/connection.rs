@@ -50,13 +50,17 @@ static CONNECTIONS: AtomicU64 = AtomicU64::new(0);
 /// A client's connection as the handlers of its requests see it.
 #[derive(Debug)]
 pub struct Connection {
+    /// Address of the client.
     pub peer: SocketAddr,
     /// Unique while the process runs.
     pub id: u64,
+    /// Authentication state.
     pub login: Login,
+    /// The client's quotas, cached between requests.
     pub quotas: quotas::Cached,
+    /// Pauses the connection while the client is throttled.
     pub mute: Mute,
-    /// Where it came in.
+    /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
     /// Who the client says it is, before it has proven that.
     claimed: OnceLock<String>,
@@ -65,6 +69,7 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Creates a connection with a new id, the default listener and SASL disabled.
     pub fn new(peer: SocketAddr) -> Self {
         Self {
             peer,
@@ -78,19 +83,19 @@ impl Connection {
         }
     }
 
-    /// Notes whom the client wants to log in as.
+    /// Records the user name that the client claims before it is authenticated.
     pub fn claim(&self, user: &str) {
         if !user.is_empty() {
             self.claimed.get_or_init(|| format!("User:{user}"));
         }
     }
 
-    /// Who the client says it is, with Kafka's type.
+    /// The principal that the client claims, including the type.
     pub fn claimed(&self) -> Option<&str> {
         self.claimed.get().map(String::as_str)
     }
 
-    /// Says by which listener the client came in, and how it logs in there.
+    /// Sets the listener that accepted the connection, and its SASL rule.
     pub fn through(self, listener: Arc<ClientListener>, rule: Rule) -> Self {
         Self {
             login: Login::new(rule),

@@ -30,6 +30,7 @@ impl ErrorCounts {
         }
     }
 
+    /// Returns a snapshot of the counts by (API key, error code).
     pub fn by_api_and_code(&self) -> BTreeMap<(i16, i16), u64> {
         self.0.lock().unpoisoned().clone()
     }

@@ -1,7 +1,7 @@
 //! The server for Kafka clients: listeners, and connections that pipeline requests and send
 //! responses in request order.
 //!
-//! Requests are handled through [`Dispatch`], so this module does not depend on the broker.
+//! Requests are handled through [`Dispatch`], so this crate does not depend on the broker.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]
@@ -42,16 +42,19 @@ pub(crate) use pace::Pace;
 /// puts the four-byte length before them.
 #[derive(Debug, Clone, Default)]
 pub struct Response {
+    /// The encoded response, without the length prefix.
     pub chunks: Vec<Bytes>,
 }
 
 /// The connection has to be closed; `reason` is logged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CloseConnection {
+    /// Text for the log; it is not sent to the client.
     pub reason: String,
 }
 
 impl CloseConnection {
+    /// Creates the error from any displayable reason.
     pub fn because(reason: impl fmt::Display) -> Self {
         Self {
             reason: reason.to_string(),
@@ -65,7 +68,7 @@ pub type Outcome = Result<Option<Response>, CloseConnection>;
 /// Completes with the result of a request.
 pub type Pending = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
-/// How far a request has come when [`Dispatch::dispatch`] returns.
+/// The state of a request when [`Dispatch::dispatch`] returns.
 pub enum Dispatched {
     /// The request's batches are queued on their partitions: the next request may start.
     Running(Pending),
@@ -85,13 +88,13 @@ pub trait Dispatch: Send + Sync + 'static {
     /// Called when a connection is closed.
     fn closed(&self, _connection: &Connection) {}
 
-    /// Called when a client has shown who it is by its certificate.
+    /// Called when a client has authenticated with its certificate.
     fn certified(&self, _connection: &Connection) {}
 
-    /// Called when a client is refused for its certificate, or since it has none.
+    /// Called when a client's certificate is rejected or missing.
     fn uncertified(&self, _address: IpAddr, _reason: &str) {}
 
-    /// Asked before a connection is served. With an error it is closed, after this time.
+    /// Called before a connection is served. An error closes it after the returned delay.
     fn may_connect(&self, _address: IpAddr) -> Result<(), Duration> {
         Ok(())
     }
@@ -100,24 +103,26 @@ pub trait Dispatch: Send + Sync + 'static {
 /// Size and duration of a request, as its connection measured them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompletedRequest {
+    /// API key from the request header.
     pub api_key: i16,
-    /// With the four-byte length.
+    /// Size of the request, including the length prefix.
     pub request_bytes: usize,
-    /// With the four-byte length; 0 without a response.
+    /// Size of the response, including the length prefix; 0 without a response.
     pub response_bytes: usize,
-    /// From the request's last byte read to its response queued.
+    /// Time from reading the request's last byte to queuing its response.
     pub duration: Duration,
 }
 
 /// Limits of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Of one request.
+    /// Maximum size of one request.
     pub request_bytes_max: usize,
-    /// Of all requests that are being read or not yet answered.
+    /// Maximum total size of the requests that are being read or handled.
     pub in_flight_bytes_max: usize,
-    /// Of all responses that are not sent yet. No request starts above it.
+    /// Total size of unsent responses above which no request starts.
     pub response_bytes_max: usize,
+    /// Maximum number of open connections (`max.connections`).
     pub connections_max: usize,
     /// Connections from one client address.
     pub connections_per_address_max: usize,
@@ -128,6 +133,7 @@ pub struct Options {
 }
 
 impl Options {
+    /// Derives the limits from the broker's settings and memory budget.
     pub fn of(config: &Config) -> Self {
         let memory = Memory::of(config);
         Self {

@@ -41,11 +41,14 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(i32::MAX as u32)
 }
 
-/// Who may connect, and how.
+/// The security settings of one listener.
 #[derive(Clone)]
 pub struct Access {
+    /// `None` for a listener without TLS.
     pub tls: Option<Arc<Tls>>,
+    /// The SASL mechanisms that the listener accepts.
     pub login: Rule,
+    /// The listener's configuration, including its name and security protocol.
     pub listener: Arc<ClientListener>,
 }
 
@@ -69,6 +72,7 @@ pub struct Server {
 }
 
 impl Server {
+    /// Spawns the tasks that accept connections on `listeners` and pass requests to `dispatch`.
     pub fn start(
         listeners: Vec<(TcpListener, Access)>,
         dispatch: Arc<dyn Dispatch>,
@@ -113,6 +117,7 @@ impl Server {
         &self.addresses
     }
 
+    /// Returns a handle to the memory budget for requests and responses.
     pub fn budget(&self) -> Budget {
         self.budget.clone()
     }

@@ -19,22 +19,25 @@ struct Counters {
     durations: DurationHistogram,
 }
 
+/// Request sizes, durations and errors by API, since the broker started.
 #[derive(Debug)]
 pub struct RequestMetrics {
     /// In the order of [`APIS`].
     counters: Vec<Counters>,
+    /// Error codes in responses.
     pub errors: ErrorCounts,
 }
 
 /// Totals of one API since the broker started.
 #[derive(Clone, Debug)]
 pub struct ApiRequestMetrics {
+    /// The API that the totals belong to.
     pub api: ApiKey,
-    /// With lengths and headers.
+    /// Total size of the requests, including length prefixes and headers.
     pub request_bytes: u64,
-    /// With lengths and headers.
+    /// Total size of the responses, including length prefixes and headers.
     pub response_bytes: u64,
-    /// From a request's last byte read to its response queued.
+    /// Times from reading a request's last byte to queuing its response.
     pub durations: DurationCounts,
 }
 
@@ -48,6 +51,7 @@ impl Default for RequestMetrics {
 }
 
 impl RequestMetrics {
+    /// Adds a request to the totals of its API. Ignores APIs that the broker does not serve.
     pub fn count(&self, request: &CompletedRequest) {
         let position = (APIS.iter()).position(|api| api.key as i16 == request.api_key);
         let Some(counters) = position.map(|position| &self.counters[position]) else {
@@ -61,7 +65,7 @@ impl RequestMetrics {
         counters.durations.observe(request.duration);
     }
 
-    /// One for each served API, those without requests too.
+    /// Returns the totals of every served API, including those without requests.
     pub fn by_api(&self) -> Vec<ApiRequestMetrics> {
         let counted = APIS.iter().zip(&self.counters);
         counted

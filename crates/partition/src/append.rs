@@ -27,9 +27,11 @@ use super::producers::BatchRefusal;
 /// A committed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendedBatch {
+    /// Offset of the batch's first record.
     pub base_offset: i64,
     /// Set for a duplicate: the greatest timestamp of the batch when it was first appended.
     pub duplicate_timestamp: Option<i64>,
+    /// The partition's log start offset, for the Produce response.
     pub log_start_offset: i64,
 }
 

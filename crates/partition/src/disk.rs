@@ -27,6 +27,7 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Wraps the space ledger of the broker with id `broker`.
     pub fn of(ledger: Arc<Ledger>, broker: u32) -> Arc<Disk> {
         Arc::new(Disk { ledger, broker })
     }

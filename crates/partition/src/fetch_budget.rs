@@ -8,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// What records take of the budget, until it is dropped.
 pub type BudgetPermit = OwnedSemaphorePermit;
 
+/// The broker-wide memory budget for fetched records that are not sent yet.
 pub struct FetchBudget {
     /// Its permits are free KiB.
     kib: Arc<Semaphore>,

@@ -27,7 +27,9 @@ const EPOCH_FINAL: i32 = -1;
 /// A partition to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionPartition {
+    /// The topic as the request identifies it.
     pub topic: TopicRef,
+    /// The partition's fetch parameters.
     pub partition: FetchPartition,
     /// Offsets in the last response of this session. The partition is left out of responses while
     /// they stay the same and there are no records.
@@ -39,6 +41,7 @@ pub struct SessionPartition {
 pub struct FetchContext {
     /// 0 without a session.
     pub session_id: i32,
+    /// The partitions to read, including those that an incremental request omits.
     pub partitions: Vec<SessionPartition>,
     /// Where to begin reading, so that no partition starves.
     pub first: usize,
@@ -231,11 +234,13 @@ impl FetchSessions {
         context.session_id
     }
 
+    /// Number of cached sessions.
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.lock().len()
     }
 
+    /// Whether no session is cached.
     #[cfg(test)]
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()

@@ -65,6 +65,7 @@ pub struct Incoming {
 
 /// A valid batch.
 pub struct Checked {
+    /// The replica to append the batch to.
     pub replica: Arc<Partition>,
     batch: Bytes,
     /// Done when the batch is queued: until then, none is in memory that is larger than it was sent.
@@ -77,8 +78,9 @@ pub struct Checked {
 
 /// Result of a validation that must not take long.
 pub enum QuickCheck {
+    /// The batch is valid.
     Checked(Checked),
-    /// It takes too long to unpack.
+    /// Decompressing the batch takes too long, so it needs the full check.
     Undecided(Incoming),
 }
 
@@ -93,9 +95,11 @@ pub struct Queued {
 
 /// Where a batch was appended.
 pub struct Appended {
+    /// Offset of the batch's first record.
     pub base_offset: i64,
     /// -1 unless the topic has LogAppendTime.
     pub log_append_time: i64,
+    /// The partition's log start offset, for the Produce response.
     pub log_start_offset: i64,
 }
 

@@ -17,12 +17,15 @@ use super::{Partition, Partitions};
 
 /// Deletes the records before an offset.
 pub struct Trim {
+    /// The new log start offset.
     pub offset: i64,
 }
 
 /// Sets where a share group begins to read. The group skips all records before that.
 pub struct ShareStart {
+    /// Id of the share group.
     pub group: String,
+    /// The group's new start offset.
     pub start_offset: i64,
 }
 

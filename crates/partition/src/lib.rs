@@ -3,7 +3,10 @@
 //! [`Partitions`] owns every replica on this broker. Produce pushes batches into a partition's
 //! [`append::Appender`]. When the entry is committed, the [`machine`] assigns the offsets and
 //! publishes them in the [`view`]. Fetch reads the [`log`], and waits as a [`delayed_fetch`].
-//! Except for fetch and share sessions, this module does not depend on Kafka's request types.
+//! Except for fetch and share sessions, this crate does not depend on Kafka's request types.
+//!
+//! The crate also enforces retention, runs log [`compaction`], and keeps the state of idempotent
+//! [`producers`] and [`share`] groups.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]
@@ -104,6 +107,7 @@ pub struct Partition {
     pub index: i32,
     /// State published by its state machine.
     pub view: Arc<PartitionView>,
+    /// Read access to its records.
     pub log: Arc<PartitionLog>,
     group: Group<PartitionMachine>,
     appender: Arc<Appender>,
@@ -114,7 +118,7 @@ pub struct Partition {
     retention: retention::Progress,
     obsolete: obsolete::Obsolete,
     compaction: compaction::progress::Progress,
-    /// Bytes and records of clients, for metrics.
+    /// Client traffic counters, for metrics.
     pub traffic: Traffic,
     /// Clients that fetch.
     pub readers: Readers,
@@ -161,6 +165,7 @@ impl Partition {
         })
     }
 
+    /// Id of the partition's Raft group.
     pub fn group(&self) -> GroupId {
         self.group.id()
     }
@@ -253,18 +258,22 @@ pub struct Partitions {
     clock: Arc<Clock>,
     raft: Arc<RaftNode>,
     metadata: Arc<Metadata>,
+    /// Incremental fetch sessions of this broker's clients.
     pub fetch_sessions: FetchSessions,
+    /// Share sessions of this broker's share consumers.
     pub share_sessions: ShareSessions,
+    /// Dead-letter counters, for metrics.
     pub dead_letters: DeadLetterCounts,
     /// Disk with the replicas.
     pub disk: Arc<Disk>,
+    /// Limits the memory of fetched records.
     pub fetch_budget: FetchBudget,
     peers: watch::Receiver<Vec<PeerStatus>>,
     registry: ArcSwap<Registry>,
     store_read_permits: Arc<Semaphore>,
     /// One permit per processor.
     cpu_permits: Arc<Semaphore>,
-    /// Of the rounds that clean compacted logs.
+    /// Rate limit and totals of log compaction.
     pub cleaning: Arc<Pace>,
     /// As [`drave_storage::LogStore::never_blocks`]: all work is then done at once.
     never_blocks: bool,
@@ -343,13 +352,14 @@ impl Partitions {
         self.raft.leadership(group)
     }
 
-    /// What readers see of a coordinator that this broker leads, with its leader epoch.
+    /// An empty view and the leader epoch of a coordinator that this broker leads.
     pub fn coordinator(&self, group: GroupId) -> Option<(Arc<PartitionView>, i32)> {
         let term = self.raft.group(group)?.ready_term()?;
         let epoch = i32::try_from(term).unwrap_or(i32::MAX);
         Some((Arc::new(PartitionView::empty(term)), epoch))
     }
 
+    /// This broker's id.
     pub fn broker(&self) -> u32 {
         self.raft.replica().broker
     }
@@ -437,12 +447,12 @@ impl Partitions {
         self.share_settings_in(&self.metadata.image(), group)
     }
 
-    /// The same according to a given image.
+    /// The delivery settings of a share group according to `image`.
     pub fn share_settings_in(&self, image: &Image, group: &str) -> ShareSettings {
         ShareSettings::of(group, image, &self.config)
     }
 
-    /// Gives the records back that a member of a share group has acquired in these partitions.
+    /// Releases the records that a member of a share group has acquired in these partitions.
     pub fn abandon_shared(&self, (group, member): &SessionKey, held: &[TopicPartition]) {
         let registry = self.registry();
         let rules = self.share_settings(group).rules;
@@ -497,13 +507,13 @@ impl Partitions {
         self.clock.now_ms()
     }
 
-    /// Whether compressed batches are unpacked and checked before they are appended.
+    /// Whether compressed batches are decompressed and validated before they are appended.
     pub fn validates_records(&self) -> bool {
         self.config.record_validation_enable
     }
 
-    /// Runs `work` that keeps a processor busy on a thread of its own, at most one per processor.
-    /// `None` if the process ends.
+    /// Runs CPU-bound `work` on a blocking thread, at most one per CPU at a time.
+    /// Returns `None` if the broker is stopping.
     pub async fn run_cpu_bound<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

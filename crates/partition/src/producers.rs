@@ -42,6 +42,7 @@ pub enum BatchRefusal {
 /// Result of the idempotence check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
+    /// The batch is not a duplicate and may be appended.
     New,
     /// A repetition of a remembered batch.
     Duplicate {
@@ -50,6 +51,7 @@ pub enum Verdict {
         /// Its greatest timestamp.
         timestamp: i64,
     },
+    /// The batch must be rejected.
     Refused(BatchRefusal),
 }
 
@@ -61,15 +63,18 @@ struct ProducerState {
     recent: RecentBatches,
 }
 
-/// A producer, for those who ask what a partition knows of it.
+/// A producer's state in one partition, for DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerDescription {
+    /// Producer id.
     pub id: i64,
+    /// The newest producer epoch that the partition has seen.
     pub epoch: i16,
     /// -1 if it has not appended in this epoch.
     pub last_sequence: i32,
     /// When it last appended, in ms since 1970.
     pub active_at: i64,
+    /// The producer's transaction state in this partition.
     pub transactions: ProducerTransactions,
 }
 
@@ -82,6 +87,7 @@ pub struct Producers {
     /// Greatest number of producers, if the log has set one.
     #[serde(skip)]
     pub(crate) bound: Option<u32>,
+    /// The transaction state of all producers.
     #[serde(skip)]
     pub transactions: Transactions,
 }

@@ -9,7 +9,9 @@ use super::producers::BatchRefusal;
 /// Error of a partition whose batch was not appended.
 #[derive(Default)]
 pub struct Refused {
+    /// Kafka error code.
     pub code: i16,
+    /// Error message for the client, if the code needs an explanation.
     pub message: Option<String>,
     /// Invalid records, if the error is about single records.
     pub records: Vec<RecordError>,

@@ -18,7 +18,9 @@ use uuid::Uuid;
 
 use super::Partition;
 
+/// A topic with its effective settings and its partitions.
 pub struct TopicHandle {
+    /// The topic's metadata.
     pub topic: Arc<Topic>,
     /// Only brokers write to it.
     pub is_protected: bool,
@@ -29,6 +31,7 @@ pub struct TopicHandle {
 }
 
 impl TopicHandle {
+    /// Returns the partition, or `None` if `index` is out of range.
     pub fn partition(&self, index: i32) -> Option<&Arc<PartitionSlot>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
@@ -56,6 +59,7 @@ impl TopicHandle {
 
 /// A partition, whether or not it has a replica here.
 pub struct PartitionSlot {
+    /// Id of the partition's Raft group.
     pub group: GroupId,
     /// The replicas that vote; during a move, those before it.
     pub replicas: Vec<ReplicaId>,
@@ -63,6 +67,7 @@ pub struct PartitionSlot {
     pub is_moving: bool,
     /// Number of replicas before and after the move, if there is one.
     replica_counts: [usize; 2],
+    /// This broker's replica, while it is open.
     pub replica: ArcSwapOption<Partition>,
 }
 
@@ -88,6 +93,7 @@ impl PartitionSlot {
     }
 }
 
+/// A snapshot of all topics, for lookups by name or id.
 #[derive(Default)]
 pub struct Registry {
     image: Arc<Image>,
@@ -99,10 +105,12 @@ pub struct Registry {
 }
 
 impl Registry {
+    /// Looks up a topic by name, excluding [`Registry::internal()`].
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicHandle>> {
         self.by_name.get(name)
     }
 
+    /// Looks up a topic by id, excluding [`Registry::internal()`].
     pub fn by_id(&self, id: &Uuid) -> Option<&Arc<TopicHandle>> {
         self.by_id.get(id)
     }
@@ -122,6 +130,7 @@ impl Registry {
         }
     }
 
+    /// Iterates over the topics in arbitrary order, excluding [`Registry::internal()`].
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicHandle>> {
         self.by_id.values()
     }

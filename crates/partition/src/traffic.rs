@@ -13,8 +13,11 @@ static CLOSED: Mutex<BTreeMap<String, Totals>> = Mutex::new(BTreeMap::new());
 /// Counters of several replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
+    /// Batch bytes from producers.
     pub received_bytes: u64,
+    /// Records from producers.
     pub received_records: u64,
+    /// Batch bytes sent to clients.
     pub sent_bytes: u64,
 }
 

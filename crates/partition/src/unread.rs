@@ -13,9 +13,10 @@ use super::log::ReadError;
 /// Offsets of a partition whose times are kept.
 const TIMES_MAX: usize = 16;
 
-/// Sent between brokers: never reorder the fields.
+/// The lag at an offset. Sent between brokers: never reorder the fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Unread {
+    /// Number of unread records.
     pub records: i64,
     /// Age of the oldest of them by its timestamp, 0 without any; `None` if it is not known.
     pub seconds: Option<f64>,

@@ -33,6 +33,7 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Computes the partition's offsets from the log and the open transactions.
     pub fn offsets(&self) -> Offsets {
         let (log_start_offset, high_watermark) = (self.log.start_offset(), self.log.next_offset());
         let first_open = self.producers.first_open_offset();
@@ -48,6 +49,7 @@ impl Shared {
 /// Offsets of a partition, as Fetch responses have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offsets {
+    /// The earliest offset that can be fetched.
     pub log_start_offset: i64,
     /// Offset below which every transaction has ended.
     pub last_stable_offset: i64,
@@ -55,6 +57,7 @@ pub struct Offsets {
     pub high_watermark: i64,
 }
 
+/// The state of a partition that its state machine publishes to readers.
 #[derive(Debug, Default)]
 pub struct PartitionView {
     shared: RwLock<Shared>,
@@ -89,10 +92,12 @@ impl PartitionView {
         self.last_stable_offset.load(Ordering::SeqCst)
     }
 
+    /// The earliest offset that can be fetched. Does not take the lock.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start_offset.load(Ordering::SeqCst)
     }
 
+    /// Reads the offsets without taking the lock, so they may stem from different entries.
     pub fn offsets(&self) -> Offsets {
         // The greatest comes last, so that it is still the greatest if an entry is applied meanwhile.
         Offsets {

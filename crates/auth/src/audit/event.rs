@@ -10,44 +10,61 @@ use drave_base::limits::AUDIT_TEXT_BYTES_MAX;
 use serde::Serialize;
 use serde_json::Value;
 
-/// A text that may come from a client, without the rest of one that is very long.
+/// Truncates client-supplied text that is too long for an audit record.
 pub fn text(text: &str) -> String {
     let kept = &text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)];
     let rest = if kept.len() < text.len() { "…" } else { "" };
     format!("{kept}{rest}")
 }
 
-/// What can happen again and again. Equal ones are summed up.
+/// An event that can recur often. Identical events are aggregated.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Repeated {
+    /// A client authenticated.
     Login {
+        /// The authenticated principal.
         principal: String,
+        /// Address of the client.
         client: IpAddr,
+        /// Name of the authentication mechanism.
         mechanism: String,
     },
+    /// A client failed to authenticate.
     LoginRefused {
-        /// Who the client says it is.
+        /// The principal that the client claimed, if known.
         #[serde(skip_serializing_if = "Option::is_none")]
         principal: Option<String>,
+        /// Address of the client.
         client: IpAddr,
+        /// Name of the authentication mechanism.
         mechanism: String,
+        /// Why authentication failed.
         reason: String,
     },
+    /// The authorizer denied an operation.
     Denied {
+        /// The principal that requested the operation.
         principal: String,
+        /// Address of the client.
         client: IpAddr,
+        /// Name of the ACL operation.
         operation: &'static str,
+        /// Name of the ACL resource type.
         resource_type: &'static str,
+        /// Name of the resource.
         resource: String,
-        /// The ACL that denies it, or that there is none.
+        /// The ACL that denies the operation, or a note that no ACL allows it.
         because: String,
-        /// It was allowed, since ACLs are only tried.
+        /// The operation was allowed anyway, because the authorizer is in audit mode.
         #[serde(skip_serializing_if = "is_false")]
         only_tried: bool,
     },
+    /// An inter-broker connection was rejected.
     PeerRefused {
+        /// Address of the peer.
         client: IpAddr,
+        /// Why the peer was rejected.
         reason: String,
     },
 }
@@ -61,58 +78,81 @@ fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// Who changes something, and from where.
+/// The client that requested a change.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Author {
+    /// Type and name, such as `User:alice`.
     pub principal: String,
+    /// Address of the client.
     pub client: IpAddr,
+    /// Client id of the request.
     pub client_id: String,
+    /// Name of the listener that received the request.
     pub listener: String,
 }
 
-/// A change of one thing.
+/// A change to one resource.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Change {
+    /// The client that requested the change.
     #[serde(flatten)]
     pub by: Author,
+    /// Name of the request's API.
     pub api: String,
+    /// Type of the changed resource.
     pub resource_type: &'static str,
+    /// Name of the changed resource.
     pub resource: String,
     /// The ACL that allows it, or why none is needed.
     pub allowed_by: String,
+    /// The previous value; omitted from the record if null.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub before: Value,
+    /// The new value; omitted from the record if null.
     #[serde(skip_serializing_if = "Value::is_null")]
     pub after: Value,
 }
 
-/// Everything that is recorded.
+/// An event in the audit log.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// The broker has started.
     Start,
-    /// It stops in good order.
+    /// The broker is shutting down cleanly.
     Stop,
-    /// Somebody wants a change, which is not made yet. Only where nothing may be changed without a record.
+    /// A change is about to be made. Recorded only if changes must be audited before they are made.
     ChangeRequested(Change),
+    /// The outcome of a requested change.
     Change {
+        /// The requested change.
         #[serde(flatten)]
         change: Change,
         /// `NONE`, or Kafka's names of the errors.
         result: String,
     },
-    /// So many records are missing here.
-    Gap { records: u64 },
-    /// So many others of a kind, which were too different to be told one by one.
-    Others { kind: &'static str, count: u64 },
+    /// Records were lost at this point of the audit log.
+    Gap {
+        /// Number of lost records.
+        records: u64,
+    },
+    /// Events that were too varied to be recorded individually.
+    Others {
+        /// Name of the event type.
+        kind: &'static str,
+        /// Number of events.
+        count: u64,
+    },
+    /// The first occurrence of a recurring event, or a summary of its repetitions.
     #[serde(untagged)]
     Repeated {
+        /// The event that recurs.
         #[serde(flatten)]
         first: Repeated,
         /// How often it has happened since `since`, the time of an earlier record.
         #[serde(skip_serializing_if = "Option::is_none")]
         count: Option<u64>,
+        /// Time of the earlier record; set only in a summary.
         #[serde(skip_serializing_if = "Option::is_none")]
         since: Option<String>,
     },

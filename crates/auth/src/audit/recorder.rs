@@ -1,4 +1,4 @@
-//! Queues the broker's audit events for [`drave_broker::audit_writer`].
+//! Queues the broker's audit events for `drave_broker::audit_writer`.
 //!
 //! The lock is held briefly, and only for infrequent events: authentications, denials and changes.
 //! When the queue is full, records are dropped and counted. The first record after such a gap
@@ -25,8 +25,9 @@ const WRITE_MAX: Duration = Duration::from_secs(10);
 /// Milliseconds since 1970.
 pub(crate) type Now = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// A record that is to be written.
+/// An audit record that waits to be written.
 pub struct Queued {
+    /// The event, encoded as JSON.
     pub value: Vec<u8>,
     /// Who waits for it.
     written: Option<oneshot::Sender<()>>,
@@ -51,7 +52,7 @@ struct Queue {
     repeats: Repeats,
 }
 
-/// What this broker records.
+/// This broker's queue of audit records.
 pub struct Recorder {
     broker: u32,
     /// Whether it records anything.
@@ -60,12 +61,14 @@ pub struct Recorder {
     is_strict: bool,
     now: Now,
     queue: Mutex<Queue>,
+    /// Wakes the writer when a record is queued.
     pub arrived: Notify,
     written: AtomicU64,
     lost: AtomicU64,
 }
 
 impl Recorder {
+    /// Creates an empty queue. With `is_strict`, changes must be recorded before they are made.
     pub fn new(broker: u32, is_on: bool, is_strict: bool, now: Now) -> Arc<Recorder> {
         Arc::new(Recorder {
             broker,
@@ -79,6 +82,7 @@ impl Recorder {
         })
     }
 
+    /// Whether the audit log is enabled.
     pub fn is_on(&self) -> bool {
         self.is_on
     }
@@ -88,13 +92,13 @@ impl Recorder {
         self.is_on && self.is_strict
     }
 
-    /// Records that are in the topic, and that are not since they could not be written.
+    /// Returns the numbers of written and lost records.
     pub fn counts(&self) -> (u64, u64) {
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (count(&self.written), count(&self.lost))
     }
 
-    /// Notes a login; `refused` says why it failed.
+    /// Records an authentication attempt; `refused` is the reason for a failure.
     pub fn login(
         &self,
         principal: Option<&str>,
@@ -132,7 +136,7 @@ impl Recorder {
         }
     }
 
-    /// Notes that an ACL, or the lack of one, is against what somebody wants.
+    /// Records an authorization denial.
     pub fn denied(
         &self,
         subject: &Subject,
@@ -163,6 +167,7 @@ impl Recorder {
         }
     }
 
+    /// Queues an event without waiting for the write. Does nothing if the audit log is disabled.
     pub fn add(&self, event: &Event) {
         if self.is_on {
             let now_ms = (self.now)();
@@ -222,7 +227,7 @@ impl Recorder {
         }
     }
 
-    /// Sums up what has happened again and again, if it is time for that.
+    /// Queues the summaries of repeated events that are due.
     pub fn sum_up(&self, is_end: bool) {
         let now_ms = (self.now)();
         let mut queue = self.queue.lock().unpoisoned();
@@ -236,7 +241,7 @@ impl Recorder {
         }
     }
 
-    /// Takes the oldest records, with so many bytes at most, but at least one. Empty if there are none.
+    /// Dequeues the oldest records, up to `bytes_max` but at least one if the queue has any.
     pub fn take(&self, bytes_max: usize) -> Vec<Queued> {
         let mut queue = self.queue.lock().unpoisoned();
         if queue.records.is_empty() {
@@ -260,14 +265,14 @@ impl Recorder {
         !self.queue.lock().unpoisoned().records.is_empty()
     }
 
-    /// Notes that records are written.
+    /// Marks records as written.
     pub fn confirm(&self, records: Vec<Queued>) {
         let count = records.len() as u64;
         self.written.fetch_add(count, Ordering::Relaxed);
         records.into_iter().for_each(Queued::confirm);
     }
 
-    /// Notes that the topic refuses records, for good.
+    /// Counts records that the topic has permanently rejected.
     pub fn lose(&self, records: usize) {
         self.lost.fetch_add(records as u64, Ordering::Relaxed);
         self.queue.lock().unpoisoned().gap += records as u64;

@@ -12,14 +12,17 @@ use super::rate::{BURST_SECONDS, Bucket, Rate};
 /// Kafka has nobody wait longer for the time that its requests took.
 const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// How long a quota has a client wait.
+/// The throttle time that a quota imposes on a client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delay {
+    /// Kafka's name of the quota.
     pub quota: &'static str,
+    /// Zero if the client is not throttled.
     pub time: Duration,
 }
 
 impl Delay {
+    /// Returns the longer of the two delays; `self` if they are equal.
     pub fn or_longer(self, other: Delay) -> Delay {
         if other.time > self.time { other } else { self }
     }
@@ -39,9 +42,10 @@ impl Limited<Rate> {
     }
 }
 
-/// What a client may use. Each request notes what it does.
+/// The quotas of a client, against which each request records its usage.
 #[derive(Debug)]
 pub struct Client {
+    /// The user under which throttling is counted in metrics.
     pub user: Arc<str>,
     pub(super) produced: Option<Limited<Rate>>,
     pub(super) fetched: Option<Limited<Rate>>,
@@ -58,7 +62,7 @@ impl Client {
         rates.into_iter().any(Option::is_some) || self.changed.is_some()
     }
 
-    /// Notes a Produce request of so many bytes.
+    /// Records the size of a Produce request.
     pub fn produce(&self, bytes: usize, now: Instant) -> Delay {
         let wait = |limited: &Limited<Rate>| limited.add(bytes as f64, now);
         Delay {
@@ -67,7 +71,7 @@ impl Client {
         }
     }
 
-    /// Notes records that are sent, whatever the quota says.
+    /// Records bytes that are sent regardless of the quota.
     pub fn send(&self, bytes: usize, now: Instant) -> Delay {
         let wait = |limited: &Limited<Rate>| limited.add(bytes as f64, now);
         Delay {
@@ -76,7 +80,7 @@ impl Client {
         }
     }
 
-    /// Notes how long a request kept threads busy.
+    /// Records the thread time of a request.
     pub fn work(&self, time: Duration, now: Instant) -> Delay {
         let percent = time.as_secs_f64() * 100.0;
         let wait = |limited: &Limited<Rate>| limited.add(percent, now).min(REQUEST_WAIT_MAX);
@@ -86,7 +90,7 @@ impl Client {
         }
     }
 
-    /// Record bytes of a Fetch response. More could never be sent.
+    /// The most record bytes that the quota can ever allow in one Fetch response.
     pub fn fetch_bytes_max(&self) -> usize {
         let fetched = self.fetched.as_ref();
         fetched.map_or(usize::MAX, |limited| {
@@ -94,7 +98,8 @@ impl Client {
         })
     }
 
-    /// Whether a Fetch may be answered with so many bytes of records. If not, it is answered without any, and the client waits.
+    /// Whether a Fetch response may have this many record bytes. If not, the response has no
+    /// records and the client is throttled.
     pub fn may_fetch(&self, bytes: usize, now: Instant) -> bool {
         let Some(Limited { quota, usage }) = &self.fetched else {
             return true;
@@ -110,7 +115,8 @@ impl Client {
         false
     }
 
-    /// Whether so many partitions may be created or deleted. Clients that don't know the error may, and wait afterwards.
+    /// Whether this many partitions may be created or deleted. A client that doesn't support the
+    /// quota error is allowed, and throttled afterwards.
     pub fn may_change(&self, partitions: usize, knows_error: bool, now: Instant) -> bool {
         let Some(Limited { quota, usage }) = &self.changed else {
             return true;
@@ -133,7 +139,7 @@ impl Client {
         *decided = decided.or_longer(Delay { quota, time });
     }
 
-    /// How long the handler of a request has the client wait.
+    /// The delay that the handler of the current request has imposed.
     pub fn decided(&self) -> Delay {
         std::mem::take(&mut *self.decided.lock().unpoisoned())
     }

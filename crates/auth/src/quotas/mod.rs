@@ -40,10 +40,12 @@ const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Kafka's names of the quotas.
 pub mod quota {
+    /// Produced bytes per second.
     pub const PRODUCER: &str = "producer_byte_rate";
     pub(crate) const CONSUMER: &str = "consumer_byte_rate";
     pub(crate) const REQUEST: &str = "request_percentage";
     pub(crate) const MUTATION: &str = "controller_mutation_rate";
+    /// New connections per second from one address.
     pub const CONNECTION: &str = "connection_creation_rate";
 }
 
@@ -58,6 +60,7 @@ pub struct ClientQuotas {
     worked: Usages<Rate>,
     changed: Usages<Bucket>,
     connected: Usages<Rate>,
+    /// Throttling totals, for metrics.
     pub throttled: Throttled,
 }
 
@@ -69,7 +72,7 @@ struct Known {
 }
 
 impl ClientQuotas {
-    /// Takes over each change of the quotas, until the task is aborted.
+    /// Applies quota changes from the metadata until the task is aborted.
     pub async fn follow(self: Arc<Self>, mut images: watch::Receiver<Arc<Image>>) {
         let mut forgotten = Instant::now();
         loop {
@@ -89,6 +92,7 @@ impl ClientQuotas {
         }
     }
 
+    /// Replaces the quotas and roles. If either changed, connections look up their quotas again.
     pub fn set(&self, quotas: OrdMap<Entity, Quotas>, roles: Roles) {
         let mut known = self.known.lock().unpoisoned();
         let are_same_quotas = known.quotas.ptr_eq(&quotas) || known.quotas == quotas;
@@ -113,7 +117,7 @@ impl ClientQuotas {
         self.changed.forget(now);
     }
 
-    /// Whether anybody has a quota. `cached` is of the connection that asks.
+    /// Whether any quota is set. `cached` belongs to the calling connection.
     pub fn are_set(&self, cached: &Cached) -> bool {
         let are_set = self.version.load(Ordering::Acquire) != 0;
         if !are_set {
@@ -122,7 +126,8 @@ impl ClientQuotas {
         are_set
     }
 
-    /// The client with these names, if it has any quota. `roles` are the principals of those that an identity provider gives it.
+    /// The client with these names, if it has any quota. `roles` are the principals of its roles
+    /// from an identity provider.
     pub fn client(
         &self,
         cached: &Cached,
@@ -148,7 +153,7 @@ impl ClientQuotas {
         })
     }
 
-    /// How long the address has to wait before it may connect; 0 if it may, which counts as a connection.
+    /// How long the address must wait before connecting. Zero admits and counts the connection.
     pub fn connect(&self, address: IpAddr, now: Instant) -> Duration {
         if self.version.load(Ordering::Acquire) == 0 {
             return Duration::ZERO;

@@ -13,7 +13,7 @@ use super::Delay;
 /// Stands for the users beyond [`THROTTLED_USERS_MAX`].
 const OTHERS: &str = "<others>";
 
-/// Since the broker's start, by quota and user.
+/// Throttling totals since the broker started, by quota and user.
 #[derive(Debug, Default)]
 pub struct Throttled(Mutex<BTreeMap<(&'static str, Arc<str>), Waited>>);
 
@@ -23,17 +23,21 @@ struct Waited {
     time: Duration,
 }
 
-/// How often a quota has had the clients of a user wait, and for how long.
+/// How often and how long one quota has throttled a user's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ThrottledUser {
+    /// Kafka's name of the quota.
     pub quota: &'static str,
     /// Empty for a quota of addresses.
     pub user: Arc<str>,
+    /// Number of delays.
     pub times: u64,
+    /// Sum of the delays.
     pub time: Duration,
 }
 
 impl Throttled {
+    /// Adds a delay to the totals. Beyond [`THROTTLED_USERS_MAX`] entries, new users share a total.
     pub fn count(&self, user: &Arc<str>, delay: Delay) {
         let mut waited = self.0.lock().unpoisoned();
         let mut key = (delay.quota, user.clone());
@@ -45,6 +49,7 @@ impl Throttled {
         waited.time += delay.time;
     }
 
+    /// Returns the totals, ordered by quota and user.
     pub fn by_user(&self) -> Vec<ThrottledUser> {
         let waited = self.0.lock().unpoisoned();
         let users = waited.iter().map(|((quota, user), waited)| ThrottledUser {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use crate::group_type::GroupType;
 use crate::streams::topology::Topology;
 
-/// What a group is, with what only that kind has.
+/// The type of a group, with the state specific to that type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Kind {
+    /// Each partition is assigned to one member.
     #[default]
     Consumer,
     /// Its members share partitions.
@@ -17,6 +18,7 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// The group type as reported to clients.
     pub fn group_type(&self) -> GroupType {
         match self {
             Kind::Consumer => GroupType::Consumer,

@@ -14,19 +14,23 @@ const PARTITION_BYTES: usize = 8;
 pub struct Partitions(BTreeMap<Uuid, BTreeSet<i32>>);
 
 impl Partitions {
+    /// Whether the set has no partitions.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Whether the set has this partition of the topic.
     pub fn contains(&self, topic: Uuid, partition: i32) -> bool {
         let partitions = self.0.get(&topic);
         partitions.is_some_and(|partitions| partitions.contains(&partition))
     }
 
+    /// Adds a partition unless it is already in the set.
     pub fn insert(&mut self, topic: Uuid, partition: i32) {
         self.0.entry(topic).or_default().insert(partition);
     }
 
+    /// Iterates over (topic id, partition index) in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, i32)> {
         let topics = self.0.iter();
         topics.flat_map(|(topic, partitions)| partitions.iter().map(|at| (*topic, *at)))
@@ -37,6 +41,7 @@ impl Partitions {
         self.0.get(&topic)
     }
 
+    /// Iterates over the topic ids, each with a non-empty set of partition indexes.
     pub fn topics(&self) -> impl Iterator<Item = (&Uuid, &BTreeSet<i32>)> {
         self.0.iter()
     }

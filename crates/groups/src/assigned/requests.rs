@@ -12,35 +12,45 @@ use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
 /// A member's ConsumerGroupHeartbeat request. A `None` field is unchanged since its last request.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeat {
+    /// Identifies the member within its group.
     pub member_id: String,
     /// 0 to join, [`LEAVE`](super::LEAVE) or [`AWAY`](super::AWAY) to leave.
     pub epoch: i32,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
+    /// The client's `client.rack`.
     pub rack: Option<String>,
+    /// Client id from the request header.
     pub client_id: String,
+    /// Host of the client's connection.
     pub client_host: String,
+    /// Time that the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<i32>,
     /// Names of topics.
     pub topics: Option<Vec<String>>,
     /// Regular expression for names of topics.
     pub pattern: Option<String>,
-    /// What the member may see of what its pattern matches.
+    /// The member's permissions, which limit the topics that its pattern matches.
     pub rights: Rights,
+    /// Name of the broker-side assignor that the member prefers.
     pub assignor: Option<String>,
     /// Partitions that the member has not given up.
     pub owned: Option<Partitions>,
     /// The member uses the classic protocol.
     pub classic: Option<ClassicMember>,
+    /// The type of group that the member belongs to.
     pub kind: MemberKind,
 }
 
 /// The type of group that a member joins, with the request fields specific to that type.
 #[derive(Clone, Debug, Default)]
 pub enum MemberKind {
+    /// A member of a consumer group.
     #[default]
     Consumer,
+    /// A member of a share group.
     Share,
+    /// A member of a streams group.
     Streams(StreamsHeartbeat),
 }
 
@@ -109,7 +119,9 @@ impl Heartbeat {
 /// Response to a heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Accepted {
+    /// The id that the member must use in later requests.
     pub member_id: String,
+    /// The member epoch to send in the next heartbeat.
     pub epoch: i32,
     /// `None` if the member knows it.
     pub assignment: Option<Partitions>,
@@ -120,12 +132,14 @@ pub struct Accepted {
 /// Response with an error.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refused {
+    /// Error code of the response.
     pub error: ResponseError,
-    /// Explains the error to people.
+    /// Human-readable error message.
     pub message: String,
 }
 
 impl Refused {
+    /// Combines an error code with its message.
     pub fn new(error: ResponseError, message: impl Into<String>) -> Refused {
         Refused {
             error,

@@ -38,6 +38,7 @@ pub struct StoredAssignedGroup {
 pub struct Member {
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
+    /// The client's `client.rack`.
     pub rack: Option<String>,
     /// Client id of its connection.
     pub client_id: String,
@@ -45,6 +46,7 @@ pub struct Member {
     pub client_host: String,
     /// Time to give up partitions.
     pub rebalance_timeout_ms: i32,
+    /// The topics that the member subscribes to.
     pub subscription: Subscription,
     /// Assignor that the member asks for.
     pub assignor: Option<String>,

@@ -17,10 +17,13 @@ pub struct Identity {
 /// JoinGroup request.
 #[derive(Clone, Debug, Default)]
 pub struct Join {
+    /// The member that joins.
     pub identity: Identity,
     /// Id for a new member.
     pub fresh_id: String,
+    /// Client id from the request header.
     pub client_id: String,
+    /// Host of the client's connection.
     pub client_host: String,
     /// Time without heartbeat after which the member is removed.
     pub session_timeout_ms: i32,
@@ -52,10 +55,15 @@ impl Join {
 /// JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Joined {
+    /// The generation that the member has joined.
     pub generation: i32,
+    /// `consumer` for consumers.
     pub protocol_type: String,
+    /// The assignment protocol chosen for this generation.
     pub protocol: String,
+    /// Member id of the group leader.
     pub leader: String,
+    /// Id of the member that receives this response.
     pub member_id: String,
     /// The leader must not make new assignments.
     pub skip_assignment: bool,
@@ -66,7 +74,9 @@ pub struct Joined {
 /// A member in the leader's response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
+    /// The id under which the leader returns this member's assignment.
     pub member_id: String,
+    /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
     /// For the chosen protocol.
     pub metadata: Bytes,
@@ -75,6 +85,7 @@ pub struct JoinedMember {
 /// JoinGroup response with an error.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinRefused {
+    /// Error code of the response.
     pub error: ResponseError,
     /// With MEMBER_ID_REQUIRED the new id, else the one in the request.
     pub member_id: String,
@@ -83,9 +94,13 @@ pub struct JoinRefused {
 /// SyncGroup request.
 #[derive(Clone, Debug, Default)]
 pub struct Sync {
+    /// The member that requests its assignment.
     pub identity: Identity,
+    /// The generation from the member's JoinGroup response.
     pub generation: i32,
+    /// The protocol type that the member expects, if it sent one.
     pub protocol_type: Option<String>,
+    /// The assignment protocol that the member expects, if it sent one.
     pub protocol: Option<String>,
     /// Assignments by member id, from the leader only.
     pub assignments: BTreeMap<String, Bytes>,
@@ -94,14 +109,19 @@ pub struct Sync {
 /// SyncGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Synced {
+    /// `consumer` for consumers.
     pub protocol_type: String,
+    /// The assignment protocol chosen for this generation.
     pub protocol: String,
+    /// The member's assignment, as encoded by the group leader.
     pub assignment: Bytes,
 }
 
 /// Response to a request that may wait.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
+    /// Response to JoinGroup.
     Join(Result<Joined, JoinRefused>),
+    /// Response to SyncGroup.
     Sync(Result<Synced, ResponseError>),
 }

@@ -27,6 +27,7 @@ pub struct Description {
     pub protocol: String,
     /// Members that use the classic protocol.
     pub members: Vec<MemberRecord>,
+    /// The group protocol in use.
     pub group_type: GroupType,
 }
 
@@ -37,6 +38,7 @@ impl Coordinator {
         Ok(self.describe_in(&mut term, group))
     }
 
+    /// Describes all live and stored groups, ordered by id. Fails unless this replica is serving.
     pub fn list(&self) -> Result<Vec<(String, Description)>, ResponseError> {
         let mut term = self.serving()?;
         let live = term.classic.ids().chain(term.consumer.ids());

@@ -25,7 +25,9 @@ const DISABLED: &str = "The group has members that use the classic protocol, and
 pub struct AssignedDescription {
     /// `Stable`, `Empty` and so on.
     pub state: &'static str,
+    /// Name of the group's broker-side assignor.
     pub assignor: &'static str,
+    /// The state of the group and its members.
     pub group: StoredAssignedGroup,
 }
 

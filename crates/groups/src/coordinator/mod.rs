@@ -1,5 +1,5 @@
 //! A coordinator replica on this broker: handles the requests, leadership, deadlines and proposals
-//! of its groups. It also stores the state of transactional ids for [`drave_broker::transactions`].
+//! of its groups. It also stores the state of transactional ids for `drave_broker::transactions`.
 //!
 //! Each group's protocol runs in a [live group](super::live_group), and the durable state is in the
 //! [`super::machine`]. A new leader restores the live groups from that state, so members keep their

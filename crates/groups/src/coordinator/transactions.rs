@@ -1,4 +1,4 @@
-//! Reads and stores the state of transactional ids for [`drave_broker::transactions`].
+//! Reads and stores the state of transactional ids for `drave_broker::transactions`.
 
 use drave_base::limits::TRANSACTION_BYTES_MAX;
 use kafka_protocol::ResponseError;

@@ -17,10 +17,12 @@ pub struct StreamsClient {
     pub tags: BTreeMap<String, String>,
 }
 
-/// Host and port.
+/// A member's endpoint for interactive queries (`application.server`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoint {
+    /// Host name or address, as the member reported it.
     pub host: String,
+    /// Port, as the member reported it.
     pub port: u16,
 }
 

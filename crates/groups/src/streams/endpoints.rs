@@ -10,9 +10,11 @@ use crate::assigned::partitions::Partitions;
 /// Partitions whose tasks a member has, by topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EndpointPartitions {
+    /// The member's endpoint for interactive queries.
     pub endpoint: Endpoint,
+    /// Partitions of the member's active tasks.
     pub active: NamedTasks,
-    /// Those of which the member has a copy of the state only.
+    /// Partitions for which the member only has a copy of the state.
     pub copied: NamedTasks,
 }
 

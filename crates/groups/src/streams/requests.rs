@@ -14,18 +14,21 @@ use super::topology::{InternalTopic, Topology};
 pub struct StreamsHeartbeat {
     /// Only from a member that joins.
     pub topology: Option<Arc<Topology>>,
+    /// Identifies the application instance that runs the member.
     pub process_id: Option<String>,
+    /// The member's endpoint for interactive queries.
     pub endpoint: Option<Endpoint>,
+    /// Client tags for rack-aware task assignment.
     pub tags: Option<BTreeMap<String, String>>,
     /// Tasks that the member has not given up.
     pub owned: Option<Vec<(Role, NamedTasks)>>,
     /// How far it has the state of tasks on its disk: subtopology, number, offset.
     pub offsets: Option<Vec<(String, i32, i64)>>,
-    /// All members shall shut down.
+    /// The member requests a shutdown of the whole application.
     pub ends_application: bool,
-    /// Of the newest partitions by endpoint that it has.
+    /// Epoch of the partitions by endpoint that the member last received.
     pub endpoints_epoch: i32,
-    /// It knows all codes of a status.
+    /// The client supports every status code.
     pub knows_all_codes: bool,
 }
 
@@ -63,9 +66,11 @@ impl StreamsHeartbeat {
 pub struct StreamsAnswer {
     /// Names the tasks.
     pub topology: Arc<Topology>,
+    /// Conditions to report to the member.
     pub statuses: Vec<Status>,
     /// Internal topics that are to be created.
     pub missing: Vec<InternalTopic>,
+    /// Current epoch of the partitions by endpoint.
     pub endpoints_epoch: i32,
     /// `None` if the member knows them.
     pub endpoints: Option<Vec<EndpointPartitions>>,

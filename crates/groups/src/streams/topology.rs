@@ -17,6 +17,7 @@ pub struct Topology {
 /// A part of a topology. All lists are ordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subtopology {
+    /// Identifies the subtopology within its topology.
     pub id: String,
     /// Topics that it reads and that are there before the application.
     pub sources: Vec<String>,
@@ -33,11 +34,13 @@ pub struct Subtopology {
 /// A topic that the broker creates for the application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InternalTopic {
+    /// Topic name.
     pub name: String,
     /// 0 if it follows from other topics.
     pub partitions: i32,
     /// 0 for the broker's default.
     pub replication_factor: i16,
+    /// Names and values of the configs to create the topic with.
     pub configs: Vec<(String, String)>,
 }
 

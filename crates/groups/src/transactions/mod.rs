@@ -1,7 +1,7 @@
 //! The state transitions of a transactional id: validates producer requests and ends transactions.
 //!
 //! Pure functions. Each takes the stored [`TransactionRecord`], a request and the time, and returns
-//! the next [`Step`]. [`drave_broker::transactions`] stores the records and writes the markers. A
+//! the next [`Step`]. `drave_broker::transactions` stores the records and writes the markers. A
 //! transaction has these states:
 //!
 //! ```text
@@ -35,14 +35,16 @@ pub enum Step {
 /// InitProducerId request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InitProducer {
+    /// The producer's `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// The producer that asks, if it goes on after an error; `None` if it starts.
+    /// The producer's current id and epoch if it recovers from an error; `None` if it starts.
     pub expected: Option<Producer>,
 }
 
 /// EndTxn request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransaction {
+    /// The producer that ends its transaction.
     pub producer: Producer,
     /// False to abort.
     pub committed: bool,

@@ -14,7 +14,9 @@ const EPOCH_MAX: i16 = i16::MAX - 1;
 /// A producer, as it names itself in record batches. A higher epoch fences the lower ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Producer {
+    /// Producer id from InitProducerId.
     pub id: i64,
+    /// Producer epoch from InitProducerId or EndTxn.
     pub epoch: i16,
 }
 
@@ -38,24 +40,28 @@ impl Producer {
     }
 }
 
-/// Persisted by position: never reorder.
+/// The state of a transactional id. Persisted by position: never reorder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionState {
     /// The producer has begun no transaction since it got its epoch.
     #[default]
     Empty,
+    /// A transaction is open.
     Ongoing,
     /// To be committed; markers may be missing.
     PrepareCommit,
     /// To be aborted; markers may be missing.
     PrepareAbort,
+    /// The last transaction was committed, and all markers are written.
     CompleteCommit,
+    /// The last transaction was aborted, and all markers are written.
     CompleteAbort,
     /// Storing it deletes the transactional id.
     Dead,
 }
 
 impl TransactionState {
+    /// Every state, in declaration order.
     pub const ALL: [TransactionState; 7] = [
         TransactionState::Empty,
         TransactionState::Ongoing,
@@ -90,6 +96,7 @@ pub struct Participants {
 }
 
 impl Participants {
+    /// Participants that consist of one group and no partitions.
     pub fn of_group(group: &str) -> Participants {
         Participants {
             groups: BTreeSet::from([group.to_owned()]),
@@ -97,6 +104,7 @@ impl Participants {
         }
     }
 
+    /// Adds a partition unless it is already a participant.
     pub fn insert_partition(&mut self, topic: &str, partition: i32) {
         match self.partitions.get_mut(topic) {
             Some(known) => known.insert(partition),
@@ -108,6 +116,7 @@ impl Participants {
         };
     }
 
+    /// Whether there are neither partitions nor groups.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty() && self.groups.is_empty()
     }
@@ -122,6 +131,7 @@ impl Participants {
             })
     }
 
+    /// Adds the partitions and groups of `others`.
     pub fn extend(&mut self, others: &Participants) {
         self.groups.extend(others.groups.iter().cloned());
         for (topic, partitions) in &others.partitions {
@@ -140,10 +150,12 @@ impl Participants {
     }
 }
 
+/// The stored state of one transactional id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionRecord {
     /// One more than that of the record that it replaces: a record made from an outdated one is refused.
     pub revision: u64,
+    /// State of the current or last transaction.
     pub state: TransactionState,
     /// Of a transaction that ends, the producer in its markers.
     pub producer: Producer,

@@ -107,6 +107,7 @@ impl Pace {
         self.postponements.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Number of rounds and copies that were postponed for lack of disk space.
     pub fn postponements(&self) -> u64 {
         self.postponements.load(Ordering::Relaxed)
     }
@@ -151,6 +152,7 @@ impl Pace {
         }
     }
 
+    /// Compaction totals since the broker started.
     pub fn cleaned(&self) -> Cleaned {
         let [read_bytes, left_bytes, rounds] =
             (self.totals.each_ref()).map(|total| total.load(Ordering::Relaxed));

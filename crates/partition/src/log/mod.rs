@@ -87,18 +87,22 @@ impl<R> PartitionLog<R> {
     }
 }
 
+/// Why reading a partition's log failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// A read from memory needs records that are on disk.
     #[error("the records are not in memory")]
     NotInMemory,
+    /// The store returned an error.
     #[error(transparent)]
     Storage(#[from] StorageError),
+    /// An index record can't be decoded.
     #[error("the partition's index is corrupt: {0}")]
     Index(#[from] FormatError),
     /// The offset is before the log start offset or after the high watermark.
     #[error("offset {offset} is not within {start}..={end}")]
     OutOfRange {
+        /// The requested offset.
         offset: i64,
         /// Log start offset.
         start: i64,
@@ -107,10 +111,16 @@ pub enum ReadError {
     },
     /// Committed records are neither in the Raft log nor in the compacted prefix of this replica.
     #[error("this replica does not have the records at Raft index {index}")]
-    Missing { index: u64 },
+    Missing {
+        /// Raft index of the missing records.
+        index: u64,
+    },
     /// The disk space for a new compacted prefix can't be reserved.
     #[error("compaction needs {bytes} bytes of free disk space")]
-    NoRoom { bytes: u64 },
+    NoRoom {
+        /// Disk space that is needed.
+        bytes: u64,
+    },
     /// The broker is stopping.
     #[error("the broker is stopping")]
     Stopping,

@@ -25,15 +25,18 @@ use crate::isolation::Isolation;
 pub struct ReadRange {
     /// Begin with the batch that has this offset.
     pub offset: i64,
+    /// Maximum total size of the returned batches.
     pub bytes_max: usize,
     /// Return the first batch even if it exceeds `bytes_max`.
     pub at_least_one: bool,
+    /// Whether to stop at the last stable offset or at the high watermark.
     pub isolation: Isolation,
 }
 
 /// Whole batches, ready for the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Records {
+    /// The encoded batches, in offset order.
     pub chunks: Vec<Bytes>,
     /// Total bytes of the chunks.
     pub bytes: usize,

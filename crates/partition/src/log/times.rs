@@ -19,7 +19,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// A record with its timestamp, as Kafka's `TimestampAndOffset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampAndOffset {
+    /// Offset of the record.
     pub offset: i64,
+    /// Timestamp of the record, in ms since 1970.
     pub timestamp: i64,
     /// Epoch of the leader that appended it.
     pub leader_epoch: i32,

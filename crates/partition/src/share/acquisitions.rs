@@ -54,6 +54,7 @@ pub enum Verdict {
 /// An acknowledgement of records that follow each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Acknowledgement {
+    /// Offsets of the acknowledged records.
     pub span: Span,
     /// One for all records, or one for each.
     pub verdicts: Vec<Verdict>,
@@ -71,6 +72,7 @@ pub(crate) enum AcknowledgeError {
 /// A batch of the log, as far as it matters here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchedBatch {
+    /// Offsets that the batch covers.
     pub span: Span,
     /// False for markers and for records of aborted transactions.
     pub is_readable: bool,
@@ -79,6 +81,7 @@ pub struct FetchedBatch {
 /// What a member asks for.
 #[derive(Clone, Copy, Debug)]
 pub struct Wanted {
+    /// Maximum number of records to acquire; see `is_strict`.
     pub records_max: i64,
     /// Whether `records_max` holds within a batch too; else it is exceeded by the rest of one.
     pub is_strict: bool,
@@ -90,10 +93,12 @@ pub struct Wanted {
     pub deliveries_max: u16,
 }
 
-/// Records that a member has got, all of them this often.
+/// Consecutive acquired records with the same delivery count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AcquiredRange {
+    /// Offsets of the acquired records.
     pub span: Span,
+    /// Delivery count, including this delivery.
     pub deliveries: u16,
 }
 

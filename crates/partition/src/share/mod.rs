@@ -53,17 +53,22 @@ use super::waiters::Waiters;
 /// Why a share group's request fails at a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShareError {
+    /// This replica does not lead the partition.
     #[error("this replica is not the partition leader")]
     NotLeader,
+    /// The change was not committed in time; it may still take effect.
     #[error("no quorum acknowledged the change in time")]
     TimedOut,
+    /// The request refers to records that have not been delivered yet.
     #[error("the records were not delivered yet")]
     NotDelivered,
+    /// The request refers to records that the member has not acquired.
     #[error("the member has not acquired the records")]
     NotAcquired,
     /// The start offset was reset, or the group was deleted.
     #[error("the share group's start offset was reset, or the group was deleted")]
     Outdated,
+    /// The partition has reached its limit of share groups.
     #[error("the partition has too many share groups")]
     TooManyGroups,
 }
@@ -80,6 +85,7 @@ impl From<AcknowledgeError> for ShareError {
 /// A share group at a partition's leader.
 #[derive(Debug)]
 pub struct Sharing {
+    /// Id of the share group.
     pub group: String,
     acquisitions: Mutex<Acquisitions>,
     /// Held by the fetch that reads: a second one would read the same records.

@@ -52,19 +52,22 @@ enum Response {
     Changed(Vec<i16>),
 }
 
-/// How far a share group has come in a partition.
+/// A share group's progress in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SharedOffset {
     /// Epoch of the leader that says so, or -1 from another replica.
     pub leader_epoch: i32,
+    /// All records before this offset are settled.
     pub start_offset: i64,
     /// Records that are not settled.
     pub lag: i64,
 }
 
-/// Offsets of a group by partition, and whether there may be more that nobody can tell now.
+/// A share group's offsets in all partitions.
 pub struct SharedOffsets {
+    /// The offsets that the brokers reported.
     pub by_partition: BTreeMap<TopicPartition, SharedOffset>,
+    /// False if the group may have further offsets that are currently unavailable.
     pub are_complete: bool,
 }
 

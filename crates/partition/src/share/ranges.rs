@@ -31,14 +31,17 @@ impl<V> Default for Ranges<V> {
     }
 }
 
-/// Offsets from `start` on and before `end`.
+/// A half-open range of offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
+    /// First offset, inclusive.
     pub start: i64,
+    /// End offset, exclusive.
     pub end: i64,
 }
 
 impl Span {
+    /// Number of offsets in the range.
     pub fn len(self) -> i64 {
         self.end - self.start
     }
@@ -65,10 +68,12 @@ impl<V: Clone + PartialEq> Ranges<V> {
         self.0.len()
     }
 
+    /// Whether no offset has a value.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
+    /// Iterates over the ranges and their values in offset order.
     pub fn iter(&self) -> impl Iterator<Item = (Span, &V)> {
         let ranges = self.0.iter();
         ranges.map(|(start, (end, value))| {

@@ -35,7 +35,9 @@ struct Session {
 /// What a request adds to its session, and removes from it.
 #[derive(Clone, Debug, Default)]
 pub struct SessionChange {
+    /// Partitions to add to the session.
     pub added: Vec<TopicPartition>,
+    /// Partitions to remove from the session.
     pub forgotten: Vec<TopicPartition>,
 }
 

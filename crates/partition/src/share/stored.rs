@@ -14,8 +14,11 @@ use super::ranges::{Ranges, Span};
 /// State of a record for a share group. Persisted: never reorder the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordState {
-    /// It was delivered this often, and is to be delivered again.
-    Available { deliveries: u16 },
+    /// The record is to be delivered again.
+    Available {
+        /// Number of deliveries so far.
+        deliveries: u16,
+    },
     /// It is never delivered again: acknowledged, or archived.
     Settled,
     /// It is not delivered again, and settled when it is in the dead-letter queue. From feature level 6 on.
@@ -34,6 +37,7 @@ pub struct SharePartition {
     pub revision: u64,
     /// All records before it are settled.
     pub start_offset: i64,
+    /// Stored states of the records at or after the start offset.
     pub records: Ranges<RecordState>,
 }
 
@@ -51,23 +55,32 @@ pub(crate) struct ShareUpdate {
     pub change: ShareChange,
 }
 
-/// Persisted: never reorder the variants.
+/// A change to a share group's state in a partition. Persisted: never reorder the variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShareChange {
-    /// Begins with this offset, unless the group has begun before.
-    Begin { start_offset: i64 },
+    /// Initializes the group, unless it already has a start offset.
+    Begin {
+        /// The first offset to deliver.
+        start_offset: i64,
+    },
     /// Stores what has become of records that were acquired at this revision.
     Store {
+        /// The [`SharePartition::revision`] at which the records were acquired.
         revision: u64,
+        /// The new states of the records.
         records: Ranges<RecordState>,
     },
-    /// Goes on from this offset, whatever was delivered before.
-    Reset { start_offset: i64 },
+    /// Sets the start offset and discards the delivery state.
+    Reset {
+        /// The first offset to deliver.
+        start_offset: i64,
+    },
     /// Forgets the group.
     Delete,
 }
 
 impl SharePartitions {
+    /// Returns a group's state, or `None` if the group has none in this partition.
     pub fn get(&self, group: &str) -> Option<&SharePartition> {
         self.by_group.get(group)
     }

@@ -2,7 +2,7 @@
 //! delivery limit.
 //!
 //! If the group has a dead-letter queue (KIP-1191), these records remain pending in the partition's
-//! state until [`drave_broker::dead_letters`] has written them to the queue. A new leader resumes that
+//! state until `drave_broker::dead_letters` has written them to the queue. A new leader resumes that
 //! work. Without a queue, the records are archived immediately.
 
 use std::sync::atomic::AtomicU64;
@@ -49,7 +49,9 @@ impl DeliveryRules {
 /// A record that is to be written to a dead-letter queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
+    /// Offset of the record in its source partition.
     pub offset: i64,
+    /// Number of times that the record was delivered.
     pub deliveries: u16,
     /// A consumer has rejected it; else its deliveries are used up.
     pub is_rejected: bool,
@@ -58,6 +60,7 @@ pub struct DeadLetter {
 /// What has become of dead letters on a broker, for metrics.
 #[derive(Debug, Default)]
 pub struct DeadLetterCounts {
+    /// Records written to a dead-letter queue.
     pub written: AtomicU64,
     /// The group's dead-letter queue can't take them.
     pub dropped: AtomicU64,

@@ -30,6 +30,7 @@ pub struct Task<'a> {
     pub topics: BTreeMap<Uuid, i32>,
     /// Sets of topics that members are subscribed to, each once.
     pub subscriptions: Vec<BTreeSet<Uuid>>,
+    /// The members to assign partitions to.
     pub members: Vec<Subscriber<'a>>,
 }
 
