@@ -3,7 +3,7 @@
 //!
 //! One task on every broker, active on the controller. It uses the same requests as
 //! `drave cluster balance`, with the broker's own principal. What must survive a change of the
-//! controller is in the metadata ([`drave_metadata::state::intent`]).
+//! controller is in the metadata (`drave_metadata::state::intent`).
 
 mod triggers;
 

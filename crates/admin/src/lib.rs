@@ -1,4 +1,7 @@
 //! Inspects and operates a cluster over Kafka's protocol, for the command line and the console.
+//!
+//! [`inspect`] reads the cluster's state, [`operate`] changes it, and [`verify`] compares and
+//! repairs the replicas of a partition.
 
 pub mod inspect;
 pub mod operate;

@@ -50,7 +50,7 @@ pub(crate) fn start(broker: &Arc<Broker>) -> Option<JoinHandle<()>> {
     })
 }
 
-/// Has the last records written.
+/// Writes the final audit records before shutdown, within a time limit.
 pub async fn finish(broker: &Broker) {
     broker.audit.sum_up(true);
     let last = [Event::Stop];

@@ -18,24 +18,33 @@ use drave_storage::SharedStore;
 use crate::metrics::collectors::Collectors;
 use crate::transactions::Transactions;
 
-/// The parts of a running broker. [`drave::node`] puts them together.
+/// The parts of a running broker, assembled by [`crate::startup::start_parts`].
 pub struct Broker {
+    /// The static configuration that the broker started with.
     pub config: Arc<Config>,
+    /// The Raft node, which runs all Raft groups on this broker.
     pub raft: Arc<RaftNode>,
+    /// The log store that all Raft groups share.
     pub store: SharedStore,
+    /// This broker's view of the cluster metadata, and its access to the controller.
     pub metadata: Arc<Metadata>,
     /// Partitions with a replica on this broker.
     pub partitions: Arc<Partitions>,
     /// Consumer groups, also those that other brokers coordinate.
     pub groups: Arc<Groups>,
+    /// The transaction coordinator, and this broker's role as a transaction participant.
     pub transactions: Arc<Transactions>,
+    /// The state for authenticating users by password.
     pub accounts: Accounts,
-    /// Whose tokens prove a user; none unless configured.
+    /// The OAuth provider whose tokens authenticate users; `None` unless configured.
     pub token_provider: Option<Provider>,
+    /// Evaluates ACLs.
     pub authorizer: Arc<Authorizer>,
-    /// What happens to the cluster, for the topic that has it.
+    /// Records events for the audit log.
     pub audit: Arc<Recorder>,
+    /// The state for enforcing client quotas.
     pub quotas: Arc<ClientQuotas>,
+    /// Request counts, sizes and latencies, by API.
     pub request_metrics: Arc<RequestMetrics>,
     /// Metrics of the services on top of the broker.
     pub collectors: Collectors,

@@ -18,10 +18,10 @@ const PER_PEER: usize = 3;
 /// RocksDB treats a higher limit as unlimited.
 const STORE_MAX: usize = 4_000_000;
 
-/// File descriptors of each part of the broker.
+/// The file descriptor budget of each part of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// Of the process.
+    /// The limit of the whole process.
     pub limit: usize,
     /// Connections of Kafka clients.
     pub clients: usize,
@@ -33,14 +33,17 @@ pub struct Shares {
     pub store: usize,
 }
 
+/// Why the broker cannot get enough file descriptors.
 #[derive(Debug, thiserror::Error)]
 pub enum DescriptorsError {
+    /// Raising the soft limit failed.
     #[error("cannot raise the limit of open files: {0}")]
     Limit(#[from] io::Error),
     #[error(
         "the limit of open files is {0}, but a broker needs {LIMIT_MIN}: raise the hard limit \
          (LimitNOFILE= in systemd, ulimit -Hn in a shell)"
     )]
+    /// The process's limit, given here, is too low.
     TooFew(usize),
 }
 

@@ -100,20 +100,21 @@ fn listener(broker: &Broker) -> ClientListener {
     })
 }
 
-/// Brokers that run an older program, which knows no envelopes.
+/// Brokers that run an older version without support for envelopes.
 pub type Older = Arc<Mutex<BTreeSet<u32>>>;
 
-/// In whose name brokers are asked.
+/// The identity on whose behalf requests are forwarded.
 #[derive(Clone)]
 pub struct Sender {
-    /// With Kafka's type, as ACLs name it.
+    /// Includes the principal type, as in ACLs: `User:alice`.
     pub principal: Arc<str>,
+    /// The client address that ACLs are evaluated against.
     pub address: IpAddr,
-    /// What the audit and quotas call the program.
+    /// The client id for the audit log and for quotas.
     pub client_id: &'static str,
 }
 
-/// The cluster, as somebody may see and change it.
+/// Returns a cluster client whose requests are authorized as the sender.
 pub fn cluster_for(broker: &Arc<Broker>, sender: Sender, older: &Older) -> Cluster {
     let (broker, older, client_id) = (broker.clone(), older.clone(), sender.client_id);
     let own = address_of(&broker, broker.config.node_id).unwrap_or_else(|| THIS_BROKER.to_owned());

@@ -48,6 +48,7 @@ use crate::metrics::text_format::TextFormat;
 pub struct Health {
     /// Whether the broker takes part in the cluster and serves clients.
     pub ready: bool,
+    /// Id of the responding broker.
     pub node_id: u32,
     /// `None` until the broker has joined a cluster.
     pub cluster_id: Option<String>,
@@ -56,9 +57,9 @@ pub struct Health {
     /// Time without a known controller: 0 while there is one, `None` if there was none since the
     /// broker started.
     pub metadata_age_ms: Option<u64>,
-    /// As this broker sees them.
+    /// Brokers that this broker considers alive.
     pub brokers_alive: Vec<u32>,
-    /// As this broker sees them.
+    /// Brokers that this broker considers dead.
     pub brokers_dead: Vec<u32>,
     /// Single points of failure, and stalled replicas in the groups that this broker leads. Neither
     /// affects `ready`.
@@ -72,6 +73,8 @@ pub struct Health {
 /// The readiness condition that `/health` checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
+    /// The default: the broker knows a controller, has caught up with the metadata and is not
+    /// fenced.
     Serves,
     /// `?in-sync`: its replicas have caught up too, so that the next broker can be stopped.
     InSync,

@@ -22,23 +22,29 @@ use crate::broker::Broker;
 /// A leader that is silent for longer is left out.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where somebody reads next. Sent between brokers: never reorder the fields.
+/// A consumer's position in a partition. Sent between brokers: never reorder the fields.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Position {
+    /// The topic id.
     pub topic: Uuid,
+    /// The partition index.
     pub partition: i32,
+    /// The next offset to read.
     pub offset: i64,
 }
 
-/// Of a group in one partition.
+/// The lag of a group in one partition.
 pub struct Lag {
+    /// The group id.
     pub group: Arc<str>,
+    /// The committed offset, or a share group's start offset.
     pub position: Position,
-    /// `None` if no replica says it.
+    /// `None` if no replica reports it.
     pub unread: Option<Unread>,
 }
 
-/// Of the consumer groups that this broker coordinates, and of the share groups in the partitions that it leads.
+/// Returns the lag of the consumer groups that this broker coordinates, and of the share groups in
+/// the partitions that it leads.
 pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
     let (groups, partitions) = (broker.groups.clone(), broker.partitions.clone());
     let listed = broker.partitions.run_cpu_bound(move || {
@@ -68,7 +74,8 @@ pub async fn of_groups(broker: &Broker) -> Vec<Lag> {
     .collect()
 }
 
-/// What is unread behind each of these. A replica here stands in for a leader that does not answer, and may be behind it.
+/// Returns the lag at each position. If a leader does not respond, the local replica is used, which
+/// may be behind.
 pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Unread>> {
     let mut by_leader: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let registry = broker.partitions.registry();

@@ -9,7 +9,7 @@ use drave_config::DAMAGE_FOUND;
 use drave_storage::{EngineOptions, StorageError, Unpoisoned};
 use tracing::{error, warn};
 
-/// Replaces this process by a new one of the same program, or ends it if that fails.
+/// Re-executes the broker's binary in place of this process, or exits if that fails.
 pub fn restart_process(error: &StorageError) {
     static STARTING: Mutex<()> = Mutex::new(());
     // Several threads may find damage; the first one replaces the process.

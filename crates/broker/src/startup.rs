@@ -26,7 +26,8 @@ use crate::dead_letters;
 use crate::http_server::{Health, Readiness};
 use crate::transactions::Transactions;
 
-/// Starts what a broker has above its store and its Raft node. The tasks are to be aborted when it stops.
+/// Starts the broker's components on top of its store and Raft node. The caller must abort the
+/// returned tasks at shutdown.
 pub async fn start_parts(
     config: Arc<Config>,
     raft: Arc<RaftNode>,
@@ -104,6 +105,7 @@ pub async fn start_parts(
     Ok((broker, tasks))
 }
 
+/// Builds the response of `/health` for the given readiness condition.
 pub fn health(broker: &Broker, readiness: Readiness) -> Health {
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id);

@@ -36,8 +36,10 @@ pub enum AclCommand {
     Remove(Rule),
     /// List all ACLs
     List {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -53,8 +55,10 @@ pub enum AclCommand {
         /// IP address of the client
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
         host: IpAddr,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -235,6 +239,7 @@ impl AclLine {
     }
 }
 
+/// Runs a `drave acl` subcommand.
 pub async fn run(command: AclCommand) -> anyhow::Result<()> {
     match command {
         AclCommand::Allow(rule) => add(rule, Permission::Allow).await,

@@ -37,6 +37,7 @@ pub enum CertCommand {
         /// Validity period in days
         #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -60,6 +61,7 @@ pub enum CertCommand {
         /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -77,6 +79,7 @@ pub enum CertCommand {
         /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -91,6 +94,7 @@ pub enum CertCommand {
         /// Validity period in days
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -110,6 +114,7 @@ pub enum CertCommand {
         /// warning
         #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
         days: u32,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -125,6 +130,7 @@ fn cluster(text: &str) -> Result<String, String> {
     }
 }
 
+/// Runs a `drave cert` subcommand.
 pub fn run(command: CertCommand) -> anyhow::Result<()> {
     match command {
         CertCommand::Ca { out, days, output } => {

@@ -23,16 +23,20 @@ use super::verify::{self, VerifyArgs};
 pub enum ClusterCommand {
     /// Show the brokers, their state, leaders and under-replicated partitions
     Status {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
     /// Check the cluster's health; the exit code is 0 if healthy, 1 if degraded, 2 if not
     /// available
     Health {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -41,8 +45,10 @@ pub enum ClusterCommand {
     Verify(VerifyArgs),
     /// Show the supported and finalized levels of Kafka's feature flags
     Features {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -70,6 +76,7 @@ fn gib(bytes: u64) -> String {
     format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))
 }
 
+/// Runs a `drave cluster` subcommand, and returns the exit status of the process.
 pub async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status { connect, output } => {

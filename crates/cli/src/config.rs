@@ -18,6 +18,7 @@ pub enum ConfigCommand {
     },
 }
 
+/// Runs a `drave config` subcommand.
 pub fn run(command: ConfigCommand) -> anyhow::Result<()> {
     let ConfigCommand::Convert { file } = command;
     let (toml, report) = drave_config::convert(&file)?;

@@ -37,6 +37,7 @@ struct ProducerLine {
     transaction_from: Option<i64>,
 }
 
+/// Runs `drave producers`.
 pub async fn run(args: ProducersArgs) -> anyhow::Result<()> {
     let connect = args.connect.clone();
     connect

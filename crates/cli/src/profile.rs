@@ -42,7 +42,9 @@ const KEYS: [&str; 19] = [
 /// The connection settings of a profile.
 #[derive(Clone, Debug)]
 pub struct Profile {
+    /// Comma-separated bootstrap addresses; `None` if the profile sets none.
     pub bootstrap: Option<String>,
+    /// The TLS and SASL settings.
     pub security: Security,
 }
 

@@ -26,15 +26,19 @@ pub enum QuotaCommand {
         /// for an IP address, connection_creation_rate
         #[arg(required = true, value_name = "QUOTA=NUMBER", value_parser = quota)]
         quotas: Vec<(String, f64)>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
     /// List all quotas
     List {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -42,8 +46,10 @@ pub enum QuotaCommand {
     Delete {
         /// The entity, as shown by `drave quota list`
         who: Who,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -114,6 +120,7 @@ pub(crate) struct QuotaLine {
     pub(crate) value: f64,
 }
 
+/// Runs a `drave quota` subcommand.
 pub async fn run(command: QuotaCommand) -> anyhow::Result<()> {
     match command {
         QuotaCommand::Set {

@@ -44,15 +44,19 @@ pub enum TenantCommand {
         /// Per-broker quota shared by all members, as for `drave quota set`; may be repeated
         #[arg(long, value_name = "QUOTA=NUMBER", value_parser = quota::quota)]
         quota: Vec<(String, f64)>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
     /// List the tenants with their members and limits
     List {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -64,8 +68,10 @@ pub enum TenantCommand {
     Remove {
         /// The tenant
         name: String,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -122,6 +128,7 @@ impl TenantLine {
     }
 }
 
+/// Runs a `drave tenant` subcommand.
 pub async fn run(command: TenantCommand) -> anyhow::Result<()> {
     match command {
         TenantCommand::Add {

@@ -30,8 +30,10 @@ pub enum TopicCommand {
         /// Only these topics; * matches any characters, ? matches one
         #[arg(value_name = "NAME")]
         names: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -40,8 +42,10 @@ pub enum TopicCommand {
         /// The topics; * matches any characters, ? matches one
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -56,8 +60,10 @@ pub enum TopicCommand {
         /// The topics; * matches any characters, ? matches one
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -108,6 +114,7 @@ pub struct AlterArgs {
     output: OutputArgs,
 }
 
+/// Runs a `drave topic` subcommand.
 pub async fn run(command: TopicCommand) -> anyhow::Result<()> {
     match command {
         TopicCommand::Create(args) => {

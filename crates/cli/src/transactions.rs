@@ -32,8 +32,10 @@ pub enum TxnCommand {
         /// Only transactions that have been open for longer than this
         #[arg(long, value_name = "SECONDS", value_parser = seconds)]
         open_for: Option<Duration>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -42,8 +44,10 @@ pub enum TxnCommand {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -52,8 +56,10 @@ pub enum TxnCommand {
         /// The transactional ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -73,6 +79,7 @@ struct PartitionLine {
     partition: i32,
 }
 
+/// Runs a `drave txn` subcommand.
 pub async fn run(command: TxnCommand) -> anyhow::Result<()> {
     match command {
         TxnCommand::List {

@@ -94,6 +94,7 @@ impl Signals {
     }
 }
 
+/// Runs `drave up`: starts a local cluster.
 pub async fn up(args: UpArgs) -> anyhow::Result<()> {
     let directory = Directory(args.data.clone());
     let nodes = args.nodes.unwrap_or_else(|| directory.nodes().max(1));
@@ -416,6 +417,7 @@ fn brokers_table(brokers: &[BrokerLine]) -> String {
     table(BrokerLine::HEADER, rows).trim_fmt()
 }
 
+/// Runs `drave down`: stops the local cluster, and fails if a broker had to be killed.
 pub async fn down(args: DownArgs) -> anyhow::Result<()> {
     let data = args.data.display();
     let directory = Directory(args.data.clone());

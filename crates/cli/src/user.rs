@@ -34,15 +34,19 @@ pub enum UserCommand {
         /// File with the password [default: read it from standard input, without echo]
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
     /// List the users with SCRAM credentials, except the built-in admin
     List {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -50,8 +54,10 @@ pub enum UserCommand {
     Delete {
         /// The user
         name: String,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -63,6 +69,7 @@ struct UserLine {
     mechanisms: Vec<&'static str>,
 }
 
+/// Runs a `drave user` subcommand.
 pub async fn run(command: UserCommand) -> anyhow::Result<()> {
     match command {
         UserCommand::Add {

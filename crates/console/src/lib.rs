@@ -51,7 +51,7 @@ use self::lag_history::LagHistory;
 use self::schemas::Schemas;
 use self::sharing::Answers;
 
-/// What the handlers of requests know.
+/// The state that the request handlers share.
 #[derive(Clone)]
 struct Console {
     broker: Arc<Broker>,
@@ -63,8 +63,8 @@ struct Console {
     schemas: Schemas,
 }
 
-/// Why browsers don't see the cluster here; `None` if they do. Who need not log in does so only where clients need not either: else
-/// the page would show everybody what clients keep for themselves.
+/// Why the console is disabled; `None` if it is enabled. It may run without authentication only if
+/// Kafka clients need none either, since it would otherwise expose their data.
 fn why_off(config: &Config, has_login: bool, is_loopback: bool) -> Option<&'static str> {
     let listeners = listeners::of(config).unwrap_or_default();
     match config.console_enable {
@@ -91,6 +91,7 @@ pub struct Started {
     pub router: Router,
     /// The tasks that sample metrics and lag, which other brokers' consoles use too.
     pub tasks: [JoinHandle<()>; 2],
+    /// Counts of requests refused for their `Origin` or `Host` header, for the metrics.
     pub forged: Arc<Forged>,
 }
 

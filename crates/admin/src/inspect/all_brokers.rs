@@ -10,6 +10,7 @@ use super::controller::{ASK_TIMEOUT, outage};
 
 /// The merged lists of all brokers that responded.
 pub struct Listed<T> {
+    /// The items, without those of brokers that did not respond.
     pub lines: Vec<T>,
     /// What the list lacks, and why.
     missing: Vec<String>,

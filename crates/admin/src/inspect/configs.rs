@@ -13,10 +13,13 @@ use super::controller::ASK_TIMEOUT;
 /// The resource that configs belong to.
 #[derive(Clone, Copy)]
 pub enum Owner<'a> {
+    /// A topic, by name.
     Topic(&'a str),
+    /// One broker, by id.
     Broker(u32),
     /// Defaults of all brokers.
     Brokers,
+    /// A role, by name.
     Role(&'a str),
 }
 
@@ -47,10 +50,15 @@ impl fmt::Display for Owner<'_> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Source {
+    /// A topic-level override.
     Topic,
+    /// A dynamic config of one broker.
     Broker,
+    /// A dynamic cluster-wide default.
     AllBrokers,
+    /// The broker's static configuration.
     ConfigFile,
+    /// The built-in default.
     Default,
 }
 
@@ -82,8 +90,11 @@ impl fmt::Display for Source {
 /// A config with its effective value.
 #[derive(Clone, Debug, Serialize)]
 pub struct InForce {
+    /// The config key, such as `retention.ms`.
     pub name: String,
+    /// The effective value, as text.
     pub value: String,
+    /// The level at which the value is set.
     pub source: Source,
 }
 

@@ -19,15 +19,19 @@ type Header = (String, Option<Bytes>);
     expecting = r#"a record like {"key": "a", "value": "b"}"#
 )]
 pub struct JsonFields {
+    /// The target partition; `None` if the input names none.
     #[serde(default)]
     pub partition: Option<i32>,
+    /// Milliseconds since the Unix epoch; `None` if the input has no timestamp.
     #[serde(default, alias = "ts")]
     pub timestamp: Option<i64>,
+    /// `None` if the key is null or omitted.
     #[serde(default)]
     pub key: Option<Content>,
     /// Required, because a value omitted by mistake would be a tombstone.
     #[serde(deserialize_with = "Option::deserialize", alias = "payload")]
     pub value: Option<Content>,
+    /// Empty if omitted.
     #[serde(default)]
     pub headers: Headers,
     #[serde(default, rename = "topic")]
@@ -41,7 +45,7 @@ pub struct JsonFields {
 }
 
 impl JsonFields {
-    /// Length of key, value and headers.
+    /// Total size of key, value and headers, in bytes.
     pub fn bytes(&self) -> usize {
         let contents = self.key.iter().chain(&self.value).map(Content::bytes);
         let headers = self.headers.0.iter();
@@ -51,8 +55,9 @@ impl JsonFields {
     }
 }
 
-/// Headers in any of the forms that programs print: a list of `{"name": …, "value": …}`, of `{"key": …, "value": …}` or of
-/// `[name, value]`, names and values by turns, or an object.
+/// Headers in any of the forms that common tools print: a list of `{"name": …, "value": …}`, of
+/// `{"key": …, "value": …}` or of `[name, value]`, a list of alternating names and values, or an
+/// object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Headers(pub Vec<Header>);
 

@@ -36,10 +36,13 @@ struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Content {
+    /// Valid UTF-8, written as a JSON string.
     Text(String),
+    /// Arbitrary bytes, written as Base64.
     Binary(Binary),
 }
 
+/// Bytes that serialize as `{"base64": "…"}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Binary {
     #[serde(serialize_with = "encode")]
@@ -104,7 +107,7 @@ impl From<&Bytes> for Content {
 }
 
 impl Content {
-    /// Its length.
+    /// Size in bytes, without the JSON encoding.
     pub fn bytes(&self) -> usize {
         match self {
             Content::Text(text) => text.len(),
@@ -123,6 +126,7 @@ impl From<Content> for Bytes {
 }
 
 impl JsonRecord {
+    /// Converts a record that was fetched from the given partition.
     pub fn new(topic: &str, partition: i32, record: &Record) -> JsonRecord {
         let header = |(name, value): &(String, Option<Bytes>)| Header {
             name: name.clone(),

@@ -17,6 +17,7 @@ use super::overview::{BrokerLine, Overview, State, visible_overview};
 /// The reassignment of one partition.
 #[derive(Debug, Default, Serialize)]
 pub struct Moving {
+    /// The partition index.
     pub partition: i32,
     /// The target replicas.
     pub replicas: Vec<i32>,

@@ -33,6 +33,7 @@ use super::words::count;
 /// State of the cluster for `drave cluster`.
 #[derive(Default, Serialize)]
 pub struct Overview {
+    /// The cluster id, as Kafka clients see it.
     pub cluster_id: String,
     /// Leader of the metadata group; `None` while it has no majority.
     pub controller_id: Option<i32>,
@@ -72,6 +73,7 @@ pub struct Overview {
     pub stalled_replicas: Vec<String>,
     /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,
+    /// The known brokers, including those that are down.
     pub brokers: Vec<BrokerLine>,
     /// What authorization has removed from this overview.
     #[serde(skip)]
@@ -94,9 +96,11 @@ pub enum State {
 /// State of one broker.
 #[derive(Default, Serialize)]
 pub struct BrokerLine {
+    /// The broker's node id.
     pub id: i32,
     /// Client address; empty if unknown.
     pub address: String,
+    /// The broker's `broker.rack`, if known.
     pub rack: Option<String>,
     /// Whether the controller considers it alive.
     pub alive: bool,

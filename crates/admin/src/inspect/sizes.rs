@@ -9,7 +9,8 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, MetadataResponse};
 
 use super::controller::ASK_TIMEOUT;
 
-/// Bytes of each partition at its leader, by topic. Without those whose leaders don't answer.
+/// Size of each partition on its leader in bytes, by topic. Omits partitions whose leaders do not
+/// respond.
 pub async fn of_topics(
     cluster: &Cluster,
     metadata: &MetadataResponse,

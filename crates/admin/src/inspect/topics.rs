@@ -13,14 +13,20 @@ use serde::{Serialize, Serializer};
 use super::cleaning::{self, Cleaning};
 use super::configs::{self, InForce, Source};
 
-/// A topic, in a line.
+/// One row of `drave topic list`.
 #[derive(Clone, Serialize)]
 pub struct TopicLine {
+    /// The topic name.
     pub name: String,
+    /// Number of partitions.
     pub partitions: usize,
+    /// Number of replicas of the first listed partition.
     pub replication_factor: usize,
+    /// Number of partitions without a leader.
     pub without_leader: usize,
+    /// Number of partitions with a replica that is out of sync.
     pub under_replicated: usize,
+    /// Whether the broker marks the topic as internal.
     pub internal: bool,
 }
 
@@ -59,31 +65,43 @@ pub fn list(metadata: &MetadataResponse) -> Vec<TopicLine> {
 /// One partition of a topic.
 #[derive(Serialize)]
 pub struct PartitionLine {
+    /// The partition index.
     pub partition: i32,
+    /// Id of the leader; `None` if there is none.
     pub leader: Option<i32>,
+    /// The leader epoch from the Metadata response.
     pub leader_epoch: i32,
+    /// Ids of the assigned brokers, the preferred leader first.
     pub replicas: Vec<i32>,
+    /// Ids of the brokers with an in-sync replica.
     pub in_sync: Vec<i32>,
+    /// The log start offset; `None` if the leader did not report it.
     pub first_offset: Option<i64>,
+    /// The latest offset; `None` if the leader did not report it.
     pub next_offset: Option<i64>,
+    /// Compaction status; `None` unless the leader reports one.
     #[serde(flatten)]
     pub cleaning: Option<Cleaning>,
 }
 
-/// What `drave topic describe` shows.
+/// The output of `drave topic describe`.
 #[derive(Serialize)]
 pub struct TopicDescription {
+    /// The topic name.
     pub topic: String,
+    /// The topic id, in Kafka's Base64 form.
     pub id: String,
+    /// Whether the broker marks the topic as internal.
     pub internal: bool,
-    /// What is set for the topic.
+    /// Topic-level config overrides.
     #[serde(serialize_with = "by_name")]
     pub configs: Vec<InForce>,
-    /// What is set elsewhere, and holds for it.
+    /// Non-default configs that the topic inherits from the brokers.
     #[serde(serialize_with = "by_name")]
     pub defaults: Vec<InForce>,
+    /// The partitions, ordered by index.
     pub partitions: Vec<PartitionLine>,
-    /// Negative if the cluster has none: then this may be outdated.
+    /// Negative if the cluster has no controller, in which case the description may be stale.
     #[serde(skip)]
     pub controller_id: i32,
 }
@@ -92,7 +110,7 @@ fn by_name<S: Serializer>(configs: &[InForce], serializer: S) -> Result<S::Ok, S
     serializer.collect_map(configs.iter().map(|config| (&config.name, &config.value)))
 }
 
-/// Asks the controller, and the leaders of the topic's partitions.
+/// Describes a topic from the metadata and from the leaders of its partitions.
 pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDescription> {
     let metadata = cluster.metadata_with_retry(Some(&[name])).await?;
     let topic = metadata

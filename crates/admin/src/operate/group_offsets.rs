@@ -16,9 +16,13 @@ pub type Offsets = ByTopic<BTreeMap<i32, i64>>;
 /// A partition of a group whose offset changes.
 #[derive(Debug, Serialize)]
 pub struct ResetLine {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
+    /// The committed offset before the reset, if any.
     pub before: Option<i64>,
+    /// The offset that the reset commits.
     pub after: i64,
 }
 
@@ -32,6 +36,7 @@ pub struct IdleGroup {
 
 /// The target of an offset reset.
 pub enum To {
+    /// A position in the log, independent of the committed offset.
     Start(StartPosition),
     /// Relative to the committed offset; backwards if negative.
     Shifted(i64),

@@ -16,8 +16,11 @@ use super::timeout_ms;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
+    /// Number of partitions; `None` for `num.partitions`.
     pub partitions: Option<i32>,
+    /// Replicas of each partition; `None` for `default.replication.factor`.
     pub replication_factor: Option<i16>,
+    /// Topic-level config overrides.
     pub configs: BTreeMap<String, String>,
 }
 

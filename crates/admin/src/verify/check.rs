@@ -22,9 +22,11 @@ const ENTRY_REPAIR_WAIT: Duration = Duration::from_secs(10);
 /// The result of comparing the replicas of a partition.
 #[derive(Debug)]
 pub struct Checked {
+    /// The partition and its assigned replicas.
     pub assignment: Assignment,
     /// Bytes of records compared, counted for one replica.
     pub bytes: u64,
+    /// Offset ranges in which replicas differ; empty if none was found.
     pub differences: Vec<Difference>,
     /// Replicas that were not compared, or not to the end, by broker.
     pub unverified: BTreeMap<i32, Unavailable>,

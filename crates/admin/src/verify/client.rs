@@ -18,28 +18,38 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A partition and the brokers that it is assigned to, the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
+    /// Broker ids, the preferred leader first.
     pub replicas: Vec<i32>,
 }
 
 /// Why a replica could not be compared.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Unavailable {
+    /// The broker did not respond within the timeout.
     #[error(transparent)]
     Unreachable(ClientError),
+    /// The broker's version does not support verification.
     #[error("the broker runs a version without `drave cluster verify`")]
     OlderVersion,
+    /// The partition was reassigned away from the broker.
     #[error("the partition is no longer assigned to the broker")]
     Unassigned,
+    /// The replica cannot serve reads yet.
     #[error("the replica is not ready to be read")]
     NotReady,
+    /// The replica lags behind the other replicas.
     #[error("the replica has not caught up with the others")]
     Behind,
+    /// The replica has not finished the latest compaction round.
     #[error("the replica has not finished the latest compaction round")]
     CompactionBehind,
 }
 
+/// Requests replica digests from brokers, and remembers which brokers are unreachable.
 pub struct Client<'a> {
     pub(super) cluster: &'a Cluster,
     /// The limit of each wait for a broker or a replica, not of the whole command.
@@ -49,6 +59,7 @@ pub struct Client<'a> {
 }
 
 impl<'a> Client<'a> {
+    /// Creates a client. `timeout` limits each wait for a broker or a replica.
     pub fn new(cluster: &'a Cluster, timeout: Duration) -> Client<'a> {
         Client {
             cluster,

@@ -23,12 +23,16 @@ pub enum Kind {
     NoMajority,
 }
 
+/// A range of offsets in which one replica differs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
+    /// Id of the broker with that replica.
     pub broker: i32,
+    /// How the replica differs.
     pub kind: Kind,
+    /// First offset of the range.
     pub first_offset: i64,
-    /// Inclusive.
+    /// Last offset of the range, inclusive.
     pub last_offset: i64,
     /// The broker's error, for [`Kind::Unreadable`].
     pub reason: Option<String>,
@@ -108,8 +112,10 @@ fn add(differences: &mut Vec<Difference>, next: Difference) {
 /// Why the differences of a partition do not allow a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSafeSource {
+    /// At most half of the replicas are free of differences.
     #[error("no majority of the replicas is readable and identical")]
     NoMajority,
+    /// This broker has records that the majority lacks.
     #[error("broker {0} has records that the majority lacks, and a repair would delete them")]
     WouldDeleteRecords(i32),
 }

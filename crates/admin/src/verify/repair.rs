@@ -21,14 +21,19 @@ use crate::operate::reassignments;
 /// Why a repair is not attempted. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
+    /// No replicas qualify as the source of the repair.
     #[error(transparent)]
     NoSafeSource(#[from] NoSafeSource),
+    /// The replica on this broker was not fully compared.
     #[error("the replica on broker {0} could not be compared")]
     Unverified(i32),
+    /// This broker's disk is full.
     #[error("the disk of broker {0} is full: free space first")]
     DiskFull(i32),
+    /// The cluster's feature level does not allow adding replicas.
     #[error("the feature level is too low to add replicas: run `drave cluster upgrade finalize`")]
     FeatureLevel,
+    /// The partition was reassigned after the comparison, or is being reassigned.
     #[error("the partition was reassigned or is being reassigned: run the command again later")]
     Reassigned,
 }
@@ -43,6 +48,7 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Plans to rebuild the minority from the majority, or returns why that is unsafe.
     pub fn of(checked: &Checked) -> Result<Plan, Refusal> {
         let assignment = checked.assignment.clone();
         let majority = repair_sources(&assignment.replicas, &checked.differences)?;

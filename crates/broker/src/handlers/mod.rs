@@ -3,7 +3,7 @@
 //! [`dispatch`] maps each API key to its handler. Most handlers have the form
 //! `async fn(part, context, request) -> response` and use kafka-protocol's types. `part` is the
 //! broker component that the handler needs, and [`context::Context`] identifies the client. Produce
-//! and Fetch have their own codec; see [`record_calls`].
+//! and Fetch have their own codec; see [`records::record_calls`].
 
 pub mod admin;
 mod changes;

@@ -44,9 +44,11 @@ pub(super) fn check_mutation(
     }
 }
 
-/// Handlers whose clients have quotas.
+/// Wraps request handlers to enforce client quotas.
 pub struct Throttling<D> {
+    /// The wrapped request handlers.
     pub handlers: D,
+    /// The quotas that requests are charged to.
     pub quotas: Arc<ClientQuotas>,
 }
 

@@ -72,9 +72,11 @@ impl IntoResponse for Refused {
 pub struct Visitor {
     /// Includes the principal type, as in ACLs: `User:alice`.
     pub principal: Arc<str>,
+    /// The source address of the connection.
     pub address: IpAddr,
     /// Whether the principal has authenticated.
     pub is_known: bool,
+    /// The principal's permissions from that address.
     pub rights: Rights,
 }
 

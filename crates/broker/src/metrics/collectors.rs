@@ -26,14 +26,19 @@ pub struct Collected {
 /// The scrubber's metrics. Counters start at zero with the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrubMetrics {
+    /// Bytes read and verified.
     pub bytes: u64,
+    /// Completed passes over all stored data.
     pub passes: u64,
+    /// Corrupt log entries and tables found.
     pub corruptions: u64,
+    /// Corrupt log entries that were repaired or deleted.
     pub repairs: u64,
     /// Corrupt entries and tables that are known and not repaired.
     pub unrepaired: usize,
     /// The time since the last pass was completed, or since scrubbing began.
     pub age: Duration,
+    /// The setting `scrub.interval.ms`; zero if the scrubber is disabled.
     pub interval: Duration,
 }
 

@@ -2,11 +2,12 @@
 
 use std::fs;
 
-/// Values that can't be read are `None`.
+/// Resource usage of the process. Values that can't be read are `None`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Process {
     /// CPU time since the process started, user and system.
     pub cpu_seconds: Option<f64>,
+    /// Resident set size.
     pub resident_bytes: Option<u64>,
     /// Seconds since 1970.
     pub started_at: Option<f64>,
@@ -17,6 +18,7 @@ pub struct Process {
 }
 
 impl Process {
+    /// Reads the current values of this process.
     pub fn this() -> Process {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
         // The second field is the name in parentheses, which may have spaces: skips it.

@@ -43,13 +43,13 @@ pub(crate) struct Snapshot {
     pub forged: (u64, u64),
     /// Records of the audit that are written, and lost.
     pub audit: (u64, u64),
-    /// Listeners for clients that let in whoever reaches them from other machines.
+    /// Non-loopback client listeners without authentication.
     pub open_listeners: usize,
     /// Errors in responses by (API key, error code).
     pub errors: BTreeMap<(i16, i16), u64>,
-    /// Whom quotas have had wait.
+    /// Users that quotas have throttled.
     pub throttled: Vec<ThrottledUser>,
-    /// Of the groups that this broker coordinates.
+    /// Lag of the groups that this broker coordinates.
     pub lags: Vec<GroupLag>,
     /// Records that this broker has written to dead-letter queues, and those that it has dropped.
     pub dead_letters: [(&'static str, u64); 2],
@@ -69,7 +69,7 @@ pub(crate) struct Snapshot {
     pub disk_reserve: u64,
     /// Bytes of requests that are being read or not yet answered.
     pub request_bytes_in_use: usize,
-    /// The most that they may be.
+    /// The limit of `request_bytes_in_use`.
     pub request_bytes_max: usize,
     /// Every broker of the cluster, and 1 if it is up, else 0.
     pub brokers_up: Vec<(u32, usize)>,
@@ -79,7 +79,7 @@ pub(crate) struct Snapshot {
     pub peers: Vec<(u32, usize)>,
     /// Connections with each of them that are not secured.
     pub plaintext_peers: Vec<(u32, usize)>,
-    /// Days until the certificate in each file ends.
+    /// Days until the certificate in each file expires.
     pub certificates: BTreeMap<String, f64>,
 }
 
@@ -113,11 +113,11 @@ impl UnhealthyPartitions {
 pub(crate) struct GroupLag {
     pub group: String,
     pub topic: String,
-    /// `None`: of all.
+    /// `None` for an aggregate over partitions.
     pub partition: Option<usize>,
     /// Committed offset: the next one that the group reads.
     pub committed: i64,
-    /// Unread records; `None` if no replica of the partition says it.
+    /// Unread records; `None` if no replica of the partition reports them.
     pub records: Option<i64>,
     /// Age of the oldest unread record, 0 without any; `None` if it is not known yet.
     pub seconds: Option<f64>,
@@ -127,7 +127,7 @@ pub(crate) struct GroupLag {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PartitionMetrics {
     pub topic: String,
-    /// `None`: of all.
+    /// `None` for an aggregate over partitions.
     pub partition: Option<usize>,
     /// Offset after the last applied record.
     pub log_end: i64,

@@ -12,7 +12,7 @@ use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
 /// In the place of a name.
 const ALL: &str = "all";
 
-/// By what `/metrics` tells partitions apart: `?by=` in its address.
+/// The aggregation level of `/metrics`, selected by the query parameter `by`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Detail {
     #[default]

@@ -42,6 +42,7 @@ pub enum BenchCommand {
     Judge(JudgeArgs),
 }
 
+/// Runs a `drave bench` subcommand.
 pub fn run(command: BenchCommand) -> anyhow::Result<()> {
     let bad = match command {
         // On a single thread, so that the load uses at most one core.

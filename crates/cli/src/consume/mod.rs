@@ -78,6 +78,7 @@ struct RecordAt<'a> {
     record: &'a Record,
 }
 
+/// Runs `drave consume`.
 pub async fn run(args: ConsumeArgs) -> anyhow::Result<()> {
     let cluster = args.connect.cluster();
     let mut signals = Signals {

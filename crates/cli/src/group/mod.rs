@@ -25,8 +25,10 @@ const NOT_EMPTY: &str = "the group has members, offsets in an open transaction, 
 pub enum GroupCommand {
     /// List consumer groups, share groups and streams groups
     List {
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -34,8 +36,10 @@ pub enum GroupCommand {
     Describe {
         /// The group
         name: String,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
@@ -48,13 +52,16 @@ pub enum GroupCommand {
         /// The groups, which must not have members
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Connection options.
         #[command(flatten)]
         connect: Connect,
+        /// Output format.
         #[command(flatten)]
         output: OutputArgs,
     },
 }
 
+/// Runs a `drave group` subcommand.
 pub async fn run(command: GroupCommand) -> anyhow::Result<()> {
     match command {
         GroupCommand::List { connect, output } => {

@@ -119,6 +119,7 @@ struct Counters {
     failure: Mutex<Option<String>>,
 }
 
+/// Runs `drave produce`.
 pub async fn run(args: ProduceArgs) -> anyhow::Result<()> {
     let timeout = args.connect.timeout;
     let defaults = ProducerConfig::default();

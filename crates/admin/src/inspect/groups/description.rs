@@ -14,11 +14,15 @@ pub struct Description {
 /// A member of a group.
 #[derive(Clone, Debug, Serialize)]
 pub struct Member {
+    /// The member id.
     pub id: String,
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
+    /// The member's `client.id`.
     pub client_id: String,
     /// IP address.
     pub host: String,
+    /// The assigned partitions, as topic name and index.
     #[serde(skip)]
     pub partitions: Vec<(String, i32)>,
 }

@@ -19,14 +19,19 @@ use super::all_brokers::{self, Listed};
 
 /// Error for a group that does not exist, or uses another protocol than the request is about.
 pub const GROUP_ID_NOT_FOUND: i16 = 69;
+/// Error message for a group that does not exist.
 pub const NO_SUCH_GROUP: &str = "there is no such group";
 
+/// One row of `drave group list`.
 #[derive(Serialize)]
 pub struct GroupLine {
+    /// The group id.
     pub group: String,
+    /// Kafka's name of the group state, such as `Stable`.
     pub state: String,
-    /// `classic`, `consumer`, `share` or `streams`; empty if the broker is too old to say.
+    /// `classic`, `consumer`, `share` or `streams`; empty if the broker is too old to report it.
     pub protocol: String,
+    /// Id of the broker that coordinates the group.
     pub coordinator: i32,
 }
 
@@ -46,7 +51,7 @@ pub async fn ask<R: Request>(
     cluster.retry(retry_timeout, attempt).await
 }
 
-/// Partitions of a topic, with the offsets up to which a group has read them.
+/// A topic and the group's committed offset in each of its partitions.
 pub type TopicOffsets = (TopicName, Vec<(i32, i64)>);
 
 /// All offsets that the group has committed.
@@ -70,7 +75,7 @@ pub async fn ask_offsets(cluster: &Cluster, name: &str) -> Result<Vec<TopicOffse
     Ok(committed.collect())
 }
 
-/// Lists the groups of all brokers: each knows those that it coordinates.
+/// Lists all groups by querying every broker for the groups that it coordinates.
 pub async fn list(cluster: &Cluster) -> anyhow::Result<Listed<GroupLine>> {
     let read = |id: i32, answer: ListGroupsResponse| {
         check(answer.error_code, || format!("groups of broker {id}"), None)?;

@@ -17,34 +17,45 @@ use crate::inspect::controller::ASK_TIMEOUT;
 /// Client id of what is read here, which is not to be taken for a member's.
 const CLIENT_ID: &str = "drave-describe";
 
-/// A group, and how far it has read.
+/// A group with its offsets and lag.
 #[derive(Serialize)]
 pub struct Reading {
+    /// The group id.
     pub group: String,
+    /// Kafka's name of the group state, such as `Stable`.
     pub state: String,
+    /// The group protocol, such as `consumer` or `share`.
     pub protocol: &'static str,
     /// Number of members.
     pub members: usize,
+    /// Partitions that are assigned or have a committed offset, ordered by topic and index.
     pub offsets: Vec<Line>,
 }
 
 /// One partition that the group reads.
 #[derive(Serialize)]
 pub struct Line {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
+    /// The committed offset, or a share group's start offset; `None` if there is none.
     pub committed: Option<i64>,
+    /// The latest offset; `None` if the leader did not report it.
     pub end: Option<i64>,
     /// Negative if the committed offset is beyond the end of the log; consumers then start over.
     pub lag: Option<i64>,
     /// Age of the first record that is not committed.
     pub lag_seconds: Option<f64>,
+    /// Id of the leader: negative if there is none, `None` if the partition is unknown.
     #[serde(skip)]
     pub leader: Option<i32>,
+    /// The member that the partition is assigned to, if any.
     pub owner: Option<Member>,
-    /// `None` if the owner has not fetched since the partition has its leader, or the broker does not tell.
+    /// Time since the owner's last fetch; `None` if it has not fetched from the current leader, or
+    /// the leader does not report fetches.
     pub fetched_seconds_ago: Option<f64>,
-    /// Whether the leader tells who fetches.
+    /// Whether the leader reports which clients fetch.
     #[serde(skip)]
     pub is_watched: bool,
 }
@@ -56,7 +67,8 @@ struct Topic {
     readers: BTreeMap<i32, Vec<Reader>>,
 }
 
-/// Asks the group's coordinator, and the leaders of what it reads. Fetches a batch of each partition in which it is behind.
+/// Queries the group's coordinator and the partition leaders. Fetches one batch from each partition
+/// with lag, for its timestamp.
 pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> {
     let mut read = without_ages(cluster, name).await?;
     let fetching = cluster.with_client_id(CLIENT_ID);
@@ -72,7 +84,7 @@ pub async fn of_group(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> 
     Ok(read)
 }
 
-/// The same without the fetches: [`Line::lag_seconds`] is only known where all is read.
+/// Like [`of_group`] without the fetches: [`Line::lag_seconds`] is only set if the lag is 0.
 pub async fn without_ages(cluster: &Cluster, name: &str) -> anyhow::Result<Reading> {
     let group = members::describe(cluster, name).await?;
     let owners = group.owners();

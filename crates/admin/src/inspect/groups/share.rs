@@ -54,14 +54,15 @@ pub(crate) async fn ask_group(cluster: &Cluster, name: &str) -> Result<Descripti
     })
 }
 
-/// How far a share group has come.
+/// The start offsets and lag of a share group.
 pub struct Progress {
-    /// Offsets before which the group is through with all records.
+    /// Start offsets, below which the group has finished all records.
     pub offsets: Vec<TopicOffsets>,
     /// Records that are left, where the broker tells: those behind the offset may be done with, too.
     pub(crate) lags: BTreeMap<(String, i32), i64>,
 }
 
+/// Requests a share group's start offsets and lag from its coordinator.
 pub async fn ask_progress(cluster: &Cluster, name: &str) -> Result<Progress, ClientError> {
     let group = DescribeShareGroupOffsetsRequestGroup::default()
         .with_group_id(GroupId(str_bytes(name)))
@@ -86,7 +87,7 @@ pub async fn ask_progress(cluster: &Cluster, name: &str) -> Result<Progress, Cli
     Ok(Progress { offsets, lags })
 }
 
-/// Has the group forget how far it has come in these topics.
+/// Deletes the share group's offsets in these topics.
 pub async fn delete_offsets(
     cluster: &Cluster,
     name: &str,

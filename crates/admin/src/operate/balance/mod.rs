@@ -25,13 +25,16 @@ const POLL: Duration = Duration::from_millis(200);
 const CAPACITY_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const REMEDY: &str = "add a broker, delete data, or raise balancer.disk.max.load";
 
-/// A partition that gets other replicas, or another order of them.
+/// A change to the replicas of a partition, or to their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {
+    /// The topic name.
     pub topic: String,
+    /// The partition index.
     pub partition: i32,
-    /// The preferred leader first.
+    /// The target replicas, the preferred leader first.
     pub replicas: Vec<i32>,
+    /// The replicas when the plan was made.
     pub replicas_before: Vec<i32>,
     /// Bytes that the new replicas have to copy, in total.
     pub bytes: u64,
@@ -61,7 +64,7 @@ impl Change {
     }
 }
 
-/// What reassignments are for.
+/// The purpose of a plan.
 #[derive(Clone, Debug)]
 pub enum Goal {
     /// Brokers have about the same load.
@@ -74,6 +77,7 @@ pub enum Goal {
 
 /// Reassignments towards a goal.
 pub struct Plan {
+    /// One entry for each partition to reassign.
     pub changes: Vec<Change>,
     /// Why the changes fall short of the goal, for the operator.
     pub shortage: Option<String>,
@@ -82,6 +86,7 @@ pub struct Plan {
 /// How a plan ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
+    /// All reassignments have completed.
     Done,
     /// The caller stopped it, or one of its reassignments was cancelled.
     Interrupted,

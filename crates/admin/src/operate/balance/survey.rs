@@ -16,17 +16,18 @@ use crate::inspect::overview::{BrokerLine, Overview, State, is_coordinators, ove
 /// A topic and the index of one of its partitions.
 pub(super) type PartitionName = (String, i32);
 
-/// Who reassigns replicas.
+/// The origin of a reassignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Initiator {
     /// `drave cluster balance`, which also uses a broker that an operator emptied earlier.
     Operator,
+    /// The automatic balancer, which leaves such a broker empty.
     Balancer,
 }
 
 /// The brokers, partitions and reassignments of a cluster at one moment.
 pub(super) struct Survey {
-    /// Has counted all partitions and all reassignments in flight.
+    /// A planner that accounts for all partitions and all reassignments in flight.
     pub planner: Planner,
     /// Partitions that can be reassigned now.
     pub partitions: Vec<Partition>,

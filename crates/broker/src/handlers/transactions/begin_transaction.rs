@@ -2,7 +2,7 @@
 //!
 //! The transaction coordinator must confirm that the transaction is open and includes the
 //! partition. With newer versions of Produce, the coordinator also adds the partition to the
-//! transaction (KIP-890). [`drave_partition::transactions`] explains how the confirmation is used.
+//! transaction (KIP-890). `drave_partition::transactions` explains how the confirmation is used.
 
 use std::sync::Arc;
 
