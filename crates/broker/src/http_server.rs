@@ -39,7 +39,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-pub use self::access::{Access, Visitor};
+pub use self::access::{Access, Caller};
 use crate::metrics::summed::Detail;
 use crate::metrics::text_format::TextFormat;
 
@@ -165,14 +165,14 @@ fn routes(health: HealthSource, metrics: MetricsSource, console: Router, access:
         .merge(console.layer(identify))
 }
 
-/// Tells the console who asks, or refuses them.
+/// Authenticates a console request and attaches its [`Caller`], or refuses the request.
 async fn identify(access: Access, mut request: Request, next: Next) -> Response {
     let Some(client) = request.extensions().get::<Client>().cloned() else {
         return StatusCode::INTERNAL_SERVER_ERROR.into_response();
     };
-    match access.visitor(request.headers(), client).await {
-        Ok(visitor) => {
-            request.extensions_mut().insert(visitor);
+    match access.caller(request.headers(), client).await {
+        Ok(caller) => {
+            request.extensions_mut().insert(caller);
             next.run(request).await
         }
         Err(refused) => refused.into_response(),

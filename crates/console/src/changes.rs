@@ -17,7 +17,7 @@ use drave_admin::operate::group_offsets::{IdleGroup, Offsets, To};
 use drave_admin::operate::reassignments::Placements;
 use drave_admin::operate::{configs, reassignments, records, topics};
 use drave_base::limits::{CONSOLE_CHANGE_BYTES_MAX, ENVELOPE_BYTES_MAX};
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use drave_config::ConsoleChange;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -89,7 +89,7 @@ struct NewTopic {
 
 async fn create_topic(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Body(new): Body<NewTopic>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
@@ -99,7 +99,7 @@ async fn create_topic(
         replication_factor: new.replication_factor,
         configs: new.configs,
     };
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     topics::create(&cluster, &name, &wanted).await?;
     let partitions = topics::wait_for_leaders(&cluster, &name).await?;
     Ok(Fresh(json!({ "topic": name, "partitions": partitions })))
@@ -107,11 +107,11 @@ async fn create_topic(
 
 async fn delete_topic(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Topics)?;
-    topics::delete(&console.cluster(&visitor), &topic).await?;
+    topics::delete(&console.cluster(&caller), &topic).await?;
     Ok(Fresh(json!({ "topic": topic })))
 }
 
@@ -129,11 +129,11 @@ struct TopicChange {
 
 async fn alter_topic(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
     Body(change): Body<TopicChange>,
 ) -> Answer<Value> {
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     let owner = || Owner::Topic(&topic);
     let (set, reset) = split(change.configs);
     let has_configs = !set.is_empty() || !reset.is_empty();
@@ -168,13 +168,13 @@ fn split(wanted: Configs) -> (Vec<(String, String)>, Vec<String>) {
 
 async fn alter(
     console: &Console,
-    visitor: &Visitor,
+    caller: &Caller,
     owner: Owner<'_>,
     wanted: Configs,
 ) -> Result<(), Failure> {
     console.check(ConsoleChange::Configs)?;
     let (set, reset) = split(wanted);
-    Ok(configs::alter(&console.cluster(visitor), owner, &set, &reset).await?)
+    Ok(configs::alter(&console.cluster(caller), owner, &set, &reset).await?)
 }
 
 #[derive(Deserialize)]
@@ -185,27 +185,27 @@ struct BrokerChange {
 
 async fn alter_broker(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(broker): Named<u32>,
     Body(change): Body<BrokerChange>,
 ) -> Answer<Value> {
     console.check_broker(broker)?;
-    alter(&console, &visitor, Owner::Broker(broker), change.configs).await?;
+    alter(&console, &caller, Owner::Broker(broker), change.configs).await?;
     Ok(Fresh(json!({ "broker": broker })))
 }
 
 async fn alter_brokers(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Body(change): Body<BrokerChange>,
 ) -> Answer<Value> {
-    alter(&console, &visitor, Owner::Brokers, change.configs).await?;
+    alter(&console, &caller, Owner::Brokers, change.configs).await?;
     Ok(Fresh(json!({ "broker": null })))
 }
 
 async fn write_record(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
     Body(record): Body<JsonFields>,
 ) -> Answer<Value> {
@@ -218,7 +218,7 @@ async fn write_record(
                 .to_owned(),
         });
     }
-    let written = records::write(&console.cluster(&visitor), &topic, record).await?;
+    let written = records::write(&console.cluster(&caller), &topic, record).await?;
     let (partition, offset) = written;
     Ok(Fresh(
         json!({ "topic": topic, "partition": partition, "offset": offset }),
@@ -238,13 +238,13 @@ struct Reset {
 
 async fn reset_offsets(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(name): Named<String>,
     Body(wanted): Body<Reset>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Offsets)?;
     let start: StartPosition = wanted.to.parse().map_err(Failure::bad)?;
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     let group = IdleGroup::find(&cluster, &name)
         .await
         .map_err(Failure::conflict)?;
@@ -281,7 +281,7 @@ struct Moves {
 
 async fn begin_moves(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
     Body(moves): Body<Moves>,
 ) -> Answer<Value> {
@@ -289,17 +289,17 @@ async fn begin_moves(
     let placements = moves.partitions.into_iter();
     let placements = placements.map(|(partition, replicas)| (partition, Some(replicas)));
     let topics = BTreeMap::from([(&*topic, placements.collect())]);
-    reassignments::begin(&console.cluster(&visitor), &topics).await?;
+    reassignments::begin(&console.cluster(&caller), &topics).await?;
     Ok(Fresh(json!({ "topic": topic })))
 }
 
 async fn cancel_moves(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
 ) -> Answer<Value> {
     console.check(ConsoleChange::Moves)?;
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     let moving = moving::of_topic(&cluster, &topic).await?;
     let placements: Placements = moving.iter().map(|it| (it.partition, None)).collect();
     let cancelled = placements.len();

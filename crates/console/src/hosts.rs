@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use drave_broker::broker::Broker;
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 
 use super::Console;
 
@@ -43,11 +43,11 @@ impl Forged {
 
 pub(crate) async fn check(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match refusal(&console, &visitor, request.headers()) {
+    let mut response = match refusal(&console, &caller, request.headers()) {
         Some(why) => (StatusCode::FORBIDDEN, why).into_response(),
         None => next.run(request).await,
     };
@@ -62,7 +62,7 @@ pub(crate) async fn check(
     response
 }
 
-fn refusal(console: &Console, visitor: &Visitor, headers: &HeaderMap) -> Option<&'static str> {
+fn refusal(console: &Console, caller: &Caller, headers: &HeaderMap) -> Option<&'static str> {
     let Console { broker, forged, .. } = console;
     let header = |name: HeaderName| Some(headers.get(name)?.to_str().unwrap_or_default());
     let host = header(HOST).unwrap_or_default();
@@ -73,7 +73,7 @@ fn refusal(console: &Console, visitor: &Visitor, headers: &HeaderMap) -> Option<
     if !header(ORIGIN).is_none_or(is_own) {
         forged.origin.fetch_add(1, Ordering::Relaxed);
         Some("cross-origin requests are not allowed\n")
-    } else if !visitor.is_known && !is_name_of(broker, name_in(host)) {
+    } else if !caller.is_known && !is_name_of(broker, name_in(host)) {
         forged.host.fetch_add(1, Ordering::Relaxed);
         Some("the Host header does not name this broker: add the name to console.hosts\n")
     } else {

@@ -98,7 +98,11 @@ pub struct Started {
 /// Starts this broker's console, and registers the peer services that other consoles query.
 pub fn start(broker: &Arc<Broker>, access: &Access, is_loopback: bool) -> anyhow::Result<Started> {
     let forged = Arc::<Forged>::default();
-    let router = match why_off(&broker.config, access.knows_visitors(), is_loopback) {
+    let router = match why_off(
+        &broker.config,
+        access.requires_authentication(),
+        is_loopback,
+    ) {
         None => routes(broker, &forged)?,
         Some(why) => {
             let said = (

@@ -10,7 +10,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use drave_auth::authorizer::{Resource, Rights};
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::image::Image;
 use drave_storage::Unpoisoned;
@@ -77,21 +77,21 @@ pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
 
 impl Console {
     /// What the brokers allow somebody, also who has not logged in.
-    pub(crate) fn rights(&self, visitor: &Visitor) -> Rights {
-        (self.broker.authorizer).rights_of(visitor.principal.clone(), visitor.address)
+    pub(crate) fn rights(&self, caller: &Caller) -> Rights {
+        (self.broker.authorizer).rights_of(caller.principal.clone(), caller.address)
     }
 
     /// What `ask` answers, or has answered a moment ago.
     pub(crate) async fn shared(
         &self,
-        visitor: &Visitor,
+        caller: &Caller,
         question: Question,
         ask: impl Future<Output = Result<Value, Failure>>,
     ) -> Result<Arc<Value>, Failure> {
-        let viewers = if question.is_all_seen_with(&self.rights(visitor)) {
+        let viewers = if question.is_all_seen_with(&self.rights(caller)) {
             Viewers::Unrestricted
         } else {
-            Viewers::Person(visitor.principal.clone(), visitor.address)
+            Viewers::Person(caller.principal.clone(), caller.address)
         };
         let shared = {
             let (calm_with, time) = (self.calm_image(), self.shared_for());

@@ -13,7 +13,7 @@ use drave_protocol::header::{Request, RequestHeader};
 
 use super::changes::{Changing, Operator, refuse};
 use super::context::Context;
-use super::guards::{Guarded, Verdict};
+use super::guards::{Authorize, Verdict};
 use super::records::record_reads::keep_until_sent;
 
 /// A response, with the permit that is given back when it is sent.
@@ -66,7 +66,7 @@ impl Call {
         handler: impl FnOnce(Arc<Part>, Context, Req) -> Fut,
     ) -> Pending
     where
-        Req: Guarded,
+        Req: Authorize,
         Req::Response: ErrorCodes + 'static,
         Fut: Future<Output: IntoHandled<Req::Response>> + Send + 'static,
     {
@@ -163,7 +163,7 @@ impl Call {
     }
 }
 
-fn guard<Req: Guarded>(request: &mut Req, context: &Context) -> Verdict<Req::Response> {
+fn guard<Req: Authorize>(request: &mut Req, context: &Context) -> Verdict<Req::Response> {
     if context.rights.are_all() {
         Verdict::Allowed
     } else {

@@ -28,7 +28,7 @@ use super::groups::{
     consumer_groups, group_admin, group_members, group_offsets, offset_commit, streams_groups,
 };
 use super::records::{delete_records, fetch, offset_lookup, produce, record_calls};
-use super::security::authentication::Visitor;
+use super::security::authentication::Session;
 use super::security::{acls, authentication, client_quotas, delegation_tokens, scram_credentials};
 use super::share::{share_acknowledge, share_fetch, share_groups, share_offsets};
 use super::transactions::{describe_producers, producer_ids, producer_requests, transaction_admin};
@@ -151,8 +151,8 @@ fn dispatch(
             return api_versions::api_versions(request, peer, id, &broker.metadata.image());
         }
         ApiKey::SaslAuthenticate if connection.login.is_bare() => {
-            let visitor = Visitor::new(broker, connection);
-            return Box::pin(authentication::bare_message(visitor, context, request.body));
+            let session = Session::new(broker, connection);
+            return Box::pin(authentication::bare_message(session, context, request.body));
         }
         ApiKey::Fetch => {
             let (broker, api_key) = (broker.clone(), request.header.api_key);
@@ -167,7 +167,7 @@ fn dispatch(
     let partitions = &broker.partitions;
     let call = Call::new(context, request, broker.request_metrics.clone());
     let operator = || Operator::new(broker, connection);
-    let visitor = || Visitor::new(broker, connection);
+    let session = || Session::new(broker, connection);
     match key {
         ApiKey::ListOffsets => call.on(partitions, offset_lookup::list_offsets),
         ApiKey::OffsetForLeaderEpoch => call.on(partitions, offset_lookup::offset_for_leader_epoch),
@@ -244,23 +244,23 @@ fn dispatch(
             scram_credentials::alter_user_scram_credentials,
         ),
         ApiKey::SaslHandshake => call.on(
-            &Visitor::new(broker, connection),
+            &Session::new(broker, connection),
             authentication::sasl_handshake,
         ),
         ApiKey::SaslAuthenticate => call.on(
-            &Visitor::new(broker, connection),
+            &Session::new(broker, connection),
             authentication::sasl_authenticate,
         ),
         ApiKey::CreateDelegationToken => {
-            call.change(operator(), &visitor(), delegation_tokens::create_token)
+            call.change(operator(), &session(), delegation_tokens::create_token)
         }
         ApiKey::RenewDelegationToken => {
-            call.change(operator(), &visitor(), delegation_tokens::renew_token)
+            call.change(operator(), &session(), delegation_tokens::renew_token)
         }
         ApiKey::ExpireDelegationToken => {
-            call.change(operator(), &visitor(), delegation_tokens::expire_token)
+            call.change(operator(), &session(), delegation_tokens::expire_token)
         }
-        ApiKey::DescribeDelegationToken => call.on(&visitor(), delegation_tokens::describe_tokens),
+        ApiKey::DescribeDelegationToken => call.on(&session(), delegation_tokens::describe_tokens),
         ApiKey::DescribeConfigs => call.on(broker, describe_configs::describe_configs),
         ApiKey::ListConfigResources => call.on(broker, config_resources::list_config_resources),
         ApiKey::AlterConfigs => call.change(operator(), broker, alter_configs::alter_configs),

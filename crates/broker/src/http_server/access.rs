@@ -69,7 +69,7 @@ impl IntoResponse for Refused {
 
 /// The principal of an HTTP request, and its permissions.
 #[derive(Clone, Debug)]
-pub struct Visitor {
+pub struct Caller {
     /// Includes the principal type, as in ACLs: `User:alice`.
     pub principal: Arc<str>,
     /// The source address of the connection.
@@ -80,7 +80,7 @@ pub struct Visitor {
     pub rights: Rights,
 }
 
-type Judging = Pin<Box<dyn Future<Output = Result<Visitor, Refused>> + Send>>;
+type Judging = Pin<Box<dyn Future<Output = Result<Caller, Refused>> + Send>>;
 /// Judges somebody at an address.
 type Judge = Arc<dyn Fn(Proof, IpAddr) -> Judging + Send + Sync>;
 
@@ -118,26 +118,26 @@ impl Access {
     }
 
     /// Whether authentication is required.
-    pub fn knows_visitors(&self) -> bool {
+    pub fn requires_authentication(&self) -> bool {
         self.judge.is_some()
     }
 
     /// Requires the Describe permission on the cluster.
     pub(super) async fn check(&self, headers: &HeaderMap, client: Client) -> Result<(), Refused> {
-        let visitor = self.visitor(headers, client).await?;
-        let may = (visitor.rights).may(Operation::Describe, Resource::Cluster);
+        let caller = self.caller(headers, client).await?;
+        let may = (caller.rights).may(Operation::Describe, Resource::Cluster);
         may.then_some(()).ok_or(Refused::Denied)
     }
 
     /// Authenticates a request. If authentication is off, the principal has all permissions.
-    pub(super) async fn visitor(
+    pub(super) async fn caller(
         &self,
         headers: &HeaderMap,
         client: Client,
-    ) -> Result<Visitor, Refused> {
+    ) -> Result<Caller, Refused> {
         let Client { address, principal } = client;
         let Some(judge) = &self.judge else {
-            return Ok(Visitor {
+            return Ok(Caller {
                 principal: principal.unwrap_or_else(|| "User:ANONYMOUS".into()),
                 address,
                 is_known: false,
@@ -172,7 +172,7 @@ async fn judge(
     remembered: &Remembered,
     proof: Proof,
     address: IpAddr,
-) -> Result<Visitor, Refused> {
+) -> Result<Caller, Refused> {
     let principal = match proof {
         Proof::Certificate(principal) => principal,
         Proof::Password(user, password) => {
@@ -181,7 +181,7 @@ async fn judge(
         }
     };
     let rights = (broker.authorizer).rights_of(principal.clone(), address);
-    Ok(Visitor {
+    Ok(Caller {
         principal,
         address,
         is_known: true,
@@ -249,7 +249,7 @@ mod tests {
     async fn no_password_is_taken_where_others_can_read_it() {
         let judge: Judge = Arc::new(|proof, address| {
             let known = if matches!(proof, Proof::Password(user, _) if user == "alice") {
-                Ok(Visitor {
+                Ok(Caller {
                     principal: "User:alice".into(),
                     address,
                     is_known: true,

@@ -12,7 +12,7 @@ use drave_admin::inspect::overview::{
 use drave_admin::inspect::{moving, next_steps};
 use drave_auth::authorizer::Resource;
 use drave_base::version;
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_storage::Unpoisoned;
 use futures_util::future::join_all;
@@ -28,17 +28,17 @@ const MOVING_TOPICS_MAX: usize = 20;
 
 pub(super) async fn state(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
 ) -> Answer<Value> {
-    let asked = ask_state(&console, &visitor);
-    let shared = console.shared(&visitor, Question::Cluster, asked);
+    let asked = ask_state(&console, &caller);
+    let shared = console.shared(&caller, Question::Cluster, asked);
     let mut answer = Value::clone(&*shared.await?);
-    answer["user"] = json!(visitor.is_known.then_some(&*visitor.principal));
+    answer["user"] = json!(caller.is_known.then_some(&*caller.principal));
     Ok(Fresh(answer))
 }
 
-async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failure> {
-    let cluster = console.cluster(visitor);
+async fn ask_state(console: &Console, caller: &Caller) -> Result<Value, Failure> {
+    let cluster = console.cluster(caller);
     let mut overview = visible_overview(&cluster).await?;
     load_free_disk_space(&cluster, &mut overview.brokers).await;
     // A broker that is still to be upgraded serves clients, and can't answer here.
@@ -73,9 +73,9 @@ async fn ask_state(console: &Console, visitor: &Visitor) -> Result<Value, Failur
 
 pub(super) async fn history(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
 ) -> Answer<Arc<Value>> {
-    if !(visitor.rights).have(Operation::Describe, Resource::Cluster) {
+    if !(caller.rights).have(Operation::Describe, Resource::Cluster) {
         return Err(Failure::lacks_acl("describe on the cluster"));
     }
     let asked = async {
@@ -85,31 +85,31 @@ pub(super) async fn history(
         let samples: BTreeMap<u32, _> = join_all(asked).await.into_iter().collect();
         Ok(json!({ "interval_seconds": history::INTERVAL.as_secs(), "brokers": samples }))
     };
-    let shared = console.shared(&visitor, Question::History, asked);
+    let shared = console.shared(&caller, Question::History, asked);
     shared.await.map(Fresh)
 }
 
 /// Lists the reassignments in progress.
 pub(super) async fn moves(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
 ) -> Answer<Arc<Value>> {
     let asked = async {
-        let cluster = console.cluster(&visitor);
+        let cluster = console.cluster(&caller);
         let (topics, moving) = moving::of_first(&cluster, MOVING_TOPICS_MAX).await?;
         Ok(json!({ "topics": topics, "moving": moving }))
     };
-    let shared = console.shared(&visitor, Question::Moves, asked);
+    let shared = console.shared(&caller, Question::Moves, asked);
     shared.await.map(Fresh)
 }
 
 pub(super) async fn broker(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(broker): Named<u32>,
 ) -> Answer<Value> {
     console.check_broker(broker)?;
-    let all = configs::all(&console.cluster(&visitor), Owner::Broker(broker)).await?;
+    let all = configs::all(&console.cluster(&caller), Owner::Broker(broker)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);
     Ok(Fresh(

@@ -7,7 +7,7 @@ use drave_admin::inspect::groups::reading::{self, Reading};
 use drave_admin::inspect::groups::{self, GroupLine};
 use drave_auth::authorizer::{Resource, Rights};
 use drave_broker::broker::Broker;
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use drave_broker::lag::{self, Position};
 use drave_metadata::state::acls::Operation;
 use serde::Serialize;
@@ -33,11 +33,11 @@ struct LaggingGroup<'a> {
 
 pub(super) async fn list(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
-        let listed = groups::list(&console.cluster(&visitor)).await?;
+        let listed = groups::list(&console.cluster(&caller)).await?;
         let lags = lag_history::newest(&console.broker).await;
         let lines = listed.lines.iter().map(|group| {
             let unread = lags.get(&*group.group);
@@ -50,18 +50,18 @@ pub(super) async fn list(
         let lacks = listed.check_complete().err().map(|lacks| lacks.to_string());
         Ok(json!({ "lacks": lacks, "groups": lines.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&visitor, Question::Groups, asked);
+    let shared = console.shared(&caller, Question::Groups, asked);
     Ok(Fresh(page.of(&*shared.await?, "groups", "group")))
 }
 
 pub(super) async fn describe(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(group): Named<String>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
-        let mut read = reading::without_ages(&console.cluster(&visitor), &group).await?;
+        let mut read = reading::without_ages(&console.cluster(&caller), &group).await?;
         add_ages(&console.broker, &mut read).await;
         let lines = || read.offsets.iter();
         let mut answer = json!(read);
@@ -69,7 +69,7 @@ pub(super) async fn describe(
         answer["lag_seconds"] = json!(lines().filter_map(|it| it.lag_seconds).reduce(f64::max));
         Ok(answer)
     };
-    let shared = console.shared(&visitor, Question::Group(group.clone()), asked);
+    let shared = console.shared(&caller, Question::Group(group.clone()), asked);
     Ok(Fresh(page.or_all_of(&*shared.await?, "offsets", "topic")))
 }
 
@@ -105,10 +105,10 @@ fn may_see(rights: &Rights, group: &str) -> bool {
 
 pub(super) async fn lag(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(group): Named<String>,
 ) -> Answer<Value> {
-    if !may_see(&console.rights(&visitor), &group) {
+    if !may_see(&console.rights(&caller), &group) {
         return Err(Failure::lacks_acl("describe on the group"));
     }
     Ok(Fresh(curves(&console.broker, &[group.into()]).await))
@@ -117,10 +117,10 @@ pub(super) async fn lag(
 /// Those whose oldest unread record is oldest.
 pub(super) async fn furthest_behind(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
 ) -> Answer<Arc<Value>> {
     let asked = async {
-        let rights = console.rights(&visitor);
+        let rights = console.rights(&caller);
         let all = lag_history::newest(&console.broker).await.into_iter();
         let mut seen: Vec<_> = all.filter(|(group, _)| may_see(&rights, group)).collect();
         seen.sort_by(|(a, of_a), (b, of_b)| {
@@ -131,7 +131,7 @@ pub(super) async fn furthest_behind(
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
         Ok(curves(&console.broker, &groups).await)
     };
-    let shared = console.shared(&visitor, Question::Lag, asked);
+    let shared = console.shared(&caller, Question::Lag, asked);
     shared.await.map(Fresh)
 }
 

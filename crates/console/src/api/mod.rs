@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use drave_broker::envelope::{self, Sender};
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use drave_client::Cluster;
 use serde::Serialize;
 
@@ -65,10 +65,10 @@ impl Console {
         Ok(())
     }
 
-    pub(crate) fn cluster(&self, visitor: &Visitor) -> Cluster {
+    pub(crate) fn cluster(&self, caller: &Caller) -> Cluster {
         let sender = Sender {
-            principal: visitor.principal.clone(),
-            address: visitor.address,
+            principal: caller.principal.clone(),
+            address: caller.address,
             client_id: "drave-console",
         };
         envelope::cluster_for(&self.broker, sender, &self.older)

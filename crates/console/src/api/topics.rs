@@ -4,7 +4,7 @@ use axum::extract::{Extension, State};
 use drave_admin::inspect::configs::{self, Owner, Source};
 use drave_admin::inspect::sizes;
 use drave_admin::inspect::topics::{self, TopicLine};
-use drave_broker::http_server::Visitor;
+use drave_broker::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -26,11 +26,11 @@ struct SizedTopic<'a> {
 
 pub(super) async fn list(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
-        let cluster = console.cluster(&visitor);
+        let cluster = console.cluster(&caller);
         let metadata = cluster.metadata_with_retry(None).await?;
         let lines = topics::list(&metadata);
         let names: Vec<&str> = lines.iter().map(|line| &*line.name).collect();
@@ -41,18 +41,18 @@ pub(super) async fn list(
         });
         Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
     };
-    let shared = console.shared(&visitor, Question::Topics, asked);
+    let shared = console.shared(&caller, Question::Topics, asked);
     Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
 }
 
 pub(super) async fn describe(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
     Asked(page): Asked<Page>,
 ) -> Answer<Value> {
     let asked = async {
-        let cluster = console.cluster(&visitor);
+        let cluster = console.cluster(&caller);
         let described = topics::describe(&cluster, &topic).await?;
         let metadata = cluster.metadata_with_retry(Some(&[&topic])).await?;
         let sizes = sizes::of_topics(&cluster, &metadata, &[&topic]).await;
@@ -63,17 +63,17 @@ pub(super) async fn describe(
         }
         Ok(answer)
     };
-    let shared = console.shared(&visitor, Question::Topic(topic.clone()), asked);
+    let shared = console.shared(&caller, Question::Topic(topic.clone()), asked);
     let answer = shared.await?;
     Ok(Fresh(page.or_all_of(&answer, "partitions", "partition")))
 }
 
 pub(super) async fn configs(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
 ) -> Answer<Value> {
-    let all = configs::all(&console.cluster(&visitor), Owner::Topic(&topic)).await?;
+    let all = configs::all(&console.cluster(&caller), Owner::Topic(&topic)).await?;
     let (defaults, set): (Vec<_>, Vec<_>) =
         (all.into_iter()).partition(|config| config.source == Source::Default);
     Ok(Fresh(
@@ -83,12 +83,12 @@ pub(super) async fn configs(
 
 pub(super) async fn find_records(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named(topic): Named<String>,
     Asked(wanted): Asked<Wanted>,
 ) -> Answer<records::Found> {
     let _permit = console.searches.acquire().await;
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     records::find(&cluster, &console.schemas, &topic, &wanted)
         .await
         .map(Fresh)
@@ -96,11 +96,11 @@ pub(super) async fn find_records(
 
 pub(super) async fn one_record(
     State(console): State<Console>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(caller): Extension<Caller>,
     Named((topic, partition, offset)): Named<(String, i32, i64)>,
 ) -> Answer<Shown> {
     let _permit = console.searches.acquire().await;
-    let cluster = console.cluster(&visitor);
+    let cluster = console.cluster(&caller);
     let found = records::one(&cluster, &console.schemas, &topic, partition, offset).await?;
     let none = || {
         Failure::not_found(format!(

@@ -27,7 +27,7 @@ use kafka_protocol::ResponseError;
 use serde_json::{Value, json};
 
 use super::context::Context;
-use super::guards::{Guarded, Refusable};
+use super::guards::{Authorize, Refusable};
 use super::outcome::nullable_text;
 use crate::broker::Broker;
 
@@ -35,7 +35,7 @@ use crate::broker::Broker;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request that changes something.
-pub(crate) trait Changing: Guarded + Refusable {
+pub(crate) trait Changing: Authorize + Refusable {
     /// Whether the controller makes the changes. Others are made by leaders of partitions and by coordinators.
     const IS_BY_CONTROLLER: bool;
 

@@ -20,12 +20,12 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
 use super::super::context::Context;
-use super::{CLUSTER_DENIED, Guarded, Refusable, Verdict, message};
+use super::{Authorize, CLUSTER_DENIED, Refusable, Verdict, message};
 
 /// Requests that need a right on the cluster, each with the response that refuses it by a code and a message.
 macro_rules! on_cluster {
     ($($operation:ident: { $($request:ident => $refused:expr,)+ })+) => {
-        $($(impl Guarded for $request {
+        $($(impl Authorize for $request {
             fn guard(&mut self, context: &Context) -> Verdict<Self::Response> {
                 let is_allowed = context.rights.may(Operation::$operation, Resource::Cluster);
                 Verdict::of(is_allowed, || self.refused(CLUSTER_DENIED, message(CLUSTER_DENIED)))
@@ -190,7 +190,7 @@ fn refused_credentials(
 /// Requests that need no right.
 macro_rules! open {
     ($($request:ident,)+) => {
-        $(impl Guarded for $request {
+        $(impl Authorize for $request {
             fn guard(&mut self, _context: &Context) -> Verdict<Self::Response> {
                 Verdict::Allowed
             }
@@ -208,7 +208,7 @@ open! {
     DescribeDelegationTokenRequest,
 }
 
-impl Guarded for DescribeClusterRequest {
+impl Authorize for DescribeClusterRequest {
     /// Everybody may know the brokers.
     fn guard(&mut self, context: &Context) -> Verdict<DescribeClusterResponse> {
         let rights = context.rights.clone();
@@ -234,7 +234,7 @@ pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Rights, all: i
     }
 }
 
-impl Guarded for WriteTxnMarkersRequest {
+impl Authorize for WriteTxnMarkersRequest {
     fn guard(&mut self, context: &Context) -> Verdict<WriteTxnMarkersResponse> {
         let is_allowed = context
             .rights

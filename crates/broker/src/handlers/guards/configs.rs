@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 };
 
 use super::super::context::Context;
-use super::{CLUSTER_DENIED, GROUP_DENIED, Guarded, TOPIC_DENIED, Verdict, message, take_denied};
+use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, message, take_denied};
 use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
 
 /// The resource whose rights are asked, and the error if they are missing.
@@ -37,7 +37,7 @@ fn operation(of: i8, usual: Operation) -> Operation {
     }
 }
 
-impl Guarded for ListConfigResourcesRequest {
+impl Authorize for ListConfigResourcesRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListConfigResourcesResponse> {
         // Without types it is about all but roles.
         let types = &self.resource_types;
@@ -54,7 +54,7 @@ impl Guarded for ListConfigResourcesRequest {
     }
 }
 
-impl Guarded for DescribeConfigsRequest {
+impl Authorize for DescribeConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             let (resource, _) = resource(it.resource_type, &it.resource_name);
@@ -74,7 +74,7 @@ impl Guarded for DescribeConfigsRequest {
     }
 }
 
-impl Guarded for AlterConfigsRequest {
+impl Authorize for AlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             let (resource, _) = resource(it.resource_type, &it.resource_name);
@@ -94,7 +94,7 @@ impl Guarded for AlterConfigsRequest {
     }
 }
 
-impl Guarded for IncrementalAlterConfigsRequest {
+impl Authorize for IncrementalAlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<IncrementalAlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             let (resource, _) = resource(it.resource_type, &it.resource_name);

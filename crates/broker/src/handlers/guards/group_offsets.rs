@@ -37,8 +37,8 @@ use kafka_protocol::messages::{
 use super::super::context::Context;
 use super::super::duplicates::distinct_by;
 use super::{
-    GROUP_DENIED, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, message, on_group, on_topic,
-    on_transaction, take_denied,
+    Authorize, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, message, on_group,
+    on_topic, on_transaction, take_denied,
 };
 use crate::handlers::groups::offset_commit::TXN_TOPIC_IDS;
 use crate::handlers::groups::topic_ids::{TOPIC_IDS, topic_ref};
@@ -70,7 +70,7 @@ fn not_committed(
     })
 }
 
-impl Guarded for OffsetCommitRequest {
+impl Authorize for OffsetCommitRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetCommitResponse> {
         let rights = &context.rights;
         if !on_group(rights, Operation::Read, &self.group_id) {
@@ -103,7 +103,7 @@ fn not_committed_in_transaction(
     })
 }
 
-impl Guarded for TxnOffsetCommitRequest {
+impl Authorize for TxnOffsetCommitRequest {
     fn guard(&mut self, context: &Context) -> Verdict<TxnOffsetCommitResponse> {
         let rights = &context.rights;
         let code = if !on_transaction(rights, Operation::Write, &self.transactional_id) {
@@ -131,7 +131,7 @@ impl Guarded for TxnOffsetCommitRequest {
     }
 }
 
-impl Guarded for OffsetFetchRequest {
+impl Authorize for OffsetFetchRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetFetchResponse> {
         if context.version >= 8 {
             return fetch_of_groups(self, context);
@@ -239,7 +239,7 @@ fn fetch_of_groups(
     })
 }
 
-impl Guarded for OffsetDeleteRequest {
+impl Authorize for OffsetDeleteRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetDeleteResponse> {
         let rights = &context.rights;
         if !on_group(rights, Operation::Delete, &self.group_id) {
@@ -264,7 +264,7 @@ impl Guarded for OffsetDeleteRequest {
     }
 }
 
-impl Guarded for DescribeShareGroupOffsetsRequest {
+impl Authorize for DescribeShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeShareGroupOffsetsResponse> {
         let rights = context.rights.clone();
         self.groups = distinct_by(std::mem::take(&mut self.groups), |it| it.group_id.clone());
@@ -316,7 +316,7 @@ impl Guarded for DescribeShareGroupOffsetsRequest {
     }
 }
 
-impl Guarded for AlterShareGroupOffsetsRequest {
+impl Authorize for AlterShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AlterShareGroupOffsetsResponse> {
         let rights = &context.rights;
         if !on_group(rights, Operation::Read, &self.group_id) {
@@ -342,7 +342,7 @@ impl Guarded for AlterShareGroupOffsetsRequest {
     }
 }
 
-impl Guarded for DeleteShareGroupOffsetsRequest {
+impl Authorize for DeleteShareGroupOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteShareGroupOffsetsResponse> {
         let rights = &context.rights;
         if !on_group(rights, Operation::Delete, &self.group_id) {

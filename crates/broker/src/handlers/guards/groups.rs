@@ -23,7 +23,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::super::context::Context;
 use super::{
-    CLUSTER_DENIED, GROUP_DENIED, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, message,
+    Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, message,
     on_group, take_denied,
 };
 
@@ -31,7 +31,7 @@ use super::{
 const TRANSACTION_KEY: i8 = 1;
 const SHARE_KEY: i8 = 2;
 
-impl Guarded for FindCoordinatorRequest {
+impl Authorize for FindCoordinatorRequest {
     fn guard(&mut self, context: &Context) -> Verdict<FindCoordinatorResponse> {
         let rights = &context.rights;
         let kind = self.key_type;
@@ -69,7 +69,7 @@ impl Guarded for FindCoordinatorRequest {
     }
 }
 
-impl Guarded for JoinGroupRequest {
+impl Authorize for JoinGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<JoinGroupResponse> {
         let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
@@ -82,7 +82,7 @@ impl Guarded for JoinGroupRequest {
     }
 }
 
-impl Guarded for SyncGroupRequest {
+impl Authorize for SyncGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<SyncGroupResponse> {
         let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
@@ -91,7 +91,7 @@ impl Guarded for SyncGroupRequest {
     }
 }
 
-impl Guarded for HeartbeatRequest {
+impl Authorize for HeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<HeartbeatResponse> {
         let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
@@ -100,7 +100,7 @@ impl Guarded for HeartbeatRequest {
     }
 }
 
-impl Guarded for LeaveGroupRequest {
+impl Authorize for LeaveGroupRequest {
     fn guard(&mut self, context: &Context) -> Verdict<LeaveGroupResponse> {
         let is_allowed = on_group(&context.rights, Operation::Read, &self.group_id);
         Verdict::of(is_allowed, || {
@@ -127,7 +127,7 @@ fn names(topics: Option<&Vec<TopicName>>) -> impl Iterator<Item = &str> {
     topics.into_iter().flatten().map(|name| name.as_str())
 }
 
-impl Guarded for ConsumerGroupHeartbeatRequest {
+impl Authorize for ConsumerGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ConsumerGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
         match member_fault(&context.rights, &self.group_id, topics) {
@@ -141,7 +141,7 @@ impl Guarded for ConsumerGroupHeartbeatRequest {
     }
 }
 
-impl Guarded for ShareGroupHeartbeatRequest {
+impl Authorize for ShareGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareGroupHeartbeatResponse> {
         let topics = names(self.subscribed_topic_names.as_ref());
         match member_fault(&context.rights, &self.group_id, topics) {
@@ -155,7 +155,7 @@ impl Guarded for ShareGroupHeartbeatRequest {
     }
 }
 
-impl Guarded for StreamsGroupHeartbeatRequest {
+impl Authorize for StreamsGroupHeartbeatRequest {
     fn guard(&mut self, context: &Context) -> Verdict<StreamsGroupHeartbeatResponse> {
         let rights = &context.rights;
         let topology = self.topology.as_ref();
@@ -193,7 +193,7 @@ fn group_operations(rights: &Rights, all: i32, group: &str) -> i32 {
     }
 }
 
-impl Guarded for DescribeGroupsRequest {
+impl Authorize for DescribeGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeGroupsResponse> {
         let rights = context.rights.clone();
         let denied = take_denied(&mut self.groups, |id| {
@@ -218,7 +218,7 @@ impl Guarded for DescribeGroupsRequest {
 /// Descriptions of groups whose members have topics: a group with one that the client may not see is denied as a whole.
 macro_rules! descriptions {
     ($($request:ident => $response:ident, $group:path, $topics:expr;)+) => {
-        $(impl Guarded for $request {
+        $(impl Authorize for $request {
             fn guard(&mut self, context: &Context) -> Verdict<$response> {
                 let rights = context.rights.clone();
                 let denied = take_denied(&mut self.group_ids, |id| {
@@ -283,7 +283,7 @@ descriptions! {
         };
 }
 
-impl Guarded for ListGroupsRequest {
+impl Authorize for ListGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListGroupsResponse> {
         let rights = context.rights.clone();
         if rights.have(Operation::Describe, Resource::Cluster) {
@@ -296,7 +296,7 @@ impl Guarded for ListGroupsRequest {
     }
 }
 
-impl Guarded for DeleteGroupsRequest {
+impl Authorize for DeleteGroupsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteGroupsResponse> {
         let denied = take_denied(&mut self.groups_names, |id| {
             on_group(&context.rights, Operation::Delete, id)

@@ -59,9 +59,9 @@ impl<Response> Verdict<Response> {
     }
 }
 
-/// A request about which the client's rights are asked.
-pub(crate) trait Guarded: ControlRequest {
-    /// Takes out of the request what the client may not ask for.
+/// A request that is checked against the client's ACLs before its handler runs.
+pub(crate) trait Authorize: ControlRequest {
+    /// Removes the parts of the request that the client is not authorized for.
     fn guard(&mut self, context: &Context) -> Verdict<Self::Response>;
 }
 

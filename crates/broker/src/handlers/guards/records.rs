@@ -28,10 +28,10 @@ use kafka_protocol::messages::{
 
 use super::super::context::Context;
 use super::{
-    GROUP_DENIED, Guarded, TOPIC_DENIED, Verdict, message, on_group, on_topic, take_denied,
+    Authorize, GROUP_DENIED, TOPIC_DENIED, Verdict, message, on_group, on_topic, take_denied,
 };
 
-impl Guarded for ListOffsetsRequest {
+impl Authorize for ListOffsetsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListOffsetsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.rights, Operation::Describe, &it.name)
@@ -52,7 +52,7 @@ impl Guarded for ListOffsetsRequest {
     }
 }
 
-impl Guarded for OffsetForLeaderEpochRequest {
+impl Authorize for OffsetForLeaderEpochRequest {
     fn guard(&mut self, context: &Context) -> Verdict<OffsetForLeaderEpochResponse> {
         let rights = &context.rights;
         if rights.have(Operation::ClusterAction, Resource::Cluster) {
@@ -77,7 +77,7 @@ impl Guarded for OffsetForLeaderEpochRequest {
     }
 }
 
-impl Guarded for DeleteRecordsRequest {
+impl Authorize for DeleteRecordsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DeleteRecordsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.rights, Operation::Delete, &it.name)
@@ -99,7 +99,7 @@ impl Guarded for DeleteRecordsRequest {
     }
 }
 
-impl Guarded for DescribeProducersRequest {
+impl Authorize for DescribeProducersRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeProducersResponse> {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.rights, Operation::Read, &it.name)
@@ -129,7 +129,7 @@ fn may_read_in_group(rights: &Rights, group: Option<&GroupId>) -> bool {
     )
 }
 
-impl Guarded for ShareFetchRequest {
+impl Authorize for ShareFetchRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareFetchResponse> {
         let rights = context.rights.clone();
         if !may_read_in_group(&rights, self.group_id.as_ref()) {
@@ -159,7 +159,7 @@ fn denied_fetch(index: i32) -> fetched::PartitionData {
         .with_error_message(message(TOPIC_DENIED))
 }
 
-impl Guarded for ShareAcknowledgeRequest {
+impl Authorize for ShareAcknowledgeRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ShareAcknowledgeResponse> {
         let rights = &context.rights;
         if !may_read_in_group(rights, self.group_id.as_ref()) {

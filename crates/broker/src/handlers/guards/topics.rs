@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::super::context::Context;
 use super::cluster::cluster_operations;
-use super::{Guarded, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
+use super::{Authorize, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
 
 /// The operations on a topic that somebody may do, if they are asked for.
 fn topic_operations(rights: &Rights, all: i32, name: Option<&TopicName>) -> i32 {
@@ -42,7 +42,7 @@ fn name_of(rights: &Rights, name: Option<&TopicName>, id: Uuid) -> Option<String
     }
 }
 
-impl Guarded for MetadataRequest {
+impl Authorize for MetadataRequest {
     /// A request for all topics gets those that the client may see.
     fn guard(&mut self, context: &Context) -> Verdict<MetadataResponse> {
         let rights = context.rights.clone();
@@ -101,7 +101,7 @@ impl Guarded for MetadataRequest {
     }
 }
 
-impl Guarded for DescribeTopicPartitionsRequest {
+impl Authorize for DescribeTopicPartitionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeTopicPartitionsResponse> {
         let rights = context.rights.clone();
         let mut denied = Vec::new();
@@ -137,7 +137,7 @@ impl Guarded for DescribeTopicPartitionsRequest {
     }
 }
 
-impl Guarded for CreateTopicsRequest {
+impl Authorize for CreateTopicsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<CreateTopicsResponse> {
         let rights = context.rights.clone();
         let denied = take_denied(&mut self.topics, |topic| may_create(&rights, &topic.name));
@@ -164,7 +164,7 @@ impl Guarded for CreateTopicsRequest {
     }
 }
 
-impl Guarded for CreatePartitionsRequest {
+impl Authorize for CreatePartitionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<CreatePartitionsResponse> {
         let denied = take_denied(&mut self.topics, |it| {
             on_topic(&context.rights, Operation::Alter, &it.name)
@@ -181,7 +181,7 @@ impl Guarded for CreatePartitionsRequest {
     }
 }
 
-impl Guarded for DeleteTopicsRequest {
+impl Authorize for DeleteTopicsRequest {
     /// Who may see a topic is told whether it exists.
     fn guard(&mut self, context: &Context) -> Verdict<DeleteTopicsResponse> {
         let rights = &context.rights;

@@ -17,14 +17,14 @@ use kafka_protocol::messages::{
 
 use super::super::context::Context;
 use super::{
-    CLUSTER_DENIED, GROUP_DENIED, Guarded, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, on_group,
+    Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, TRANSACTION_DENIED, Verdict, on_group,
     on_topic, on_transaction, take_denied,
 };
 
 /// From this version on, AddPartitionsToTxn is what brokers ask each other.
 const FOR_BROKERS: i16 = 4;
 
-impl Guarded for InitProducerIdRequest {
+impl Authorize for InitProducerIdRequest {
     fn guard(&mut self, context: &Context) -> Verdict<InitProducerIdResponse> {
         let rights = &context.rights;
         let denied = |code| {
@@ -73,7 +73,7 @@ fn not_added(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
 }
 
-impl Guarded for AddPartitionsToTxnRequest {
+impl Authorize for AddPartitionsToTxnRequest {
     /// All topics are added or none.
     fn guard(&mut self, context: &Context) -> Verdict<AddPartitionsToTxnResponse> {
         let rights = &context.rights;
@@ -105,7 +105,7 @@ impl Guarded for AddPartitionsToTxnRequest {
     }
 }
 
-impl Guarded for AddOffsetsToTxnRequest {
+impl Authorize for AddOffsetsToTxnRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AddOffsetsToTxnResponse> {
         let rights = &context.rights;
         let code = if !on_transaction(rights, Operation::Write, &self.transactional_id) {
@@ -119,7 +119,7 @@ impl Guarded for AddOffsetsToTxnRequest {
     }
 }
 
-impl Guarded for EndTxnRequest {
+impl Authorize for EndTxnRequest {
     fn guard(&mut self, context: &Context) -> Verdict<EndTxnResponse> {
         let is_allowed = on_transaction(&context.rights, Operation::Write, &self.transactional_id);
         Verdict::of(is_allowed, || {
@@ -128,7 +128,7 @@ impl Guarded for EndTxnRequest {
     }
 }
 
-impl Guarded for DescribeTransactionsRequest {
+impl Authorize for DescribeTransactionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<DescribeTransactionsResponse> {
         let rights = context.rights.clone();
         let denied = take_denied(&mut self.transactional_ids, |id| {
@@ -149,7 +149,7 @@ impl Guarded for DescribeTransactionsRequest {
     }
 }
 
-impl Guarded for ListTransactionsRequest {
+impl Authorize for ListTransactionsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<ListTransactionsResponse> {
         let rights = context.rights.clone();
         Verdict::partly(move |response: &mut ListTransactionsResponse| {

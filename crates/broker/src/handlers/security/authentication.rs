@@ -27,15 +27,15 @@ use crate::handlers::groups::group_members::text;
 
 const NONCE_BYTES: usize = 24;
 
-/// A client that logs in.
-pub(crate) struct Visitor {
+/// A client connection and its broker, for the SASL and delegation token handlers.
+pub(crate) struct Session {
     pub broker: Arc<Broker>,
     pub(crate) connection: Arc<Connection>,
 }
 
-impl Visitor {
-    pub(crate) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Arc<Visitor> {
-        Arc::new(Visitor {
+impl Session {
+    pub(crate) fn new(broker: &Arc<Broker>, connection: &Arc<Connection>) -> Arc<Session> {
+        Arc::new(Session {
             broker: broker.clone(),
             connection: connection.clone(),
         })
@@ -43,12 +43,12 @@ impl Visitor {
 }
 
 pub(crate) async fn sasl_handshake(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     context: Context,
     request: SaslHandshakeRequest,
 ) -> SaslHandshakeResponse {
-    let login = &visitor.connection.login;
-    let has_provider = visitor.broker.token_provider.is_some();
+    let login = &session.connection.login;
+    let has_provider = session.broker.token_provider.is_some();
     let is_offered = |it: &Mechanism| has_provider || *it != Mechanism::OAuthBearer;
     let offered: Vec<Mechanism> = login.mechanisms().filter(is_offered).collect();
     let names = offered
@@ -81,12 +81,12 @@ pub(crate) async fn sasl_handshake(
 
 /// Answers a message of SASL without headers by the next one. Whoever fails has nothing that could say so: the connection is closed.
 pub(crate) async fn bare_message(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     context: Context,
     message: Bytes,
 ) -> Outcome {
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message);
-    let answer = sasl_authenticate(visitor, context, request).await?;
+    let answer = sasl_authenticate(session, context, request).await?;
     if answer.error_code != 0 {
         return Err(CloseConnection::because("authentication failed"));
     }
@@ -96,11 +96,11 @@ pub(crate) async fn bare_message(
 }
 
 pub(crate) async fn sasl_authenticate(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     context: Context,
     request: SaslAuthenticateRequest,
 ) -> Result<SaslAuthenticateResponse, CloseConnection> {
-    let login = &visitor.connection.login;
+    let login = &session.connection.login;
     let refusal = |error: ResponseError, message: String| {
         let response = SaslAuthenticateResponse::default().with_error_code(error.code());
         Ok(response.with_error_message(Some(text(message))))
@@ -111,7 +111,7 @@ pub(crate) async fn sasl_authenticate(
             "The connection is already authenticated or does not use SASL.".to_owned(),
         );
     }
-    let mut lifetime = match visitor.broker.config.connections_max_reauth_ms {
+    let mut lifetime = match session.broker.config.connections_max_reauth_ms {
         0 => None,
         ms => Some(Duration::from_millis(ms)),
     };
@@ -119,8 +119,8 @@ pub(crate) async fn sasl_authenticate(
         Step::Chosen(Mechanism::Scram(mechanism)) => {
             let named = match First::parse(&request.auth_bytes) {
                 Ok(first) => {
-                    visitor.connection.claim(&first.user);
-                    name(&visitor.broker, mechanism, first).await?
+                    session.connection.claim(&first.user);
+                    name(&session.broker, mechanism, first).await?
                 }
                 Err(refused) => Err(refused),
             };
@@ -128,8 +128,8 @@ pub(crate) async fn sasl_authenticate(
         }
         Step::Chosen(Mechanism::Plain) => {
             let named = request.auth_bytes.split(|byte| *byte == 0).nth(1);
-            (visitor.connection).claim(&String::from_utf8_lossy(named.unwrap_or_default()));
-            let proven = plain(&visitor.broker, &request.auth_bytes).await?;
+            (session.connection).claim(&String::from_utf8_lossy(named.unwrap_or_default()));
+            let proven = plain(&session.broker, &request.auth_bytes).await?;
             ("PLAIN", proven)
         }
         Step::Named(exchange) => {
@@ -137,7 +137,7 @@ pub(crate) async fn sasl_authenticate(
             let proven = exchange.finish(&request.auth_bytes);
             let proven = proven.and_then(|(user, answer)| {
                 let proof = if by_token {
-                    let (proof, left) = owner(&visitor.broker, &user).ok_or(Refused::Wrong)?;
+                    let (proof, left) = owner(&session.broker, &user).ok_or(Refused::Wrong)?;
                     lifetime = Some(lifetime.map_or(left, |lifetime| lifetime.min(left)));
                     proof
                 } else {
@@ -149,7 +149,7 @@ pub(crate) async fn sasl_authenticate(
         }
         Step::Chosen(Mechanism::OAuthBearer) => {
             let name = Mechanism::OAuthBearer.name();
-            let provider = visitor.broker.token_provider.as_ref();
+            let provider = session.broker.token_provider.as_ref();
             let provider = provider.expect("OAUTHBEARER is offered only with a token provider");
             match provider.check(&request.auth_bytes).await {
                 Ok((proof, left)) => {
@@ -157,7 +157,7 @@ pub(crate) async fn sasl_authenticate(
                     (name, Ok((Step::Proven(proof), String::new())))
                 }
                 Err(refused) => {
-                    delay_refusal(&visitor, &context, name, refused.to_string()).await;
+                    delay_refusal(&session, &context, name, refused.to_string()).await;
                     login.put(Step::Told, None);
                     let response = SaslAuthenticateResponse::default().with_error_message(None);
                     return Ok(response.with_auth_bytes(INVALID_TOKEN.into()));
@@ -186,14 +186,14 @@ pub(crate) async fn sasl_authenticate(
             if is_proven {
                 let user = login.user().unwrap_or_default();
                 debug!(client = %context.client, %user, "client authenticated");
-                let (audit, client) = (&visitor.broker.audit, context.client.ip());
+                let (audit, client) = (&session.broker.audit, context.client.ip());
                 audit.login(Some(&login.principal()), client, mechanism, None);
                 response.session_lifetime_ms = lifetime.map_or(0, |it| it.as_millis() as i64);
             }
             Ok(response.with_auth_bytes(answer.into_bytes().into()))
         }
         Err(refused) => {
-            delay_refusal(&visitor, &context, mechanism, refused.to_string()).await;
+            delay_refusal(&session, &context, mechanism, refused.to_string()).await;
             let message = refusal_message(mechanism);
             refusal(ResponseError::SaslAuthenticationFailed, message)
         }
@@ -201,8 +201,8 @@ pub(crate) async fn sasl_authenticate(
 }
 
 /// Logs why a login is refused, and waits before its client is told.
-async fn delay_refusal(visitor: &Visitor, context: &Context, mechanism: &str, reason: String) {
-    let (broker, claimed) = (&visitor.broker, visitor.connection.claimed());
+async fn delay_refusal(session: &Session, context: &Context, mechanism: &str, reason: String) {
+    let (broker, claimed) = (&session.broker, session.connection.claimed());
     (broker.audit).login(claimed, context.client.ip(), mechanism, Some(&reason));
     if let Some(withheld) = log_message_rate::pass("login refused") {
         let client = context.client;

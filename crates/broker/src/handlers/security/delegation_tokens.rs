@@ -29,7 +29,7 @@ use kafka_protocol::protocol::StrBytes;
 use tracing::info;
 use uuid::Uuid;
 
-use super::authentication::Visitor;
+use super::authentication::Session;
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::groups::group_members::text;
@@ -44,7 +44,7 @@ const NO_TIME: i64 = -1;
 
 type Outcome<T> = Result<T, ResponseError>;
 
-impl Visitor {
+impl Session {
     /// Who asks for tokens, if that is allowed at all.
     async fn requester(&self) -> Outcome<Arc<str>> {
         let login = &self.connection.login;
@@ -74,11 +74,11 @@ async fn submit(broker: &Broker, command: Command) -> Outcome<()> {
 }
 
 pub(crate) async fn create_token(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     context: Context,
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
-    let asks = visitor.connection.login.principal();
+    let asks = session.connection.login.principal();
     let name = request.owner_principal_name.as_deref().unwrap_or_default();
     let owner = match request.owner_principal_type.as_deref() {
         _ if name.is_empty() => asks.to_string(),
@@ -95,7 +95,7 @@ pub(crate) async fn create_token(
             .with_token_requester_principal_type(requester_type)
             .with_token_requester_principal_name(requester_name);
     }
-    match create(&visitor, &context, &request, owner).await {
+    match create(&session, &context, &request, owner).await {
         Ok(token) => response
             .with_issue_timestamp_ms(token.issued_at_ms)
             .with_expiry_timestamp_ms(token.expires_at_ms)
@@ -111,12 +111,12 @@ pub(crate) async fn create_token(
 }
 
 async fn create(
-    visitor: &Visitor,
+    session: &Session,
     context: &Context,
     request: &CreateDelegationTokenRequest,
     owner: String,
 ) -> Outcome<Token> {
-    let (requester, broker) = (visitor.requester().await?, &visitor.broker);
+    let (requester, broker) = (session.requester().await?, &session.broker);
     let may_create = || {
         let (rights, user) = (&context.rights, Resource::User(&owner));
         rights.may(Operation::CreateTokens, user)
@@ -189,11 +189,11 @@ fn has_room(image: &Image, requester: &str) -> bool {
 
 /// Changes when a token ends, which `end` says from the present time; `None` is at once.
 async fn set_end(
-    visitor: &Visitor,
+    session: &Session,
     secret: &[u8],
     end: impl FnOnce(i64) -> Option<i64>,
 ) -> Outcome<Option<i64>> {
-    let (requester, broker) = (visitor.requester().await?, &visitor.broker);
+    let (requester, broker) = (session.requester().await?, &session.broker);
     let image = broker.metadata.image();
     let token = image.tokens.by_secret(secret);
     let token = token.ok_or(ResponseError::DelegationTokenNotFound)?;
@@ -211,11 +211,11 @@ async fn set_end(
 }
 
 pub(crate) async fn renew_token(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     _context: Context,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
-    let longest = |now_ms| renewed(&visitor.broker, now_ms);
+    let longest = |now_ms| renewed(&session.broker, now_ms);
     let end = |now_ms: i64| {
         Some(match request.renew_period_ms {
             asked if asked > 0 => now_ms.saturating_add(asked).min(longest(now_ms)),
@@ -223,7 +223,7 @@ pub(crate) async fn renew_token(
         })
     };
     let response = RenewDelegationTokenResponse::default();
-    match set_end(&visitor, &request.hmac, end).await {
+    match set_end(&session, &request.hmac, end).await {
         Ok(end) => response.with_expiry_timestamp_ms(end.unwrap_or(NO_TIME)),
         Err(error) => response
             .with_error_code(error.code())
@@ -233,14 +233,14 @@ pub(crate) async fn renew_token(
 
 /// Has a token end after the time that is asked for; at once if that is negative.
 pub(crate) async fn expire_token(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     _context: Context,
     request: ExpireDelegationTokenRequest,
 ) -> ExpireDelegationTokenResponse {
     let after_ms = request.expiry_time_period_ms;
     let end = |now_ms: i64| (after_ms >= 0).then(|| now_ms.saturating_add(after_ms));
     let response = ExpireDelegationTokenResponse::default();
-    match set_end(&visitor, &request.hmac, end).await {
+    match set_end(&session, &request.hmac, end).await {
         Ok(end) => response.with_expiry_timestamp_ms(end.unwrap_or(after_ms)),
         Err(error) => response
             .with_error_code(error.code())
@@ -249,12 +249,12 @@ pub(crate) async fn expire_token(
 }
 
 pub(crate) async fn describe_tokens(
-    visitor: Arc<Visitor>,
+    session: Arc<Session>,
     context: Context,
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
     let response = DescribeDelegationTokenResponse::default();
-    let requester = match visitor.requester().await {
+    let requester = match session.requester().await {
         Ok(requester) => requester,
         Err(error) => return response.with_error_code(error.code()),
     };
@@ -275,7 +275,7 @@ pub(crate) async fn describe_tokens(
             || rights.have_by_acl(Operation::Describe, Resource::DelegationToken(&token.id))
             || rights.have_by_acl(Operation::DescribeTokens, Resource::User(&token.owner))
     };
-    let image = visitor.broker.metadata.image();
+    let image = session.broker.metadata.image();
     let tokens = image.tokens.iter().filter(is_asked).filter(is_shown);
     let described = tokens.map(|token| described(token, context.version));
     response.with_tokens(described.collect())
