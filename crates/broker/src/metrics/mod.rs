@@ -7,11 +7,13 @@
 
 pub mod collectors;
 pub mod process;
+mod samples;
 pub mod scrape;
 pub(crate) mod series;
 pub(crate) mod snapshot;
 pub(crate) mod summed;
 mod text;
 pub(crate) mod text_format;
+mod types;
 
 pub use series::SERIES;

@@ -3,70 +3,15 @@
 
 use std::borrow::Cow;
 
-use drave_auth::quotas::ThrottledUser;
 use drave_base::version;
 use drave_kafka_server::error_counts;
-use drave_kafka_server::request_metrics::ApiRequestMetrics;
-use drave_protocol::api_versions;
-use drave_protocol::cleaning_status::CleaningStatus;
-use drave_storage::DurationCounts;
 use prometheus_client::metrics::MetricType;
 
-use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
-use super::summed::label;
-
-/// Prefix of all names but those of [`super::process`].
-const PREFIX: &str = "drave_";
-const PROCESS: &str = "process_";
-
-/// A metric, with one sample for each combination of labels.
-pub struct Series {
-    /// Without `drave_` and a counter's `_total`.
-    pub name: &'static str,
-    /// Counter, gauge or histogram.
-    pub kind: MetricType,
-    /// Label names.
-    pub labels: &'static [&'static str],
-    /// Description for Prometheus and docs/MONITORING.md.
-    pub help: &'static str,
-    pub(super) samples: fn(&Snapshot) -> Vec<Sample<'_>>,
-}
-
-/// A value with its labels.
-pub(super) struct Sample<'a> {
-    /// Label values, in the order of [`Series::labels`].
-    pub(super) labels: Vec<Cow<'a, str>>,
-    pub(super) value: Value<'a>,
-}
-
-pub(super) enum Value<'a> {
-    Counter(u64),
-    /// A counter of seconds.
-    Seconds(f64),
-    Gauge(i64),
-    Real(f64),
-    Histogram(&'a DurationCounts),
-}
-
-impl Series {
-    /// Full name, without a counter's `_total`.
-    pub fn family(&self) -> String {
-        if self.name.starts_with(PROCESS) {
-            self.name.to_owned()
-        } else {
-            format!("{PREFIX}{}", self.name)
-        }
-    }
-
-    /// Name of its samples; a histogram's have `_bucket`, `_count` or `_sum` after it.
-    pub fn sample_name(&self) -> String {
-        let suffix = match self.kind {
-            MetricType::Counter => "_total",
-            _ => "",
-        };
-        format!("{}{suffix}", self.family())
-    }
-}
+use super::samples::{
+    api_name, counters, dirty_ratio, one, partition_labels, per_api, per_compacted, per_lag,
+    per_partition, per_partition_total, per_peer, per_throttled, real, whole,
+};
+use super::types::{Sample, Series, Value};
 
 /// All metrics, in the order of `/metrics` and docs/MONITORING.md.
 pub const SERIES: &[Series] = &[
@@ -127,12 +72,8 @@ pub const SERIES: &[Series] = &[
         help: "Console requests that were refused as cross-site (origin), or for a host name that \
                is not allowed (host; see console.hosts).",
         samples: |now| {
-            let sample = |(header, count)| Sample {
-                labels: vec![Cow::Borrowed(header)],
-                value: Value::Counter(count),
-            };
             let (origin, host) = now.forged;
-            [("origin", origin), ("host", host)].map(sample).into()
+            counters([("origin", origin), ("host", host)])
         },
     },
     Series {
@@ -143,12 +84,7 @@ pub const SERIES: &[Series] = &[
                written or lost.",
         samples: |now| {
             let (written, lost) = now.audit;
-            let outcomes = [("written", written), ("lost", lost)];
-            let sample = |(outcome, count)| Sample {
-                labels: vec![Cow::Borrowed(outcome)],
-                value: Value::Counter(count),
-            };
-            outcomes.map(sample).into()
+            counters([("written", written), ("lost", lost)])
         },
     },
     Series {
@@ -400,13 +336,7 @@ pub const SERIES: &[Series] = &[
         labels: &["outcome"],
         help: "Records that share groups could not process, reported by the partition leader: \
                written to the dead-letter queue, or dropped because the queue cannot accept them.",
-        samples: |now| {
-            let sample = |(outcome, count): &(&'static str, u64)| Sample {
-                labels: vec![Cow::Borrowed(*outcome)],
-                value: Value::Counter(*count),
-            };
-            now.dead_letters.iter().map(sample).collect()
-        },
+        samples: |now| counters(now.dead_letters),
     },
     Series {
         name: "replicas_behind",
@@ -654,106 +584,3 @@ pub const SERIES: &[Series] = &[
         samples: |now| whole(now.process.open_files_max),
     },
 ];
-
-fn api_name(key: i16) -> Cow<'static, str> {
-    let api = api_versions::find(key);
-    Cow::Owned(api.map_or_else(|| key.to_string(), |api| format!("{:?}", api.key)))
-}
-
-fn per_peer(values: &[(u32, usize)]) -> Vec<Sample<'static>> {
-    let sample = |(broker, value): &(u32, usize)| Sample {
-        labels: vec![Cow::Owned(broker.to_string())],
-        value: Value::Gauge(*value as i64),
-    };
-    values.iter().map(sample).collect()
-}
-
-fn whole(value: Option<u64>) -> Vec<Sample<'static>> {
-    let value = value.map(|value| i64::try_from(value).unwrap_or(i64::MAX));
-    value.map_or_else(Vec::new, |value| one(Value::Gauge(value)))
-}
-
-fn real(value: Option<f64>) -> Vec<Sample<'static>> {
-    value.map_or_else(Vec::new, |value| one(Value::Real(value)))
-}
-
-fn per_lag(now: &Snapshot, value: fn(&GroupLag) -> Option<Value<'static>>) -> Vec<Sample<'_>> {
-    let sample = |lag: &'_ GroupLag| {
-        let value = value(lag)?;
-        let labels = vec![
-            Cow::Owned(lag.group.clone()),
-            Cow::Owned(lag.topic.clone()),
-            label(lag.partition),
-        ];
-        Some(Sample { labels, value })
-    };
-    now.lags.iter().filter_map(sample).collect()
-}
-
-fn one(value: Value<'_>) -> Vec<Sample<'_>> {
-    let labels = Vec::new();
-    vec![Sample { labels, value }]
-}
-
-fn per_throttled(now: &Snapshot, value: fn(&ThrottledUser) -> Value<'static>) -> Vec<Sample<'_>> {
-    let sample = |user: &ThrottledUser| Sample {
-        labels: vec![Cow::Borrowed(user.quota), Cow::Owned(user.user.to_string())],
-        value: value(user),
-    };
-    now.throttled.iter().map(sample).collect()
-}
-
-fn per_api<'a>(
-    now: &'a Snapshot,
-    value: fn(&'a ApiRequestMetrics) -> Value<'a>,
-) -> Vec<Sample<'a>> {
-    let sample = |requests: &'a ApiRequestMetrics| Sample {
-        labels: vec![Cow::Owned(format!("{:?}", requests.api))],
-        value: value(requests),
-    };
-    now.requests.iter().map(sample).collect()
-}
-
-fn dirty_ratio(status: &CleaningStatus) -> f64 {
-    f64::from(status.dirty_millionths) / 1e6
-}
-
-/// Samples of the compacted partitions that this broker leads.
-fn per_compacted<'a>(
-    now: &'a Snapshot,
-    value: fn(&CleaningStatus) -> Option<f64>,
-) -> Vec<Sample<'a>> {
-    let sample = |partition: &'a PartitionMetrics| {
-        let value = value(partition.cleaning.as_ref()?)?;
-        Some((Value::Real(value), partition_labels(partition)))
-    };
-    let samples = now.partitions.iter().filter_map(sample);
-    let samples = samples.map(|(value, labels)| Sample { labels, value });
-    samples.collect()
-}
-
-fn per_partition(now: &Snapshot, value: fn(&PartitionMetrics) -> i64) -> Vec<Sample<'_>> {
-    of_partitions(now, |offsets| Value::Gauge(value(offsets)))
-}
-
-fn per_partition_total(now: &Snapshot, value: fn(&PartitionMetrics) -> u64) -> Vec<Sample<'_>> {
-    of_partitions(now, |offsets| Value::Counter(value(offsets)))
-}
-
-fn of_partitions(
-    now: &Snapshot,
-    value: impl Fn(&PartitionMetrics) -> Value<'static>,
-) -> Vec<Sample<'_>> {
-    let sample = |offsets| Sample {
-        labels: partition_labels(offsets),
-        value: value(offsets),
-    };
-    now.partitions.iter().map(sample).collect()
-}
-
-fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
-    vec![
-        Cow::Borrowed(offsets.topic.as_str()),
-        label(offsets.partition),
-    ]
-}

@@ -6,9 +6,10 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, text};
 use prometheus_client::registry::Registry;
 
-use super::series::{SERIES, Value};
+use super::series::SERIES;
 use super::snapshot::Snapshot;
 use super::text_format::TextFormat;
+use super::types::Value;
 
 impl Snapshot {
     pub(crate) fn into_text(self, format: TextFormat) -> String {

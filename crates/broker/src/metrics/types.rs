@@ -1,0 +1,61 @@
+//! The types that describe a metric and its samples.
+
+use std::borrow::Cow;
+
+use drave_storage::DurationCounts;
+use prometheus_client::metrics::MetricType;
+
+use super::snapshot::Snapshot;
+
+/// Prefix of all names but those of [`super::process`].
+const PREFIX: &str = "drave_";
+const PROCESS: &str = "process_";
+
+/// A metric, with one sample for each combination of labels.
+pub struct Series {
+    /// Without `drave_` and a counter's `_total`.
+    pub name: &'static str,
+    /// Counter, gauge or histogram.
+    pub kind: MetricType,
+    /// Label names.
+    pub labels: &'static [&'static str],
+    /// Description for Prometheus and docs/MONITORING.md.
+    pub help: &'static str,
+    pub(super) samples: fn(&Snapshot) -> Vec<Sample<'_>>,
+}
+
+/// A value with its labels.
+pub(super) struct Sample<'a> {
+    /// Label values, in the order of [`Series::labels`].
+    pub(super) labels: Vec<Cow<'a, str>>,
+    pub(super) value: Value<'a>,
+}
+
+pub(super) enum Value<'a> {
+    Counter(u64),
+    /// A counter of seconds.
+    Seconds(f64),
+    Gauge(i64),
+    Real(f64),
+    Histogram(&'a DurationCounts),
+}
+
+impl Series {
+    /// Full name, without a counter's `_total`.
+    pub fn family(&self) -> String {
+        if self.name.starts_with(PROCESS) {
+            self.name.to_owned()
+        } else {
+            format!("{PREFIX}{}", self.name)
+        }
+    }
+
+    /// Name of its samples; a histogram's have `_bucket`, `_count` or `_sum` after it.
+    pub fn sample_name(&self) -> String {
+        let suffix = match self.kind {
+            MetricType::Counter => "_total",
+            _ => "",
+        };
+        format!("{}{suffix}", self.family())
+    }
+}
