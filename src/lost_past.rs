@@ -15,7 +15,7 @@ use drave_metadata::state::image::{METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_metadata::state::names::summarize;
 use drave_metadata::state::stored_image;
 use drave_partition::log::stored::offset_before;
-use drave_raft::{COMMAND_TAG_MIN, GroupId, LostPast};
+use drave_raft::{COMMAND_TAG_MIN, Divergence, GroupId};
 use drave_storage::{DataDirectory, Entry, SharedLog, SharedStore, StorageError};
 use tokio::time::sleep;
 
@@ -134,7 +134,7 @@ async fn require_decision(directory: &Arc<DataDirectory>, reason: String) -> Sto
 /// Counts what is lost. What can't be read does not count.
 fn measure<'a>(
     store: &SharedStore,
-    found: impl Iterator<Item = &'a LostPast>,
+    found: impl Iterator<Item = &'a Divergence>,
     name: impl Fn(GroupId) -> String,
 ) -> Loss {
     let mut loss = Loss::default();

@@ -1,4 +1,4 @@
-//! [`Lineage`]: the term history of a log, used to compare two logs without reading their entries.
+//! [`TermHistory`]: the term history of a log, used to compare two logs without reading their entries.
 //!
 //! By Raft's Log Matching Property, two logs with the same term at an index are identical up to
 //! that index. A purge removes the terms of the purged entries from the log. They are therefore
@@ -17,7 +17,7 @@ const VERSION: u8 = 1;
 
 /// Terms of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lineage {
+pub struct TermHistory {
     /// First index whose term is known.
     first: u64,
     /// Index after the last entry.
@@ -26,9 +26,9 @@ pub struct Lineage {
     terms: Vec<(u64, u64)>,
 }
 
-impl Lineage {
-    /// Lineage of a log whose `purged` terms are known.
-    fn of(state: &GroupState, purged: Lineage) -> Lineage {
+impl TermHistory {
+    /// TermHistory of a log whose `purged` terms are known.
+    fn of(state: &GroupState, purged: TermHistory) -> TermHistory {
         let mut lineage = purged;
         for start in &state.term_starts {
             lineage.add(start.term, start.index);
@@ -38,22 +38,22 @@ impl Lineage {
     }
 
     /// Reads the lineage of a log. Blocks.
-    pub(crate) fn read(log: &SharedLog, state: &GroupState) -> Result<Lineage, String> {
+    pub(crate) fn read(log: &SharedLog, state: &GroupState) -> Result<TermHistory, String> {
         let stored = log.get(KEY).map_err(|error| error.to_string())?;
-        let stored = stored.and_then(|bytes| codec::decode::<Lineage>(VERSION, &bytes).ok());
+        let stored = stored.and_then(|bytes| codec::decode::<TermHistory>(VERSION, &bytes).ok());
         let purged = match (state.purged, stored) {
-            (None, _) => Lineage::default(),
+            (None, _) => TermHistory::default(),
             // An earlier version purges without a word here.
             (Some((index, term)), stored) => stored
                 .filter(|stored| stored.end == index + 1 && stored.term_at(index) == Some(term))
-                .unwrap_or_else(|| Lineage::from_purged(index, term)),
+                .unwrap_or_else(|| TermHistory::from_purged(index, term)),
         };
-        Ok(Lineage::of(state, purged))
+        Ok(TermHistory::of(state, purged))
     }
 
-    /// Lineage of which only the last purged entry is known.
-    pub(crate) fn from_purged(index: u64, term: u64) -> Lineage {
-        Lineage {
+    /// TermHistory of which only the last purged entry is known.
+    pub(crate) fn from_purged(index: u64, term: u64) -> TermHistory {
+        TermHistory {
             first: index,
             end: index + 1,
             terms: vec![(term, index)],
@@ -85,7 +85,7 @@ impl Lineage {
     /// that stores the terms up to there.
     pub(crate) fn purge(&mut self, index: u64, term: u64) -> (Bytes, Option<Bytes>) {
         if self.term_at(index) != Some(term) {
-            *self = Lineage::from_purged(index, term);
+            *self = TermHistory::from_purged(index, term);
         }
         // The terms of retained entries stay, however many they are.
         let purged_terms = self.terms.partition_point(|(_, first)| *first <= index);
@@ -134,7 +134,7 @@ impl Lineage {
 
     /// Index after the last entry that both logs have, or the first one known of both if they differ there
     /// already; `None` if none is known of both.
-    pub fn fork(&self, other: &Lineage) -> Option<u64> {
+    pub fn fork(&self, other: &TermHistory) -> Option<u64> {
         let (mut from, end) = (self.first.max(other.first), self.end.min(other.end));
         if end == 0 {
             return Some(0);
@@ -160,8 +160,8 @@ mod tests {
     use super::*;
 
     /// A log with these terms from `first` on.
-    fn log(first: u64, terms: &[u64]) -> Lineage {
-        let mut log = Lineage {
+    fn log(first: u64, terms: &[u64]) -> TermHistory {
+        let mut log = TermHistory {
             first,
             end: first,
             terms: Vec::new(),
@@ -194,7 +194,7 @@ mod tests {
         let whole = log.clone();
         let (_, stored) = log.purge(3, 2);
         assert_eq!(log, whole);
-        let stored: Lineage = codec::decode(VERSION, &stored.expect("a value")).expect("ours");
+        let stored: TermHistory = codec::decode(VERSION, &stored.expect("a value")).expect("ours");
         assert_eq!((stored.last(), stored.term_at(1)), (Some((3, 2)), Some(1)));
 
         log.purge(9, 4);

@@ -21,7 +21,7 @@ use crate::limits::{APPEND_BYTES_MAX, APPLY_READ_BYTES_MAX};
 use crate::log::activity::{Activity, Pulse};
 use crate::log::commit_notes::{self, CommitNote, CommitNotes};
 use crate::log::entry::{EntryId, LogEntry, TAG_MEMBERSHIP, entry_id};
-use crate::log::lineage::Lineage;
+use crate::log::lineage::TermHistory;
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
@@ -40,7 +40,7 @@ struct Head {
     /// Index and term of the last entry.
     last: Option<(u64, u64)>,
     vote: Option<RaftVote>,
-    lineage: Lineage,
+    lineage: TermHistory,
     /// Until the group is open: the memberships behind its newest checkpoint, unless one of them is damaged.
     memberships: Option<Vec<Entry>>,
 }
@@ -113,7 +113,7 @@ impl LogStorage {
             purged: state.purged,
             last: state.last,
             vote,
-            lineage: Lineage::read(&log, state)?,
+            lineage: TermHistory::read(&log, state)?,
             memberships: memberships_after(&log, checkpointed).ok(),
         };
         Ok(LogStorage {
@@ -138,7 +138,7 @@ impl LogStorage {
     }
 
     /// Index after the last entry that is known to be committed, and the terms of the log.
-    pub(crate) fn committed(&self) -> (u64, Lineage) {
+    pub(crate) fn committed(&self) -> (u64, TermHistory) {
         let head = self.head();
         (head.committed_end, head.lineage.clone())
     }
@@ -427,7 +427,7 @@ mod tests {
             purged: None,
             last: Some((120, 3)),
             vote: None,
-            lineage: Lineage::default(),
+            lineage: TermHistory::default(),
             memberships: None,
         };
         assert!(!head.loses_committed(100), "what follows was not committed");
@@ -437,7 +437,7 @@ mod tests {
 
     #[test]
     fn a_group_is_opened_by_the_ids_of_its_entries_and_its_memberships() {
-        let mut lineage = Lineage::default();
+        let mut lineage = TermHistory::default();
         lineage.append([(0, 1), (1, 1), (2, 3), (3, 3)]);
         let voter = ReplicaId {
             broker: 1,

@@ -38,7 +38,7 @@ use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
 use crate::replication::messages::{self, kind};
-use crate::replication::past::{ComparedPasts, LostPast};
+use crate::replication::past::{ComparedPasts, Divergence};
 use crate::replication::past_requests::{self, PAST_SERVICE};
 use crate::replication::peer_requests::LateReceiver;
 use crate::transport::secured::Security;
@@ -421,7 +421,7 @@ impl RaftNode {
     /// Watches for divergence: leaders that lack entries that this node has committed. This happens
     /// only if other nodes' disks were restored from backups. No entries are accepted from those
     /// leaders.
-    pub fn watch_lost_pasts(&self) -> watch::Receiver<Vec<LostPast>> {
+    pub fn watch_lost_pasts(&self) -> watch::Receiver<Vec<Divergence>> {
         self.inner.pasts.watch_lost()
     }
 

@@ -13,7 +13,7 @@ use drave_storage::{GroupId, SharedLog, SharedStore, Write};
 use crate::codec;
 use crate::log::commit_notes;
 use crate::log::entry::{EntryId, entry_id};
-use crate::log::lineage::Lineage;
+use crate::log::lineage::TermHistory;
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 
@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 #[derive(Clone, Debug)]
 pub struct StoredReplica {
     /// Terms of its log.
-    pub lineage: Lineage,
+    pub lineage: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub committed_end: u64,
     /// Voters of the group.
@@ -54,7 +54,7 @@ pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>
     }
     let membership = quorum_loss::membership(&log, &state)?;
     Ok(Some(StoredReplica {
-        lineage: Lineage::read(&log, &state)?,
+        lineage: TermHistory::read(&log, &state)?,
         committed_end: committed_end(&log)?,
         voters: membership.map_or_else(Vec::new, |it| it.voter_ids().collect()),
         last_ms: quorum_loss::last_ms(&log, &state)?,

@@ -7,7 +7,7 @@ use drave_storage::{Checkpoint, GroupId, SharedStore, Write};
 
 use crate::log::commit_notes;
 use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
-use crate::log::lineage::Lineage;
+use crate::log::lineage::TermHistory;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
 use crate::recovery::quorum_loss::read_after;
@@ -50,7 +50,7 @@ pub fn rewrite<M: StateMachine>(
     };
     change(&mut machine.0);
     let bytes = checkpoint::encode(&membership, Some(&machine.checkpoint()));
-    let terms = Lineage::read(&log, &state)?.purge(index, term);
+    let terms = TermHistory::read(&log, &state)?.purge(index, term);
     let write = Write::Checkpoint {
         checkpoint: Checkpoint { index, term, bytes },
         keep: Vec::new(),

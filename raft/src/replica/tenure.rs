@@ -1,4 +1,4 @@
-//! [`Tenure`]: a replica's leadership in one term, and the membership changes that it can make.
+//! [`LeaderTerm`]: a replica's leadership in one term, and the membership changes that it can make.
 //!
 //! A caller first determines the desired membership and then changes it. If another replica has led
 //! in between, that decision may be stale, even if this replica is the leader again. A change is
@@ -21,28 +21,28 @@ use crate::types::{ProposeError, ReplicaId};
 type Change = ChangeMembers<ReplicaId, EmptyNode>;
 
 /// The leadership of a replica in one term.
-pub struct Tenure {
+pub struct LeaderTerm {
     group: Replica,
     term: u64,
 }
 
 impl Replica {
     /// The present leadership of this replica, if it may serve.
-    pub fn tenure(&self) -> Result<Tenure, ProposeError> {
+    pub fn tenure(&self) -> Result<LeaderTerm, ProposeError> {
         let term = self.ready_term().ok_or_else(|| self.inner.not_leader())?;
         let group = self.clone();
-        Ok(Tenure { group, term })
+        Ok(LeaderTerm { group, term })
     }
 }
 
-impl Tenure {
+impl LeaderTerm {
     /// Status of the group, while the replica serves in this term.
     pub fn status(&self) -> Option<GroupStatus> {
         let status = self.group.status();
         (self.group.ready_term() == Some(self.term)).then_some(status)
     }
 
-    /// As [`Tenure::status`], after a quorum has confirmed that nobody was elected before this call: a leader that was deposed
+    /// As [`LeaderTerm::status`], after a quorum has confirmed that nobody was elected before this call: a leader that was deposed
     /// may not know it yet, nor what its successor has made of the members.
     pub async fn confirmed_status(&self, timeout: Duration) -> Result<GroupStatus, ProposeError> {
         self.group.read_barrier(timeout).await?;

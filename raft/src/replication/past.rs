@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::blocking;
 use crate::limits::OFFLINE_READ_BYTES_MAX;
-use crate::log::lineage::Lineage;
+use crate::log::lineage::TermHistory;
 use crate::log::storage::LogStorage;
 use crate::machine::state_machine::COMMAND_TAG_MIN;
 use crate::recovery::restoration;
@@ -33,7 +33,7 @@ const LAST_ENTRIES: u64 = 16;
 
 /// Committed entries that the leader of their group lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LostPast {
+pub struct Divergence {
     /// The group.
     pub group: GroupId,
     /// Its leader.
@@ -48,23 +48,23 @@ pub struct LostPast {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ComparedPasts {
     /// What leaders lack.
-    pub lost: Vec<LostPast>,
+    pub lost: Vec<Divergence>,
     /// Groups without a live leader, of which nothing is known yet.
     pub leaderless: usize,
 }
 
 /// What distinguishes a command from another one at the same place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Print {
+pub(crate) struct Fingerprint {
     pub(crate) index: u64,
     term: u64,
     stamp: i64,
     checksum: u32,
 }
 
-impl From<&Entry> for Print {
-    fn from(entry: &Entry) -> Print {
-        Print {
+impl From<&Entry> for Fingerprint {
+    fn from(entry: &Entry) -> Fingerprint {
+        Fingerprint {
             index: entry.index,
             term: entry.term,
             stamp: entry.stamp,
@@ -76,18 +76,18 @@ impl From<&Entry> for Print {
 /// Answer of a replica that leads.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Past {
-    pub(crate) lineage: Lineage,
+    pub(crate) lineage: TermHistory,
     /// The entry that was asked for.
-    pub(crate) command: Option<Print>,
+    pub(crate) command: Option<Fingerprint>,
 }
 
 /// What is committed in a log.
 pub(crate) struct Committed {
     /// Index after the last entry that is known to be committed.
     pub(crate) end: u64,
-    pub(crate) lineage: Lineage,
+    pub(crate) lineage: TermHistory,
     /// The last command, if it is among the last entries.
-    pub(crate) command: Option<Print>,
+    pub(crate) command: Option<Fingerprint>,
 }
 
 impl Committed {
@@ -97,8 +97,8 @@ impl Committed {
         let end = restoration::committed_end(&log)?;
         Ok(Committed {
             end,
-            lineage: Lineage::read(&log, &log.state())?,
-            command: last_command(&log, end).as_ref().map(Print::from),
+            lineage: TermHistory::read(&log, &log.state())?,
+            command: last_command(&log, end).as_ref().map(Fingerprint::from),
         })
     }
 
@@ -135,7 +135,7 @@ pub(crate) struct Pasts {
     starts: AtomicU64,
     /// Incarnation of each peer's process.
     peers: Mutex<HashMap<ReplicaId, u64>>,
-    lost: watch::Sender<Vec<LostPast>>,
+    lost: watch::Sender<Vec<Divergence>>,
 }
 
 impl Default for Pasts {
@@ -158,7 +158,7 @@ impl Pasts {
     }
 
     /// Follows what leaders lack.
-    pub(crate) fn watch_lost(&self) -> watch::Receiver<Vec<LostPast>> {
+    pub(crate) fn watch_lost(&self) -> watch::Receiver<Vec<Divergence>> {
         self.lost.subscribe()
     }
 }
@@ -184,7 +184,7 @@ impl ReplicaPast {
     }
 
     /// Terms of the log.
-    pub(crate) fn lineage(&self) -> Lineage {
+    pub(crate) fn lineage(&self) -> TermHistory {
         self.log.committed().1
     }
 
@@ -204,7 +204,7 @@ impl ReplicaPast {
     }
 
     /// The leader lacks committed entries. Returns whether that is new.
-    pub(crate) fn set_lost(&self, lost: LostPast) -> bool {
+    pub(crate) fn set_lost(&self, lost: Divergence) -> bool {
         let is_new = !self.is_lost.swap(true, Ordering::AcqRel);
         if is_new {
             self.node.lost.send_modify(|all| all.push(lost));
@@ -226,7 +226,7 @@ impl ReplicaPast {
         Ok(Committed {
             end,
             lineage,
-            command: command.as_ref().map(Print::from),
+            command: command.as_ref().map(Fingerprint::from),
         })
     }
 }
@@ -235,14 +235,14 @@ impl ReplicaPast {
 mod tests {
     use super::*;
 
-    fn log(terms: &[u64]) -> Lineage {
-        let mut log = Lineage::default();
+    fn log(terms: &[u64]) -> TermHistory {
+        let mut log = TermHistory::default();
         log.append((0..).zip(terms.iter().copied()));
         log
     }
 
-    fn print(index: u64, term: u64, stamp: i64) -> Option<Print> {
-        Some(Print {
+    fn print(index: u64, term: u64, stamp: i64) -> Option<Fingerprint> {
+        Some(Fingerprint {
             index,
             term,
             stamp,

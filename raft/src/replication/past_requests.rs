@@ -17,7 +17,7 @@ use crate::node::state::{NodeInner, Service};
 use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
 use crate::replication::messages::{RaftVote, concat_payload, kind};
-use crate::replication::past::{Committed, ComparedPasts, LostPast, Past, Print, entry_at};
+use crate::replication::past::{Committed, ComparedPasts, Divergence, Fingerprint, Past, entry_at};
 use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
@@ -66,7 +66,7 @@ pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &Ra
 }
 
 fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
-    let lost = LostPast {
+    let lost = Divergence {
         group: group.id,
         leader,
         from,
@@ -88,7 +88,7 @@ enum Answer {
     None,
 }
 
-async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Print>) -> Answer {
+async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Fingerprint>) -> Answer {
     let questions = vec![Question {
         group: group.id.0,
         command: command.map(|command| command.index),
@@ -158,7 +158,7 @@ pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> ComparedPas
                 };
                 leaderless.remove(group);
                 if let Some(from) = committed.lost(&past) {
-                    compared.lost.push(LostPast {
+                    compared.lost.push(Divergence {
                         group: *group,
                         leader,
                         from,
@@ -208,6 +208,6 @@ async fn past_of(node: &NodeInner, question: &Question) -> Option<Past> {
     // Only a leader is sure to have everything.
     leads().then(|| Past {
         lineage,
-        command: command.as_ref().map(Print::from),
+        command: command.as_ref().map(Fingerprint::from),
     })
 }

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_raft::{
-    DataAfterClose, Group, GroupId, GroupStatus, RaftNode, Replica, ReplicaId, StoredLog, Tenure,
-    Throttle,
+    DataAfterClose, Group, GroupId, GroupStatus, LeaderTerm, RaftNode, Replica, ReplicaId,
+    StoredLog, Throttle,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -221,7 +221,7 @@ async fn lead(
 async fn take_step(
     raft: &RaftNode,
     group: &Replica,
-    tenure: &Tenure,
+    tenure: &LeaderTerm,
     placement: &Placement,
     status: &GroupStatus,
     recent_end: u64,

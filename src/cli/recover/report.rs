@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN};
 use drave_metadata::state::stored_image;
 use drave_partition::log::stored::offset_before;
-use drave_raft::{COMMAND_TAG_MIN, GroupId, Lineage, restoration};
+use drave_raft::{COMMAND_TAG_MIN, GroupId, TermHistory, restoration};
 use drave_storage::{DataDirectory, SharedLog, SharedStore};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -46,7 +46,7 @@ pub(super) struct ReplicaReport {
     pub(super) group: u64,
     /// The group for people.
     pub(super) name: String,
-    pub(super) lineage: Lineage,
+    pub(super) lineage: TermHistory,
     /// Index after the last entry that is known to be committed.
     pub(super) committed_end: u64,
     /// Brokers that vote.
@@ -151,7 +151,7 @@ fn replica(
 }
 
 /// Reads [`ReplicaReport::first_commands`]. A term is omitted if its first entries are unreadable.
-fn first_commands(log: &SharedLog, lineage: &Lineage) -> BTreeMap<u64, (i64, u32)> {
+fn first_commands(log: &SharedLog, lineage: &TermHistory) -> BTreeMap<u64, (i64, u32)> {
     let first_index = log.state().first_index();
     let retained = lineage.terms().iter().filter(|it| it.1 >= first_index);
     let commands = retained.filter_map(|&(term, start)| {

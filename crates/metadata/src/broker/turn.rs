@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drave_raft::{GroupStatus, Replica, Tenure};
+use drave_raft::{GroupStatus, LeaderTerm, Replica};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
@@ -86,7 +86,7 @@ impl Turn {
         }
     }
 
-    async fn change_members(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
+    async fn change_members(&self, tenure: &LeaderTerm, target: &Confirmed<Placement>) -> TurnEnd {
         let began = Instant::now();
         let (mut turn_ends, mut closest) = (began + TURN_MAX, u64::MAX);
         let (group, raft) = (&self.group, &self.metadata.raft);
@@ -143,7 +143,7 @@ impl Turn {
     }
 
     /// Ends the move, after which the old replicas delete their data.
-    async fn complete(&self, tenure: &Tenure, target: &Confirmed<Placement>) -> TurnEnd {
+    async fn complete(&self, tenure: &LeaderTerm, target: &Confirmed<Placement>) -> TurnEnd {
         let placement = target.action();
         let Some(moving) = &placement.moving else {
             return TurnEnd::Complete;
