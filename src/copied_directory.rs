@@ -13,6 +13,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
+use std::io::ErrorKind::{QuotaExceeded, StorageFull};
 
 use anyhow::{Context, anyhow};
 use drave_config::Config;
@@ -53,7 +54,7 @@ pub(crate) fn leave_former_peers(
     // Last: a start that is interrupted before has to decide again.
     match fs::write(&path, now) {
         // A broker with a full disk must start, so that topics can be deleted.
-        Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Ok(()),
         written => written.with_context(|| format!("can't write {}", path.display())),
     }
 }

@@ -96,7 +96,14 @@ pub(super) fn choose(reports: &[Report], wishes: &Wishes) -> anyhow::Result<Plan
             );
             unknown.push(copy.name.clone());
         }
-        let mut planned = plan(group, &own, furthest(&own, wishes.prefer));
+        // A broker does not open a copy that the kept metadata places on other brokers.
+        let mut usable = own.clone();
+        if let Some(placed) = kept.placed.get(&group)
+            && placed.iter().any(|id| own.contains_key(id))
+        {
+            usable.retain(|id, _| placed.contains(id));
+        }
+        let mut planned = plan(group, &own, furthest(&usable, wishes.prefer));
         planned.forks.extend(foreign.into_keys().map(|id| (id, 0)));
         if known.contains(&group) {
             groups.push(planned);
@@ -289,6 +296,7 @@ mod tests {
             met: vec![(1, Uuid::from_u128(1), u64::from(broker) + 70)],
             known: vec![METADATA_GROUP.0, PARTITION],
             topics: BTreeMap::new(),
+            placed: BTreeMap::new(),
             replicas: vec![copy(METADATA_GROUP.0, &[(1, 0)], 5, 5), replica],
         }
     }
@@ -377,6 +385,23 @@ mod tests {
         let plan = choose(&reports, &Wishes::default()).expect("a plan");
         let group = &plan.groups[1];
         assert_eq!((group.leader, group.last), (2, (39, 1)));
+    }
+
+    #[test]
+    fn a_copy_that_the_kept_metadata_does_not_place_is_not_kept() {
+        // The partition was reassigned from broker 3 to broker 4 before the last backup.
+        let mut reports: Vec<_> = (1..)
+            .zip([30, 40, 35, 50])
+            .map(|(id, end)| report(id, copy(PARTITION, &[(1, 0)], end, end)))
+            .collect();
+        for report in &mut reports {
+            report.placed.insert(PARTITION, vec![1, 2, 3]);
+        }
+        reports[3].replicas[1].voters = vec![1, 2, 4];
+        let plan = choose(&reports, &Wishes::default()).expect("a plan");
+        let group = &plan.groups[1];
+        assert_eq!((group.leader, group.last), (2, (39, 1)));
+        assert_eq!(group.losses[0].brokers, [4]);
     }
 
     #[test]

@@ -36,6 +36,9 @@ pub(super) struct Report {
     /// Topic id of each partition in its metadata, by group id.
     #[serde(default)]
     pub(super) topics: BTreeMap<u64, Uuid>,
+    /// Brokers on which its metadata places each group, by group id.
+    #[serde(default)]
+    pub(super) placed: BTreeMap<u64, Vec<u32>>,
     /// The groups of which it has a replica.
     pub(super) replicas: Vec<ReplicaReport>,
 }
@@ -107,6 +110,10 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         let partitions = topic.partitions.iter();
         partitions.map(move |placement| (placement.group, topic.id))
     });
+    let placed = image.placements().map(|placement| {
+        let brokers = placement.holders().map(|replica| replica.broker);
+        (placement.group, brokers.collect::<Vec<u32>>())
+    });
     Ok(Report {
         format: FORMAT,
         broker: directory.broker_id(),
@@ -115,6 +122,7 @@ pub(super) fn read(directory: &DataDirectory, store: &SharedStore) -> anyhow::Re
         met: met(directory, &image),
         known: groups.iter().map(|(group, _)| group.0).collect(),
         topics: topics.collect(),
+        placed: placed.collect(),
         replicas,
     })
 }
