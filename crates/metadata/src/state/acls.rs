@@ -256,6 +256,7 @@ pub struct Acls {
 
 impl Acls {
     /// Number of ACLs, in constant time.
+    #[expect(clippy::len_without_is_empty, reason = "callers need only the count")]
     pub fn len(&self) -> usize {
         self.count
     }

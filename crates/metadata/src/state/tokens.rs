@@ -69,6 +69,7 @@ pub struct Tokens(OrdMap<String, Arc<Token>>);
 
 impl Tokens {
     /// Number of tokens, including expired ones that are not removed yet.
+    #[expect(clippy::len_without_is_empty, reason = "callers need only the count")]
     pub fn len(&self) -> usize {
         self.0.len()
     }

@@ -42,6 +42,7 @@ pub struct Span {
 
 impl Span {
     /// Number of offsets in the range.
+    #[expect(clippy::len_without_is_empty, reason = "callers need only the count")]
     pub fn len(self) -> i64 {
         self.end - self.start
     }
