@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use drave_broker::restart::restart_process;
 use drave_config::memory::Memory;
 use drave_config::{Config, DAMAGE_FOUND, OnDamage};
@@ -126,7 +126,7 @@ async fn set_aside(
         security,
     };
     let until = tokio::select! {
-        until = redundancy::request_discard(guest, &others) => until.map_err(|why| anyhow!(why))?,
+        until = redundancy::request_discard(guest, &others) => until?,
         stopped = stop_signal() => {
             stopped?;
             bail!("the broker received a stop signal")

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use drave_admin::inspect::topics;
 use drave_base::spelling::nearest;
-use drave_client::{Cluster, NO_SUCH_TOPIC};
+use drave_client::{ClientError, Cluster};
 use drave_metadata::state::group_configs::GROUP_CONFIGS;
 use drave_metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
 
 use super::doctor;
 use super::output::{causes, print_message};
+use super::waiting::client_error;
 
 /// For the list of topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,10 +24,10 @@ pub(crate) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     if IS_PRINTED.load(Ordering::Relaxed) {
         return;
     }
-    let causes = causes(error);
-    let hint = if let Some(missing) = missing_topic(&causes) {
+    let missing = client_error(error).and_then(ClientError::missing_topic);
+    let hint = if let Some(missing) = missing {
         other_topic(cluster, missing).await
-    } else if let Some(near) = other_config(&causes) {
+    } else if let Some(near) = other_config(&causes(error)) {
         Some(near)
     } else if cluster.is_unreachable() {
         doctor::hint(cluster).await
@@ -39,13 +40,6 @@ pub(crate) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     }
 }
 
-/// By its words: an error that was waited for, or explained, has no other form left.
-fn missing_topic(error: &str) -> Option<&str> {
-    let (about, _) = error.split_once(NO_SUCH_TOPIC)?;
-    let (_, name) = about.rsplit_once("topic ")?;
-    Some(name.trim_end_matches([':', ' ']))
-}
-
 async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     let listed = tokio::time::timeout(LIST_TIMEOUT, cluster.metadata_with_retry(None));
     let lines = topics::list(&listed.await.ok()?.ok()?);
@@ -53,7 +47,8 @@ async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     Some(format!("did you mean `{near}`?"))
 }
 
-/// By the words of the refusal, which are Kafka's.
+/// Parses the broker's message, which has Kafka's wording. The response has no typed form of it:
+/// INVALID_CONFIG does not identify the config, or distinguish an unknown name from a bad value.
 fn other_config(error: &str) -> Option<String> {
     let (owner, name) = error.split_once(" config name: ")?;
     let name = name.split_whitespace().next()?;
@@ -69,17 +64,4 @@ fn other_config(error: &str) -> Option<String> {
         ),
     };
     Some(format!("did you mean `{}`?", near?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_missing_topic_is_found_in_what_the_client_says() {
-        let refused = drave_client::check(3, || "topic a.b".to_owned(), None).unwrap_err();
-        let error = format!("gave up after 1 s: {refused}; no controller");
-        assert_eq!(missing_topic(&error), Some("a.b"));
-        assert_eq!(missing_topic("topic a: no answer in time"), None);
-    }
 }

@@ -119,7 +119,7 @@ async fn assignments(cluster: &Cluster, topic: Option<&str>) -> anyhow::Result<V
     let mut assignments = Vec::new();
     for listed in &metadata.topics {
         let name = listed.name.as_ref().map_or("", |name| name.as_str());
-        drave_client::check(listed.error_code, || format!("topic {name}"), None)?;
+        drave_client::check_topic(listed.error_code, name, None)?;
         if listed.is_internal && name == OFFSETS_TOPIC {
             if topic.is_some() {
                 bail!("topic {name} has no records to compare");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use drave_admin::inspect::controller::{ASK_TIMEOUT, outage};
-use drave_client::{ClientError, Cluster};
+use drave_client::{ClientError, Cluster, WaitReason};
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +28,24 @@ struct Message {
     reason: String,
     explained: String,
     at: Instant,
+}
+
+/// An error whose message includes its causes, so it has no source.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct Explained {
+    message: String,
+    cause: Option<ClientError>,
+}
+
+/// Returns the client error behind `error`, even if `error` was replaced by an explanation.
+pub(crate) fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
+    match error.downcast_ref::<Explained>() {
+        Some(explained) => explained.cause.as_ref(),
+        None => error
+            .chain()
+            .find_map(|cause| cause.downcast_ref::<ClientError>()),
+    }
 }
 
 /// Runs work without a time limit, and prints what it is waiting for.
@@ -70,22 +88,25 @@ async fn run<T>(
         }
         if let Some(timeout) = timeout.filter(|timeout| started.elapsed() >= *timeout) {
             let gave_up = format!("gave up after {} s", timeout.as_secs_f64());
-            match (cluster.waits().longest(Duration::ZERO), last) {
-                (Some(reason), Some(last)) if last.reason == reason => {
-                    bail!("{gave_up}: {}", last.explained)
-                }
-                (Some(reason), _) => bail!("{gave_up}: {}", explain(cluster, reason).await),
-                (None, _) => bail!(gave_up),
-            }
+            let Some(reason) = cluster.waits().longest(Duration::ZERO) else {
+                bail!(gave_up);
+            };
+            let explained = match last {
+                Some(last) if last.reason == reason.to_string() => last.explained,
+                _ => explain_wait(cluster, &reason).await,
+            };
+            let message = format!("{gave_up}: {explained}");
+            let cause = reason.error().cloned();
+            return Err(Explained { message, cause }.into());
         }
         // Print each reason once, not at every check.
         match cluster.waits().longest(MESSAGE_AFTER - EXPLAIN_TIMEOUT) {
             Some(reason) => {
                 let is_news = last.as_ref().is_none_or(|last| {
-                    last.reason != reason && last.at.elapsed() >= MESSAGE_INTERVAL
+                    last.reason != reason.to_string() && last.at.elapsed() >= MESSAGE_INTERVAL
                 });
                 if is_news {
-                    let explaining = join(explain(cluster, reason.clone()), sleep(EXPLAIN_TIMEOUT));
+                    let explaining = join(explain_wait(cluster, &reason), sleep(EXPLAIN_TIMEOUT));
                     let (explained, ()) = tokio::select! {
                         biased;
                         explained = explaining => explained,
@@ -100,7 +121,7 @@ async fn run<T>(
                         print_message("waiting", &explained);
                         let at = Instant::now();
                         last = Some(Message {
-                            reason,
+                            reason: reason.to_string(),
                             explained,
                             at,
                         });
@@ -116,7 +137,11 @@ async fn run<T>(
 /// Adds an explanation to retriable errors.
 async fn explain_error<T>(cluster: &Cluster, outcome: anyhow::Result<T>) -> anyhow::Result<T> {
     match outcome {
-        Err(error) if is_retriable(&error) => bail!(explain(cluster, causes(&error)).await),
+        Err(error) if is_retriable(&error) => {
+            let cause = client_error(&error).cloned();
+            let message = explain(cluster, causes(&error), cause.as_ref()).await;
+            Err(Explained { message, cause }.into())
+        }
         outcome => outcome,
     }
 }
@@ -130,10 +155,14 @@ fn is_retriable(error: &anyhow::Error) -> bool {
     })
 }
 
+async fn explain_wait(cluster: &Cluster, reason: &WaitReason) -> String {
+    explain(cluster, reason.to_string(), reason.error()).await
+}
+
 /// Adds to a reason why there is no controller, if that is the case.
-async fn explain(cluster: &Cluster, reason: String) -> String {
+async fn explain(cluster: &Cluster, reason: String, cause: Option<&ClientError>) -> String {
     // The reason already names the missing brokers.
-    if reason.ends_with(" down") {
+    if cause.is_some_and(ClientError::names_offline_replicas) {
         return reason;
     }
     match outage(cluster, EXPLAIN_TIMEOUT).await {
@@ -148,5 +177,26 @@ pub(crate) async fn warn_if_outdated(cluster: &Cluster, controller_id: i32) {
         && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
     {
         print_message("note", &format!("this information may be stale: {reason}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_missing_topic_survives_a_context_and_an_explanation() {
+        let refused = drave_client::check_topic(3, "a.b", None).unwrap_err();
+        let explained = anyhow::Error::new(Explained {
+            message: "gave up after 1 s".to_owned(),
+            cause: Some(refused.clone()),
+        });
+        assert_eq!(causes(&explained), "gave up after 1 s");
+        for error in [explained, anyhow::Error::new(refused).context("start")] {
+            let missing = client_error(&error).and_then(ClientError::missing_topic);
+            assert_eq!(missing, Some("a.b"));
+        }
+        let invalid = drave_client::check_topic(17, "a.b", None).unwrap_err();
+        assert_eq!(invalid.missing_topic(), None);
     }
 }

@@ -16,7 +16,7 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use parking_lot::Mutex;
 
 use super::connection::Connection;
-use super::error::{ClientError, check};
+use super::error::{ClientError, check, check_topic};
 use super::login::log_in;
 use super::security::Security;
 use super::waits::{Wait, Waits};
@@ -196,14 +196,20 @@ impl Cluster {
         let address = address.ok_or_else(|| ClientError::Unreachable {
             address: format!("broker {id}"),
             reason: "the broker is not in the cluster metadata".to_owned(),
+            tls: None,
         })?;
         // A broker's advertised address may not be reachable from here, so the error names the
         // broker.
         let connected = self.connection(&address).await;
         connected.map_err(|error| match error {
-            ClientError::Unreachable { address, reason } => ClientError::Unreachable {
+            ClientError::Unreachable {
+                address,
+                reason,
+                tls,
+            } => ClientError::Unreachable {
                 address: format!("broker {id} at {address}"),
                 reason,
+                tls,
             },
             error => error,
         })
@@ -227,6 +233,7 @@ impl Cluster {
         Err(failure.unwrap_or_else(|| ClientError::Unreachable {
             address: "bootstrap".to_owned(),
             reason: "no bootstrap server is configured".to_owned(),
+            tls: None,
         }))
     }
 
@@ -366,8 +373,8 @@ impl Cluster {
             match attempt().await {
                 Err(error) if error.is_retriable() => {
                     match &wait {
-                        Some(wait) => wait.because(error.to_string()),
-                        None => wait = Some(self.0.waits.begin(error.to_string())),
+                        Some(wait) => wait.because(error.clone()),
+                        None => wait = Some(self.0.waits.begin(error.clone())),
                     }
                     if tokio::time::Instant::now() + RETRY_PAUSE > deadline {
                         return Err(error);
@@ -385,13 +392,13 @@ fn leaders_in(answer: &MetadataResponse, topic: &str) -> Result<Vec<i32>, Client
         .topics
         .iter()
         .find(|found| name_str(found.name.as_ref()) == topic);
-    let about = || format!("topic {topic}");
     let found = found.ok_or_else(|| ClientError::Refused {
-        about: about(),
+        about: format!("topic {topic}"),
+        topic: Some(topic.to_owned()),
         code: 3,
         message: None,
     })?;
-    check(found.error_code, about, None)?;
+    check_topic(found.error_code, topic, None)?;
     let mut leaders = vec![-1; found.partitions.len()];
     for partition in &found.partitions {
         if let Some(leader) = leaders.get_mut(partition.partition_index as usize) {

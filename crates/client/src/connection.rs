@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::ClientError;
-use super::security::Security;
+use super::security::{Security, handshake_failed};
 use super::socket::{InFlight, Outgoing, lost, read_responses, write_requests};
 use super::waits::{Wait, Waits};
 
@@ -165,7 +165,7 @@ impl Connection {
         } else {
             let socket = connect_socket(address).await?;
             let secured = security.secure(address, socket).await;
-            match secured.map_err(|error| unreachable(address, format!("TLS: {error}")))? {
+            match secured.map_err(|error| handshake_failed(address, &error))? {
                 Err(plain) => serve(plain.into_split(), queue, &waiting, address),
                 Ok(tls) => serve(tokio::io::split(tls), queue, &waiting, address),
             }
@@ -398,7 +398,7 @@ impl Inner {
     fn failure(&self) -> ClientError {
         match &*self.waiting.0.lock() {
             Err(error) => error.clone(),
-            Ok(_) => lost(&self.address, "closed"),
+            Ok(_) => lost(&self.address, &std::io::Error::other("closed")),
         }
     }
 
@@ -446,5 +446,6 @@ fn unreachable(address: &str, reason: impl ToString) -> ClientError {
     ClientError::Unreachable {
         address: address.to_owned(),
         reason: reason.to_string(),
+        tls: None,
     }
 }

@@ -219,8 +219,8 @@ impl Shared {
             return;
         };
         match unread {
-            Some(wait) => wait.because(error.to_string()),
-            None => *unread = Some(self.cluster.waits().begin(error.to_string())),
+            Some(wait) => wait.because(error.clone()),
+            None => *unread = Some(self.cluster.waits().begin(error.clone())),
         }
     }
 

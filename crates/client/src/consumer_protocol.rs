@@ -74,7 +74,7 @@ impl ConsumerMember {
                 Ok(()) => {}
                 Err(error) if self.is_removed(&error) => {}
                 Err(error) if error.is_retriable() => {
-                    wait.because(error.to_string());
+                    wait.because(error.clone());
                     sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),

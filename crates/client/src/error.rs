@@ -2,6 +2,8 @@
 
 use kafka_protocol::error::ResponseError;
 
+use super::security::TlsFault;
+
 /// The coordinator is still completing the previous transaction.
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -17,6 +19,8 @@ pub enum ClientError {
         address: String,
         /// Error of the operating system, or why no address was tried.
         reason: String,
+        /// The TLS failure that caused the error, if it is a known one.
+        tls: Option<TlsFault>,
     },
     /// Connection lost. The broker may have processed the requests in flight.
     #[error("{address}: connection lost: {reason}")]
@@ -25,6 +29,8 @@ pub enum ClientError {
         address: String,
         /// Error of the operating system, or what the broker sent.
         reason: String,
+        /// The TLS failure that caused the error, if it is a known one.
+        tls: Option<TlsFault>,
     },
     /// No response within the request timeout; holds the address.
     #[error("{0}: request timed out")]
@@ -48,6 +54,8 @@ pub enum ClientError {
     Refused {
         /// Topic, group or other subject of the request.
         about: String,
+        /// Name of the topic, if the subject is a whole topic.
+        topic: Option<String>,
         /// Kafka's error code.
         code: i16,
         /// Message of the broker, if the response has one.
@@ -109,6 +117,39 @@ impl ClientError {
             _ => None,
         }
     }
+
+    /// The topic for which a broker responded with UNKNOWN_TOPIC_OR_PARTITION.
+    pub fn missing_topic(&self) -> Option<&str> {
+        match self {
+            ClientError::Refused {
+                code: UNKNOWN_TOPIC_OR_PARTITION,
+                topic,
+                ..
+            } => topic.as_deref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the message names the offline replicas of a partition without a leader.
+    pub fn names_offline_replicas(&self) -> bool {
+        matches!(self, ClientError::NoLeader { down, .. } if !down.is_empty())
+    }
+
+    /// The TLS failure that caused the error, if it is a known one.
+    pub fn tls_fault(&self) -> Option<TlsFault> {
+        match self {
+            ClientError::Unreachable { tls, .. } | ClientError::Lost { tls, .. } => *tls,
+            _ => None,
+        }
+    }
+
+    /// Records which topic a refusal is about. The message does not change.
+    pub fn for_topic(mut self, name: Option<&str>) -> ClientError {
+        if let ClientError::Refused { topic, .. } = &mut self {
+            *topic = name.map(str::to_owned);
+        }
+        self
+    }
 }
 
 fn because_down(brokers: &[i32]) -> String {
@@ -130,19 +171,22 @@ pub fn check(
         0 => Ok(()),
         code => Err(ClientError::Refused {
             about: about(),
+            topic: None,
             code,
             message: message.filter(|text| !text.is_empty()).map(str::to_owned),
         }),
     }
 }
 
-/// The error text for UNKNOWN_TOPIC_OR_PARTITION, which follows the topic's name.
-pub const NO_SUCH_TOPIC: &str = "there is no such topic or partition";
+/// Like [`check`], for a request whose subject is a topic.
+pub fn check_topic(code: i16, topic: &str, message: Option<&str>) -> Result<(), ClientError> {
+    check(code, || format!("topic {topic}"), message).map_err(|error| error.for_topic(Some(topic)))
+}
 
 /// Describes an error code; common ones in plain words.
 fn refusal(code: i16, message: Option<&str>) -> String {
     match (code, message) {
-        (UNKNOWN_TOPIC_OR_PARTITION, _) => format!(": {NO_SUCH_TOPIC}"),
+        (UNKNOWN_TOPIC_OR_PARTITION, _) => ": there is no such topic or partition".to_owned(),
         (UNSTABLE_OFFSET_COMMIT, _) => {
             ": an open transaction has pending offset commits".to_owned()
         }

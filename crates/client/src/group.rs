@@ -123,7 +123,7 @@ impl Member {
                 Some(ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS) => {}
                 _ if error.is_retriable() => {
                     self.coordinator.forget();
-                    wait.because(error.to_string());
+                    wait.because(error.clone());
                 }
                 _ => return Err(error),
             }

@@ -47,6 +47,7 @@ pub(super) async fn log_in(
     let (exchange, first) = Exchange::begin(hash, user, password, by_token);
     let foreign = || ClientError::Refused {
         about: about(),
+        topic: None,
         code: AUTHENTICATION_FAILED,
         message: Some(
             "the broker's SCRAM response is invalid, so its identity cannot be verified".to_owned(),

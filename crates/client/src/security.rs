@@ -7,7 +7,9 @@ use drave_tls::{Connector, Reason, Refusal};
 use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::{self, AlertDescription};
 
+use super::error::ClientError;
 use super::scram::ScramHash;
 
 /// A SASL mechanism.
@@ -120,16 +122,57 @@ impl Security {
         };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        tls.connect(host, socket).await.map(Ok).map_err(with_remedy)
+        tls.connect(host, socket).await.map(Ok)
     }
 }
 
-/// Names the client settings for the most common handshake error.
-fn with_remedy(error: std::io::Error) -> std::io::Error {
-    let refusal = error.get_ref().and_then(|it| it.downcast_ref::<Refusal>());
-    if !refusal.is_some_and(|it| matches!(it.reason, Reason::UnknownIssuer(_))) {
-        return error;
+/// A TLS failure that has a known remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsFault {
+    /// The broker's certificate is for other hosts.
+    WrongHost,
+    /// The broker's certificate is signed by an untrusted CA.
+    UnknownIssuer,
+    /// Either side rejected the other's certificate as expired.
+    Expired,
+    /// The broker requires a client certificate.
+    CertificateRequired,
+}
+
+impl TlsFault {
+    /// Classifies an error of a handshake or of a socket.
+    pub(super) fn of(error: &std::io::Error) -> Option<TlsFault> {
+        let cause = error.get_ref()?;
+        if let Some(refusal) = cause.downcast_ref::<Refusal>() {
+            return match refusal.reason {
+                Reason::WrongHost { .. } => Some(TlsFault::WrongHost),
+                Reason::UnknownIssuer(_) => Some(TlsFault::UnknownIssuer),
+                Reason::Expired(_) => Some(TlsFault::Expired),
+                _ => None,
+            };
+        }
+        let rustls::Error::AlertReceived(alert) = cause.downcast_ref::<rustls::Error>()? else {
+            return None;
+        };
+        match alert {
+            AlertDescription::CertificateExpired => Some(TlsFault::Expired),
+            AlertDescription::CertificateRequired => Some(TlsFault::CertificateRequired),
+            _ => None,
+        }
     }
+}
+
+/// Converts a handshake error, and names the client settings for the most common one.
+pub(super) fn handshake_failed(address: &str, error: &std::io::Error) -> ClientError {
+    let tls = TlsFault::of(error);
     let settings = "ssl.truststore.location or ssl.ca.location; verification cannot be turned off";
-    std::io::Error::new(error.kind(), format!("{error} ({settings})"))
+    let reason = match tls {
+        Some(TlsFault::UnknownIssuer) => format!("TLS: {error} ({settings})"),
+        _ => format!("TLS: {error}"),
+    };
+    ClientError::Unreachable {
+        address: address.to_owned(),
+        reason,
+        tls,
+    }
 }

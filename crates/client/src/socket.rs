@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::ClientError;
+use super::security::TlsFault;
 
 /// Larger responses are treated as malformed.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
@@ -46,10 +47,11 @@ impl InFlight {
     }
 }
 
-pub(super) fn lost(address: &str, reason: impl ToString) -> ClientError {
+pub(super) fn lost(address: &str, error: &std::io::Error) -> ClientError {
     ClientError::Lost {
         address: address.to_owned(),
-        reason: reason.to_string(),
+        reason: error.to_string(),
+        tls: TlsFault::of(error),
     }
 }
 
@@ -68,7 +70,7 @@ pub(super) async fn write_requests(
             }
         }
         if let Err(error) = write_vectored(&mut socket, request.chunks).await {
-            waiting.fail(lost(&address, error));
+            waiting.fail(lost(&address, &error));
             return;
         }
     }
@@ -118,7 +120,7 @@ pub(super) async fn read_responses(
         };
         let bytes = match answer {
             Ok(bytes) => bytes,
-            Err(error) => return waiting.fail(lost(&address, error)),
+            Err(error) => return waiting.fail(lost(&address, &error)),
         };
         let correlation_id = i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
         let first = waiting.0.lock().as_mut().ok().and_then(VecDeque::pop_front);

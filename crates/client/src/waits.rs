@@ -1,11 +1,54 @@
 //! Tracks why requests are currently waiting, so that the CLI can show the reason to the user.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use super::error::ClientError;
+
+/// Why a request is waiting.
+#[derive(Clone, Debug)]
+pub enum WaitReason {
+    /// A step is in progress; holds a statement such as `group g is rebalancing`.
+    Pending(String),
+    /// An attempt has failed and will be retried.
+    Failed(ClientError),
+}
+
+impl WaitReason {
+    /// The error of the last attempt, if there is one.
+    pub fn error(&self) -> Option<&ClientError> {
+        match self {
+            WaitReason::Pending(_) => None,
+            WaitReason::Failed(error) => Some(error),
+        }
+    }
+}
+
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WaitReason::Pending(step) => f.write_str(step),
+            WaitReason::Failed(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+impl From<String> for WaitReason {
+    fn from(step: String) -> WaitReason {
+        WaitReason::Pending(step)
+    }
+}
+
+impl From<ClientError> for WaitReason {
+    fn from(error: ClientError) -> WaitReason {
+        WaitReason::Failed(error)
+    }
+}
 
 /// Reasons why requests of one [`super::Cluster`] are waiting, oldest first.
 #[derive(Default)]
@@ -14,7 +57,7 @@ pub struct Waits(Mutex<Table>);
 #[derive(Default)]
 struct Table {
     next: u64,
-    waits: BTreeMap<u64, (Instant, String)>,
+    waits: BTreeMap<u64, (Instant, WaitReason)>,
 }
 
 /// One wait; ends when dropped.
@@ -24,18 +67,18 @@ pub(super) struct Wait {
 }
 
 impl Waits {
-    /// Begins a wait; `reason` is a statement such as `orders-3 has no leader`.
-    pub(super) fn begin(self: &Arc<Self>, reason: String) -> Wait {
+    /// Begins a wait.
+    pub(super) fn begin(self: &Arc<Self>, reason: impl Into<WaitReason>) -> Wait {
         let mut table = self.0.lock();
         table.next += 1;
         let id = table.next;
-        table.waits.insert(id, (Instant::now(), reason));
+        table.waits.insert(id, (Instant::now(), reason.into()));
         let waits = self.clone();
         Wait { waits, id }
     }
 
     /// Returns the reason of the oldest wait, if it has lasted for `at_least`.
-    pub fn longest(&self, at_least: Duration) -> Option<String> {
+    pub fn longest(&self, at_least: Duration) -> Option<WaitReason> {
         let table = self.0.lock();
         let (since, reason) = table.waits.values().next()?;
         (since.elapsed() >= at_least).then(|| reason.clone())
@@ -44,9 +87,9 @@ impl Waits {
 
 impl Wait {
     /// Replaces the reason.
-    pub(super) fn because(&self, reason: String) {
+    pub(super) fn because(&self, reason: impl Into<WaitReason>) {
         if let Some((_, known)) = self.waits.0.lock().waits.get_mut(&self.id) {
-            *known = reason;
+            *known = reason.into();
         }
     }
 }
@@ -64,13 +107,13 @@ mod tests {
     #[test]
     fn the_oldest_wait_is_told_with_its_newest_reason() {
         let waits = Arc::new(Waits::default());
-        assert_eq!(waits.longest(Duration::ZERO), None);
+        assert!(waits.longest(Duration::ZERO).is_none());
         let first = waits.begin("a".to_owned());
         let _second = waits.begin("b".to_owned());
         first.because("c".to_owned());
-        assert_eq!(waits.longest(Duration::ZERO).as_deref(), Some("c"));
-        assert_eq!(waits.longest(Duration::from_secs(60)), None);
+        assert_eq!(waits.longest(Duration::ZERO).unwrap().to_string(), "c");
+        assert!(waits.longest(Duration::from_secs(60)).is_none());
         drop(first);
-        assert_eq!(waits.longest(Duration::ZERO).as_deref(), Some("b"));
+        assert_eq!(waits.longest(Duration::ZERO).unwrap().to_string(), "b");
     }
 }

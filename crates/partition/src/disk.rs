@@ -113,7 +113,7 @@ impl Disk {
     }
 
     /// Counts a batch of `bytes` as written, or returns why producers are refused.
-    pub fn accept(&self, bytes: usize) -> Result<(), String> {
+    pub(crate) fn accept(&self, bytes: usize) -> Result<(), String> {
         if self.ledger.take_for_producer(bytes) {
             return Ok(());
         }

@@ -23,7 +23,15 @@ pub enum Owner<'a> {
     Role(&'a str),
 }
 
-impl Owner<'_> {
+impl<'a> Owner<'a> {
+    /// The name of the owner, if the owner is a topic.
+    pub(crate) fn topic(self) -> Option<&'a str> {
+        match self {
+            Owner::Topic(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Kafka's number and name of the resource.
     pub(crate) fn resource(self) -> (i8, String) {
         match self {
@@ -126,7 +134,8 @@ pub async fn all(cluster: &Cluster, owner: Owner<'_>) -> anyhow::Result<Vec<InFo
     let mut all = Vec::new();
     for result in answer.results {
         let message = result.error_message.as_ref().map(|it| it.as_str());
-        check(result.error_code, || format!("configs of {owner}"), message)?;
+        check(result.error_code, || format!("configs of {owner}"), message)
+            .map_err(|error| error.for_topic(owner.topic()))?;
         all.extend(result.configs.into_iter().map(|config| InForce {
             source: Source::of(config.config_source),
             name: config.name.to_string(),

@@ -1,7 +1,7 @@
 //! Lists and describes topics.
 
 use anyhow::Context;
-use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, check};
+use drave_client::{ClientError, Cluster, EARLIEST, LATEST, available_offsets, check_topic};
 use drave_metadata::state::names::kafka_uuid;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::metadata_response::{
@@ -117,7 +117,7 @@ pub async fn describe(cluster: &Cluster, name: &str) -> anyhow::Result<TopicDesc
         .topics
         .first()
         .context("the response contains no topic")?;
-    check(topic.error_code, || format!("topic {name}"), None)?;
+    check_topic(topic.error_code, name, None)?;
     let first = available_offsets(cluster, name, EARLIEST).await?;
     let next = available_offsets(cluster, name, LATEST).await?;
     let indexes: Vec<i32> = (topic.partitions.iter())

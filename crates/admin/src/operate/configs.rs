@@ -52,7 +52,8 @@ async fn ask(
         .with_validate_only(validate_only);
     for answer in cluster.call(&request).await?.responses {
         let message = answer.error_message.as_ref().map(|it| it.as_str());
-        check(answer.error_code, || owner.to_string(), message)?;
+        check(answer.error_code, || owner.to_string(), message)
+            .map_err(|error| error.for_topic(owner.topic()))?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-use drave_client::{Cluster, check, topic_name};
+use drave_client::{Cluster, check, check_topic, topic_name};
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -41,11 +41,10 @@ pub async fn begin(cluster: &Cluster, wanted: &BTreeMap<&str, Placements>) -> an
         .with_topics(topics.collect());
     let answer = cluster.call(&request).await?;
     let message = answer.error_message.as_ref().map(|text| text.as_str());
-    let about = || match wanted.keys().next() {
-        Some(topic) if wanted.len() == 1 => format!("topic {topic}"),
-        _ => "reassignments".to_owned(),
-    };
-    check(answer.error_code, about, message)?;
+    match wanted.keys().next() {
+        Some(topic) if wanted.len() == 1 => check_topic(answer.error_code, topic, message)?,
+        _ => check(answer.error_code, || "reassignments".to_owned(), message)?,
+    }
     for topic in &answer.responses {
         for partition in &topic.partitions {
             let message = partition.error_message.as_ref().map(|text| text.as_str());
@@ -63,7 +62,7 @@ pub fn replicas(
 ) -> anyhow::Result<BTreeMap<i32, Vec<i32>>> {
     let topic = metadata.topics.first();
     let topic = topic.context("the response contains no topic")?;
-    check(topic.error_code, || format!("topic {name}"), None)?;
+    check_topic(topic.error_code, name, None)?;
     let partitions = topic.partitions.iter().map(|partition| {
         let replicas = partition.replica_nodes.iter().map(|id| **id).collect();
         (partition.partition_index, replicas)
@@ -109,7 +108,7 @@ async fn elect(
         .with_topic_partitions(Some(vec![asked]))
         .with_timeout_ms(timeout_ms(cluster));
     let answer = cluster.call(&request).await?;
-    check(answer.error_code, || format!("topic {topic}"), None)?;
+    check_topic(answer.error_code, topic, None)?;
     let results = answer.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);
     let failed = results.filter(|it| it.error_code != 0 && !tolerated.contains(&it.error_code));

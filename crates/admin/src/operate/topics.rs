@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
-use drave_client::{ClientError, Cluster, check, str_bytes, topic_name};
+use drave_client::{ClientError, Cluster, check_topic, str_bytes, topic_name};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -41,7 +41,7 @@ pub async fn create(cluster: &Cluster, name: &str, wanted: &Wanted) -> Result<()
         .with_timeout_ms(timeout_ms(cluster));
     for made in cluster.call(&request).await?.topics {
         let message = made.error_message.as_ref().map(|message| message.as_str());
-        check(made.error_code, || format!("topic {name}"), message)?;
+        check_topic(made.error_code, name, message)?;
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ pub async fn enlarge(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::
         .with_timeout_ms(timeout_ms(cluster));
     for answer in cluster.call(&request).await?.results {
         let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check(answer.error_code, || format!("topic {name}"), message)?;
+        check_topic(answer.error_code, name, message)?;
     }
     wait_for_leaders(cluster, name).await?;
     Ok(())
@@ -84,7 +84,7 @@ pub async fn delete(cluster: &Cluster, name: &str) -> Result<(), ClientError> {
     let request = request.with_timeout_ms(timeout_ms(cluster));
     for answer in cluster.call(&request).await?.responses {
         let message = answer.error_message.as_ref().map(|text| text.as_str());
-        check(answer.error_code, || format!("topic {name}"), message)?;
+        check_topic(answer.error_code, name, message)?;
     }
     Ok(())
 }

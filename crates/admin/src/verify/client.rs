@@ -105,7 +105,8 @@ impl<'a> Client<'a> {
             Err(error) => return Err(error),
         };
         let about = || format!("verifying topic {}", assignment.topic);
-        check(response.error_code, about, None)?;
+        check(response.error_code, about, None)
+            .map_err(|error| error.for_topic(Some(&assignment.topic)))?;
         let Some(field) = response.unknown_tagged_fields.get(&verify_message::TAG) else {
             return Ok(Err(Unavailable::OlderVersion));
         };

@@ -25,13 +25,14 @@ const BUFFER_BYTES: usize = 32 << 10;
 
 /// Profiles all threads, and blocks for `time`. If profiling fails, the text gives the reason.
 pub(super) fn of(time: Duration) -> String {
+    profile(time).unwrap_or_else(|error| format!("none: {error:#}\n"))
+}
+
+fn profile(time: Duration) -> anyhow::Result<String> {
     /// The names of all functions are read for it.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock().unpoisoned();
-    match watch(time).and_then(|places| describe(&places)) {
-        Ok(text) => text,
-        Err(error) => format!("none: {error:#}\n"),
-    }
+    describe(&watch(time)?)
 }
 
 /// How often each place in the memory of the process was seen.
@@ -157,17 +158,16 @@ mod tests {
     #[test]
     fn a_busy_function_is_named() {
         let stop = AtomicBool::new(false);
-        let text = std::thread::scope(|scope| {
+        let outcome = std::thread::scope(|scope| {
             scope.spawn(|| turn_in_circles(&stop));
-            let text = of(Duration::from_millis(500));
+            let outcome = profile(Duration::from_millis(500));
             stop.store(true, Ordering::Relaxed);
-            text
+            outcome
         });
-        if text.starts_with("none: ") {
-            // Past the test runner, which hides what a test prints that passes.
-            write!(std::io::stderr(), "\nskipped test: {text}").unwrap();
-            return;
+        match outcome {
+            Ok(text) => assert!(text.contains("turn_in_circles"), "{text}"),
+            // Bypasses the test runner, which hides the output of a passing test.
+            Err(error) => writeln!(std::io::stderr(), "\nskipped test: none: {error:#}").unwrap(),
         }
-        assert!(text.contains("turn_in_circles"), "{text}");
     }
 }

@@ -1,6 +1,6 @@
 //! Turns a failed connection attempt into one sentence of advice.
 
-use drave_client::ClientError;
+use drave_client::{ClientError, TlsFault};
 
 use super::port::Port;
 
@@ -75,26 +75,27 @@ pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) 
     let address = place.address();
     let text = error.to_string();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    if text.contains("not valid for name") {
+    let fault = error.tls_fault();
+    if fault == Some(TlsFault::WrongHost) {
         let names = names.join(", ");
         return format!(
             "the certificate at {address} is for {names}: connect with one of these names, or \
              issue the broker a certificate for {host}"
         );
     }
-    if text.contains("unknown issuer") {
+    if fault == Some(TlsFault::UnknownIssuer) {
         return format!(
             "the certificate at {address} is signed by an untrusted CA: set \
              ssl.truststore.location (or ssl.ca.location) to the CA's certificate"
         );
     }
-    if text.contains("Expired") || text.contains("expired") {
+    if fault == Some(TlsFault::Expired) {
         return format!(
             "the certificate at {address} has expired: issue the broker a new certificate (`drave \
              cert broker`)"
         );
     }
-    if text.contains("CertificateRequired") || text.contains("certificate required") {
+    if fault == Some(TlsFault::CertificateRequired) {
         return format!(
             "the broker at {address} requires a client certificate: set ssl.keystore.location \
              (`drave cert client` issues a certificate)"

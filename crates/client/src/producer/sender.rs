@@ -398,8 +398,8 @@ fn show_stalled(
     error: &ClientError,
 ) {
     match stalled.get(&partition) {
-        Some(wait) => wait.because(error.to_string()),
-        None => drop(stalled.insert(partition, cluster.waits().begin(error.to_string()))),
+        Some(wait) => wait.because(error.clone()),
+        None => drop(stalled.insert(partition, cluster.waits().begin(error.clone()))),
     }
 }
 

@@ -210,9 +210,17 @@ fn has_majority_without(
     status.voters.iter().filter(holds).count() * 2 > status.voters.len()
 }
 
+/// No broker has consented to discarding the data; holds the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NoConsent(String);
+
 /// Requests the other brokers' consent to discard this broker's data, before the broker starts.
 /// Returns the time at which the consent expires, or the reason for the refusal.
-pub async fn request_discard(guest: Guest, others: &[(u32, HostPort)]) -> Result<Instant, String> {
+pub async fn request_discard(
+    guest: Guest,
+    others: &[(u32, HostPort)],
+) -> Result<Instant, NoConsent> {
     let request = Request::DiscardData {
         broker: guest.broker,
     };
@@ -239,7 +247,7 @@ pub async fn request_discard(guest: Guest, others: &[(u32, HostPort)]) -> Result
             }
         }
         if Instant::now() >= give_up_at {
-            return Err(reason);
+            return Err(NoConsent(reason));
         }
         sleep(PAUSE).await;
     }

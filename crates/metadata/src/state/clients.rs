@@ -63,19 +63,50 @@ const QUOTAS: &[Quota] = &[
     quota("request_percentage", false, None),
 ];
 
+/// Why a quota or its entity is invalid.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum InvalidQuota {
+    /// The entity type is not one of [`TYPES`].
+    #[error("Unknown entity type {0}.")]
+    UnknownEntityType(String),
+    /// The entity has no type, or an empty name.
+    #[error("An entity needs a type and a name.")]
+    IncompleteEntity,
+    /// The entity has an IP address and another type.
+    #[error("An IP address can't be combined with a user or client.")]
+    CombinedIp,
+    /// The entity has a role and another type.
+    #[error("A role can't be combined with a user or client.")]
+    CombinedRole,
+    /// The name of an IP entity is not an address.
+    #[error("{0} is not a valid IP address.")]
+    Address(String),
+    /// The entity type has no quota with this name.
+    #[error("Quota {0} is not supported for this entity type.")]
+    Unsupported(String),
+    /// The value is out of range, or is a fraction where an integer is required.
+    #[error("Invalid value {value} for quota {name}.")]
+    Value {
+        /// Name of the quota.
+        name: String,
+        /// The rejected value.
+        value: f64,
+    },
+}
+
 /// Validates a quota entity.
-pub fn check_entity(entity: &Entity) -> Result<(), String> {
+pub fn check_entity(entity: &Entity) -> Result<(), InvalidQuota> {
     if let Some(other) = (entity.keys()).find(|kind| !TYPES.contains(&kind.as_str())) {
-        return Err(format!("Unknown entity type {other}."));
+        return Err(InvalidQuota::UnknownEntityType(other.clone()));
     }
     let mut names = entity.values().flatten();
     if entity.is_empty() || names.any(String::is_empty) {
-        return Err("An entity needs a type and a name.".to_owned());
+        return Err(InvalidQuota::IncompleteEntity);
     }
     if entity.contains_key(IP) && entity.len() > 1 {
-        Err("An IP address can't be combined with a user or client.".to_owned())
+        Err(InvalidQuota::CombinedIp)
     } else if entity.contains_key(ROLE) && entity.len() > 1 {
-        Err("A role can't be combined with a user or client.".to_owned())
+        Err(InvalidQuota::CombinedRole)
     } else {
         Ok(())
     }
@@ -88,18 +119,16 @@ pub fn address(name: &str) -> Option<String> {
 }
 
 /// Checks a quota of an entity that has passed [`check_entity`].
-pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), String> {
+pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), InvalidQuota> {
     let of_ip = entity.contains_key(IP);
     if let Some(Some(name)) = entity.get(IP)
         && address(name).is_none()
     {
-        return Err(format!("{name} is not a valid IP address."));
+        return Err(InvalidQuota::Address(name.clone()));
     }
     let mut quotas = QUOTAS.iter();
     let Some(quota) = quotas.find(|quota| quota.name == name && quota.of_ip == of_ip) else {
-        return Err(format!(
-            "Quota {name} is not supported for this entity type."
-        ));
+        return Err(InvalidQuota::Unsupported(name.to_owned()));
     };
     let is_valid = match quota.whole_max {
         Some(max) => value <= max && value.fract() == 0.0,
@@ -108,7 +137,8 @@ pub fn check_quota(entity: &Entity, name: &str, value: f64) -> Result<(), String
     if is_valid && value > 0.0 {
         Ok(())
     } else {
-        Err(format!("Invalid value {value} for quota {name}."))
+        let name = name.to_owned();
+        Err(InvalidQuota::Value { name, value })
     }
 }
 

@@ -30,8 +30,24 @@ pub fn name(principal: &str) -> Option<&str> {
     principal.strip_prefix(ROLE)
 }
 
+/// Why a role config is invalid.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidRoleConfig {
+    /// Roles have no config with this name.
+    #[error("Unknown role config {0}.")]
+    Name(String),
+    /// The config does not accept the value.
+    #[error("Invalid value `{value}` for role config {name}.")]
+    Value {
+        /// Name of the config.
+        name: String,
+        /// The rejected value.
+        value: String,
+    },
+}
+
 /// Validates a role config.
-pub fn check(name: &str, value: &str) -> Result<(), String> {
+pub fn check(name: &str, value: &str) -> Result<(), InvalidRoleConfig> {
     let is_valid = match name {
         PREFIX => !value.is_empty(),
         PARTITIONS_MAX => value.parse::<u32>().is_ok(),
@@ -39,14 +55,17 @@ pub fn check(name: &str, value: &str) -> Result<(), String> {
             let member = name.strip_prefix(MEMBER);
             let member = member.and_then(|it| it.strip_prefix("User:"));
             if member.is_none_or(str::is_empty) {
-                return Err(format!("Unknown role config {name}."));
+                return Err(InvalidRoleConfig::Name(name.to_owned()));
             }
             value.is_empty()
         }
     };
     is_valid
         .then_some(())
-        .ok_or_else(|| format!("Invalid value `{value}` for role config {name}."))
+        .ok_or_else(|| InvalidRoleConfig::Value {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        })
 }
 
 /// All roles of the cluster.

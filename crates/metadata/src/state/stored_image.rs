@@ -10,16 +10,21 @@ use uuid::Uuid;
 use crate::state::image::{Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
 
+/// The stored metadata cannot be read or rewritten; holds the reason.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct StoredImageError(String);
+
 /// Reads the image up to the end of the log, which may include changes that were never committed.
-pub fn read(store: &SharedStore) -> Result<Arc<Image>, String> {
+pub fn read(store: &SharedStore) -> Result<Arc<Image>, StoredImageError> {
     let (published, image) = watch::channel(Arc::default());
     let machine = MetadataMachine::new(published);
-    quorum_loss::replay(store, METADATA_GROUP, machine)?;
+    quorum_loss::replay(store, METADATA_GROUP, machine).map_err(StoredImageError)?;
     Ok(image.borrow().clone())
 }
 
 /// Gives the cluster of a stopped broker another id.
-pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), String> {
+pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), StoredImageError> {
     let (published, _image) = watch::channel(Arc::default());
     rewrite::rewrite(
         store,
@@ -28,6 +33,7 @@ pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), Strin
         MetadataMachine::has_cluster,
         |machine| machine.rename_cluster(cluster_id),
     )
+    .map_err(StoredImageError)
 }
 
 /// Every Raft group with a description for people, the metadata group first.

@@ -70,7 +70,7 @@ pub(crate) fn read_entity(parts: &[EntityData]) -> Result<Entity, Refusal> {
             return Err(invalid_request("Duplicate entity type."));
         }
     }
-    clients::check_entity(&entity).map_err(invalid_request)?;
+    clients::check_entity(&entity).map_err(|why| invalid_request(why.to_string()))?;
     Ok(entity)
 }
 
@@ -98,7 +98,8 @@ async fn alter(
         let value = if change.remove {
             None
         } else {
-            clients::check_quota(&entity, name, change.value).map_err(invalid_request)?;
+            clients::check_quota(&entity, name, change.value)
+                .map_err(|why| invalid_request(why.to_string()))?;
             Some(change.value.to_string())
         };
         if changes.insert(name.to_owned(), value).is_some() {

@@ -34,7 +34,7 @@ pub(crate) fn check(image: &Image, role: &str, changes: &[Change]) -> Result<(),
     for (name, value) in changes {
         if let Some(value) = value {
             roles::check(name, value)
-                .map_err(|why| Refusal::new(ResponseError::InvalidConfig, why))?;
+                .map_err(|why| Refusal::new(ResponseError::InvalidConfig, why.to_string()))?;
         }
     }
     let known = image.roles.configs();
