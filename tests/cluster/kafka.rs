@@ -408,6 +408,18 @@ pub fn fetch(
     offset: i64,
     max_bytes: i32,
 ) -> io::Result<fetch_response::PartitionData> {
+    fetch_with_max_wait(wire, topic, partition, offset, max_bytes, 1_000)
+}
+
+/// Like [`fetch`], but the broker waits up to `max_wait_ms` for records instead of 1 s.
+pub fn fetch_with_max_wait(
+    wire: &mut Wire,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    max_bytes: i32,
+    max_wait_ms: i32,
+) -> io::Result<fetch_response::PartitionData> {
     let wanted = FetchPartition::default()
         .with_partition(partition)
         .with_fetch_offset(offset)
@@ -422,7 +434,7 @@ pub fn fetch(
     ];
     let request = FetchRequest::default()
         .with_replica_id(BrokerId(-1))
-        .with_max_wait_ms(1_000)
+        .with_max_wait_ms(max_wait_ms)
         .with_min_bytes(1)
         .with_max_bytes(max_bytes)
         .with_session_epoch(-1)

@@ -19,6 +19,7 @@ pub mod groups;
 pub mod kafka;
 pub mod keyed;
 pub mod keyed_writer;
+pub mod latency;
 pub mod ledger;
 pub mod moves;
 pub mod plot;
@@ -26,6 +27,7 @@ pub mod ports;
 mod shared;
 pub mod small_disk;
 pub mod transactions;
+mod watchdog;
 pub mod whole;
 pub mod wire;
 
@@ -43,6 +45,7 @@ use drave_bench::network::Network;
 use kafka::Kafka;
 use ports::free_ports;
 pub use shared::{Shared, Target, shared};
+use watchdog::Watchdog;
 
 /// Time limit for the start of a cluster.
 const START_SECONDS: u64 = 60;
@@ -60,6 +63,7 @@ pub fn alone() -> MutexGuard<'static, ()> {
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: PathBuf,
+    watchdog: Option<Watchdog>,
 }
 
 /// One broker.
@@ -180,8 +184,14 @@ impl Cluster {
         });
         Cluster {
             nodes: nodes.collect(),
+            watchdog: Some(Watchdog::start(&dir)),
             dir,
         }
+    }
+
+    /// Cancels the test timeout, for a cluster that is shared or runs for a configured time.
+    pub fn disable_timeout(&mut self) {
+        self.watchdog = None;
     }
 
     /// Adds a broker on the IPv6 loopback address. Its `peers` contain only broker `told`, by host
@@ -274,13 +284,18 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        let timed_out = self.watchdog.take().and_then(|it| it.failure());
         for node in &mut self.nodes {
             node.kill();
         }
-        if std::thread::panicking() {
+        let is_panicking = std::thread::panicking();
+        if is_panicking || timed_out.is_some() {
             self.nodes.iter().for_each(|node| show_log(&node.log()));
         } else {
             fs::remove_dir_all(&self.dir).ok();
+        }
+        if let Some(message) = timed_out {
+            assert!(is_panicking, "{message}");
         }
     }
 }

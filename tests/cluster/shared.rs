@@ -76,7 +76,8 @@ impl Shared {
             .get_or_init(|| match std::env::var("DRAVE_TEST_BOOTSTRAP") {
                 Ok(bootstrap) => Target::Given(bootstrap),
                 Err(_) => {
-                    let cluster = Cluster::start_with(3, self.flags);
+                    let mut cluster = Cluster::start_with(3, self.flags);
+                    cluster.disable_timeout();
                     end_with_this_program(&cluster);
                     show_logs_after_a_failure(&cluster);
                     Target::Own(cluster)

@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::cluster::kafka::Kafka;
+use crate::cluster::latency::assert_latency;
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{self, Cluster};
 
@@ -120,16 +121,8 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
     .expect("standard error");
     assert!(!gaps.is_empty(), "no kill met a leader");
     gaps.sort();
-    assert!(
-        gaps[gaps.len() / 2] <= MEDIAN_GAP_MAX,
-        "the median gap is {:?}",
-        gaps[gaps.len() / 2]
-    );
-    assert!(
-        gaps[gaps.len() - 1] <= GAP_MAX,
-        "the longest gap is {:?}",
-        gaps[gaps.len() - 1]
-    );
+    assert_latency("the median failover", gaps[gaps.len() / 2], MEDIAN_GAP_MAX);
+    assert_latency("the longest failover", gaps[gaps.len() - 1], GAP_MAX);
 }
 
 /// A kill, and the partitions that the broker led.

@@ -65,6 +65,9 @@ fn acknowledged_records_survive_random_faults() {
         Some(network) => Cluster::start_in(network, 3, &[]),
         None => Cluster::start(),
     };
+    if lasts > SECONDS_IN_CI {
+        cluster.disable_timeout();
+    }
     cluster.kafka().create(TOPIC, PARTITIONS, &[]);
     let mut writers = Writers::with_pauses(TOPIC, PAUSE);
     for partition in 0..PARTITIONS {

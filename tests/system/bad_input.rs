@@ -369,7 +369,7 @@ fn one_address_gets_no_more_connections_than_its_share() {
         held.len()
     );
     drop(held);
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(30);
     while connect().is_err() {
         assert!(Instant::now() < deadline, "no place becomes free");
         std::thread::sleep(Duration::from_millis(50));

@@ -14,6 +14,7 @@ use crate::cluster::Cluster;
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{committed, configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{self, Kafka, code, eventually};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::ledger::wait_in_sync;
 use crate::share_groups::Caller as ShareReader;
 
@@ -55,8 +56,8 @@ fn members_of_every_kind_go_on_when_the_broker_of_their_coordinator_is_killed() 
         for (what, took) in &back {
             let line = format!("kill {round}: {what} after {} ms\n", took.as_millis());
             (std::io::stderr().write_all(line.as_bytes())).expect("standard error");
+            assert_latency(what, *took, BACK_MAX);
         }
-        assert!(back.iter().all(|(_, took)| *took <= BACK_MAX), "{back:?}");
         cluster.node_mut(broker).start();
         cluster.wait_ready();
         wait_in_sync(&cluster.addresses(), &[&topic]);

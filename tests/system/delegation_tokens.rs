@@ -316,10 +316,15 @@ fn a_token_ends_in_time_unless_it_is_renewed() {
     std::thread::sleep(Duration::from_millis(2_000));
     assert!(works(&mut program));
     let started = Instant::now();
-    while works(&mut program) {
+    loop {
+        // Measured before the request, so that a slow response cannot fail the test.
+        let sent_after = started.elapsed();
+        if !works(&mut program) {
+            break;
+        }
         assert!(
-            started.elapsed() < Duration::from_secs(3),
-            "the login does not end"
+            sent_after < Duration::from_secs(3),
+            "the session does not expire"
         );
         std::thread::sleep(Duration::from_millis(50));
     }

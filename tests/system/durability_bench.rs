@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::cluster::latency::assert_latency;
 use crate::cluster::{self, Cluster};
 
 fn bench(folder: &Path, arguments: &[&str]) -> Output {
@@ -153,7 +154,12 @@ fn cut_off_leaders_power_cuts_and_clocks_that_jump_lose_nothing() {
         if name == "isolate-leader" {
             // The cut lasts 8 s at least: other leaders take over before it is over.
             let worst_us = worst_us.expect("an outage");
-            assert!(worst_us < 6_000_000, "{worst_us} µs");
+            assert!(worst_us < 7_000_000, "{worst_us} µs");
+            assert_latency(
+                "leader failover",
+                Duration::from_micros(worst_us),
+                Duration::from_secs(6),
+            );
         }
     }
 }

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{DescribeClusterRequest, ElectLeadersRequest};
 use crate::cluster::batch::Batch;
 use crate::cluster::groups::{commit, committed, coordinator};
 use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::ledger::wait_in_sync;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
@@ -50,10 +51,10 @@ fn committed_offsets_outlive_their_coordinator() {
         );
         commit(&kafka, TOPIC, group, offset + 1, "");
     }
-    assert!(
-        killed.elapsed() < Duration::from_secs(10),
-        "the coordinators were back after {:?}",
-        killed.elapsed()
+    assert_latency(
+        "coordinator failover",
+        killed.elapsed(),
+        Duration::from_secs(10),
     );
     let (after, _) = coordinator(&kafka, &groups[0]).expect("a coordinator");
     assert_ne!(after, before);
@@ -139,9 +140,9 @@ fn a_consumer_starts_with_a_broker_that_has_not_found_the_others_yet() {
     cluster.kafka().create(TOPIC, 1, &[]);
     cluster.nodes_mut().iter_mut().for_each(cluster::Node::kill);
     cluster.node_mut(1).start();
-    while TcpStream::connect(cluster.address(1)).is_err() {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    eventually("broker 1 to listen", || {
+        TcpStream::connect(cluster.address(1)).ok()
+    });
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let (address, patience) = (cluster.address(1), Duration::from_secs(120));

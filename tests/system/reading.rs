@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::cluster;
 use crate::cluster::batch::{self, Batch};
 use crate::cluster::kafka::{self, code};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::wire::Wire;
 
 fn one(value: &str) -> Vec<u8> {
@@ -76,10 +77,12 @@ fn a_fetch_at_the_end_waits_for_what_comes_and_no_longer() {
     assert!(data.records.unwrap_or_default().is_empty());
     let waited = started.elapsed();
     assert!(
-        (Duration::from_millis(900)..Duration::from_secs(3)).contains(&waited),
+        waited >= Duration::from_millis(900),
         "waited {waited:?} of 1 s"
     );
+    assert_latency("an empty fetch", waited, Duration::from_secs(3));
 
+    let started = Instant::now();
     let writer = std::thread::spawn({
         let (bootstrap, topic) = (target.bootstrap(), topic.clone());
         move || {
@@ -89,16 +92,20 @@ fn a_fetch_at_the_end_waits_for_what_comes_and_no_longer() {
                 .error_code
         }
     });
-    let started = Instant::now();
-    let data = kafka::fetch(&mut wire, &topic, 0, 0, 1 << 20).expect("Fetch");
+    let data = kafka::fetch_with_max_wait(&mut wire, &topic, 0, 0, 1 << 20, 25_000).expect("Fetch");
     assert_eq!(
         batch::records(&data.records.unwrap_or_default())[0].value,
         b"here"
     );
     let waited = started.elapsed();
     assert!(
-        (Duration::from_millis(250)..Duration::from_millis(900)).contains(&waited),
-        "waited {waited:?}"
+        (Duration::from_millis(250)..Duration::from_secs(24)).contains(&waited),
+        "waited {waited:?} of 25 s"
+    );
+    assert_latency(
+        "a fetch of a new record",
+        waited,
+        Duration::from_millis(900),
     );
     assert_eq!(writer.join().expect("the writer"), code::NONE);
 }

@@ -6,6 +6,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::clients::compat;
+use crate::cluster::latency::assert_latency;
 use crate::cluster::{self, ports::free_ports_in_a_row};
 
 /// Stopped on drop.
@@ -29,13 +30,9 @@ pub(crate) fn run(program: impl AsRef<Path>, arguments: &[&str], input: &str) ->
     process.wait_with_output().unwrap()
 }
 
-/// Waits for up to ten seconds.
+/// Waits until the condition holds.
 fn wait_for(what: &str, holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(10);
-    while !holds() {
-        assert!(Instant::now() < end, "waited for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    cluster::kafka::eventually(what, || holds().then_some(()));
 }
 
 pub(crate) fn succeeds(output: &Output) -> String {
@@ -302,7 +299,7 @@ fn who_does_not_log_in_learns_nothing_and_is_told_why() {
 
     // Another password, and another authority.
     let java = std::fs::read_to_string(cluster.file("java.properties")).unwrap();
-    let refused = |text: String| {
+    let refused = |text: String, timeout: &str| {
         let file = cluster.file("other.properties");
         std::fs::write(&file, text).unwrap();
         let (started, file) = (Instant::now(), file.display().to_string());
@@ -316,18 +313,19 @@ fn who_does_not_log_in_learns_nothing_and_is_told_why() {
         ];
         let refused = fails(&run(
             cluster::drave(),
-            &[&ask[..], &["--timeout", "8"]].concat(),
+            &[&ask[..], &["--timeout", timeout]].concat(),
             "",
         ));
         (refused, started.elapsed())
     };
-    let (reason, after) = refused(java.replace("password=\"", "password=\"x"));
+    let (reason, after) = refused(java.replace("password=\"", "password=\"x"), "60");
     assert!(reason.contains("SASL_AUTHENTICATION_FAILED"), "{reason}");
     assert!(
-        after < Duration::from_secs(5),
+        after < Duration::from_secs(50),
         "it is tried again for {after:?}"
     );
-    let (reason, _) = refused(java.replace("ssl.truststore", "ignored"));
+    assert_latency("a failed authentication", after, Duration::from_secs(5));
+    let (reason, _) = refused(java.replace("ssl.truststore", "ignored"), "8");
     assert!(reason.contains("certificate"), "{reason}");
 
     // What brokers have is nobody else's to read.

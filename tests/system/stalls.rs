@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use drave_bench::network::{Link, Network};
 
 use crate::cluster::kafka::Kafka;
+use crate::cluster::latency::assert_latency;
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{Cluster, signal, skipped};
 
@@ -19,6 +20,8 @@ const GAP_MAX: Duration = Duration::from_secs(8);
 const CUT: Duration = Duration::from_secs(5);
 /// Longest time without writes in any partition meanwhile.
 const CUT_GAP_MAX: Duration = Duration::from_millis(1_500);
+/// A gap shorter than the fault by this margin shows that writes resumed during the fault.
+const MARGIN: Duration = Duration::from_secs(1);
 /// Time for writes before and after.
 const CALM: Duration = Duration::from_secs(2);
 
@@ -116,7 +119,8 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
         let gaps = ledgers.iter().map(|ledger| longest_gap(ledger, from, to));
         let longest = gaps.max().expect("a writer");
         println!("{name}: no partition took no write for more than {longest:?}");
-        assert!(longest <= CUT_GAP_MAX, "{name}: no write for {longest:?}");
+        assert!(longest < CUT - MARGIN, "{name}: no write for {longest:?}");
+        assert_latency(&format!("{name}: a write"), longest, CUT_GAP_MAX);
     }
 }
 
@@ -163,7 +167,8 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32)) {
         "{records} records acknowledged and found; {} partitions without their leader took no write for {longest:?} at most",
         led.len()
     );
-    assert!(longest <= GAP_MAX, "no write for {longest:?}");
+    assert!(longest < GONE - MARGIN, "no write for {longest:?}");
+    assert_latency("leader failover", longest, GAP_MAX);
     let insisters = ledgers
         .iter()
         .filter(|ledger| ledger.writer.starts_with("insister"));

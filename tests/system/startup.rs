@@ -13,6 +13,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use super::topics::configs::alter;
 use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::whole::directory_id;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster};
@@ -465,11 +466,7 @@ fn one_broker_that_is_told_to_stop_hands_its_partitions_over_at_once() {
     );
     let started = Instant::now();
     assert!(cluster.node_mut(1).terminate().success());
-    assert!(
-        started.elapsed() < Duration::from_secs(10),
-        "stopping took {:?}",
-        started.elapsed()
-    );
+    assert_latency("shutdown", started.elapsed(), Duration::from_secs(10));
     let others = Kafka::new(&format!("{},{}", cluster.address(2), cluster.address(3)));
     let stopped = Instant::now();
     for partition in &led {
@@ -480,11 +477,10 @@ fn one_broker_that_is_told_to_stop_hands_its_partitions_over_at_once() {
             code::NONE
         );
     }
-    assert!(
-        stopped.elapsed() < Duration::from_secs(2),
-        "{} partitions took a write after {:?}",
-        led.len(),
-        stopped.elapsed()
+    assert_latency(
+        "writing to the transferred partitions",
+        stopped.elapsed(),
+        Duration::from_secs(2),
     );
 }
 

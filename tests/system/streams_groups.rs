@@ -15,6 +15,7 @@ use kafka_protocol::protocol::Request;
 
 use crate::cluster::groups::{configure, coordinator, wait_for_feature};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Cluster, batch, drave};
 
@@ -234,8 +235,11 @@ fn members_keep_their_tasks_when_their_coordinator_is_killed() {
             assert_eq!((answer.member_epoch, answer.active_tasks), (epoch, None));
         }
     }
-    let elapsed = since.elapsed();
-    assert!(elapsed < Duration::from_secs(10), "{elapsed:?}");
+    assert_latency(
+        "coordinator failover",
+        since.elapsed(),
+        Duration::from_secs(10),
+    );
 }
 
 #[test]

@@ -15,6 +15,9 @@ const MISSING: &str = "brokers 2, 3 can't be reached, and a majority of brokers 
 /// Time for the survivor to notice the outage, on a busy machine.
 const FOUND_OUT_WITHIN: Duration = Duration::from_secs(30);
 
+/// Time for a command with a short timeout to exit: less than the default timeout of 30 s.
+const GIVES_UP_WITHIN: Duration = Duration::from_secs(28);
+
 /// Result of a command.
 #[derive(Debug)]
 struct Printed {
@@ -156,11 +159,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
         &["produce", "orders", "--timeout", "4"],
         "hello\n",
     );
-    assert!(
-        began.elapsed() < Duration::from_secs(15),
-        "{:?}",
-        began.elapsed()
-    );
+    assert!(began.elapsed() < GIVES_UP_WITHIN, "{:?}", began.elapsed());
     assert_eq!(produced.code, 1, "{produced:?}");
     let because = "orders-0 has no leader: brokers 2, 3 are down";
     let expected = [
@@ -187,7 +186,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
         "3000",
     ];
     let member = drave(&survivor, &member, "");
-    assert!(began.elapsed() < Duration::from_secs(15), "{member:?}");
+    assert!(began.elapsed() < GIVES_UP_WITHIN, "{member:?}");
     assert!(
         member
             .stderr
@@ -197,7 +196,7 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
     let began = Instant::now();
     let create = ["topic", "create", "more", "--timeout", "4"];
     let created = drave(&survivor, &create, "");
-    assert!(began.elapsed() < Duration::from_secs(15), "{created:?}");
+    assert!(began.elapsed() < GIVES_UP_WITHIN, "{created:?}");
     assert!(created.stderr.contains(MISSING), "{created:?}");
     assert_eq!(created.code, 1);
     let log = std::fs::read_to_string(brokers.node(1).log()).unwrap();
@@ -234,9 +233,9 @@ fn an_outage_is_told_by_status_health_metrics_and_every_command() {
     // After a restart without the others, the broker says that it does not know the cluster's state yet.
     brokers.node_mut(1).kill();
     brokers.node_mut(1).start();
-    while std::net::TcpStream::connect(&survivor).is_err() {
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    cluster::kafka::eventually("broker 1 to listen", || {
+        std::net::TcpStream::connect(&survivor).ok()
+    });
     let described = drave(
         &survivor,
         &["topic", "describe", "orders", "--timeout", "3"],

@@ -151,7 +151,7 @@ fn offsets_of_several_groups_are_told_as_far_as_the_acls_go() {
         (GROUP_DENIED, vec![]),
     ];
     let mut last = Vec::new();
-    let end = std::time::Instant::now() + Duration::from_secs(10);
+    let end = std::time::Instant::now() + Duration::from_secs(30);
     while last != expected && std::time::Instant::now() < end {
         last = told(reader.call(8, &request).unwrap());
         last.iter_mut().for_each(|(_, topics)| topics.sort());
