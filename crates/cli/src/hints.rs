@@ -11,8 +11,8 @@ use drave_metadata::state::group_configs::GROUP_CONFIGS;
 use drave_metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
 
 use super::doctor;
+use super::explained::client_error;
 use super::output::{causes, print_message};
-use super::waiting::client_error;
 
 /// For the list of topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);

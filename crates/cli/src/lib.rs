@@ -15,6 +15,7 @@ mod connect;
 pub mod consume;
 pub mod doctor;
 mod drain;
+mod explained;
 mod features;
 pub mod group;
 mod hints;

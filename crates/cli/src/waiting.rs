@@ -12,6 +12,7 @@ use drave_client::{ClientError, Cluster, WaitReason};
 use futures_util::future::join;
 use tokio::time::{Instant, sleep};
 
+use super::explained::{Explained, client_error};
 use super::hints;
 use super::output::{causes, print_message};
 
@@ -28,24 +29,6 @@ struct Message {
     reason: String,
     explained: String,
     at: Instant,
-}
-
-/// An error whose message includes its causes, so it has no source.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-struct Explained {
-    message: String,
-    cause: Option<ClientError>,
-}
-
-/// Returns the client error behind `error`, even if `error` was replaced by an explanation.
-pub(crate) fn client_error(error: &anyhow::Error) -> Option<&ClientError> {
-    match error.downcast_ref::<Explained>() {
-        Some(explained) => explained.cause.as_ref(),
-        None => error
-            .chain()
-            .find_map(|cause| cause.downcast_ref::<ClientError>()),
-    }
 }
 
 /// Runs work without a time limit, and prints what it is waiting for.
@@ -177,26 +160,5 @@ pub(crate) async fn warn_if_outdated(cluster: &Cluster, controller_id: i32) {
         && let Some(reason) = outage(cluster, ASK_TIMEOUT).await
     {
         print_message("note", &format!("this information may be stale: {reason}"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_missing_topic_survives_a_context_and_an_explanation() {
-        let refused = drave_client::check_topic(3, "a.b", None).unwrap_err();
-        let explained = anyhow::Error::new(Explained {
-            message: "gave up after 1 s".to_owned(),
-            cause: Some(refused.clone()),
-        });
-        assert_eq!(causes(&explained), "gave up after 1 s");
-        for error in [explained, anyhow::Error::new(refused).context("start")] {
-            let missing = client_error(&error).and_then(ClientError::missing_topic);
-            assert_eq!(missing, Some("a.b"));
-        }
-        let invalid = drave_client::check_topic(17, "a.b", None).unwrap_err();
-        assert_eq!(invalid.missing_topic(), None);
     }
 }
