@@ -76,11 +76,14 @@ impl Levels {
     }
 
     fn of(&self, module: &str) -> LevelFilter {
-        let mut named = self.by_module.iter().rev();
-        let named = named.find(|(name, _)| module.starts_with(name.as_str()));
-        let level = named.or_else(|| self.by_module.get_key_value(ROOT));
-        // That of a filter without levels.
-        level.map_or(LevelFilter::ERROR, |(_, level)| *level)
+        let module = with_current_paths(module);
+        let named = (self.by_module.iter())
+            .map(|(name, level)| (with_current_paths(name), level))
+            .filter(|(name, _)| module.starts_with(name.as_str()))
+            .max_by_key(|(name, _)| name.len());
+        let level = (named.map(|(_, level)| level)).or_else(|| self.by_module.get(ROOT));
+        // A filter without levels logs only errors.
+        level.copied().unwrap_or(LevelFilter::ERROR)
     }
 
     fn all(&self) -> BTreeMap<String, LevelFilter> {
@@ -159,6 +162,8 @@ mod tests {
         }
         assert_eq!(levels.all().len(), CRATES.len() + 2);
         assert_eq!(Levels::parse("").of(ROOT), LevelFilter::ERROR);
+        let former = Levels::parse("info,drave::partition=debug");
+        assert_eq!(former.of("drave_partition"), LevelFilter::DEBUG);
     }
 
     #[test]
