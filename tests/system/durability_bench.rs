@@ -38,10 +38,8 @@ fn report(folder: &Path, output: &Output) -> serde_json::Value {
         serde_json::from_slice::<serde_json::Value>(&file).expect("JSON")
     );
     let page = std::fs::read_to_string(folder.join("report/report.html")).expect("the page");
-    assert!(
-        page.contains("kill-leader") || page.contains("given"),
-        "{page}"
-    );
+    let scenario = report["targets"][0]["scenarios"][0]["name"].as_str();
+    assert!(page.contains(scenario.expect("a scenario")), "{page}");
     report
 }
 

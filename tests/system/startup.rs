@@ -214,7 +214,10 @@ fn a_second_machine_with_the_id_of_a_broker_that_is_up_is_told_so() {
     args[0] = "--node-id=3".to_owned();
     args.push(format!("--peers={}", cluster.node(3).flag("peers")));
     let line = refused(&args);
-    assert!(line.contains("another broker 3 is up"), "{line:?}");
+    assert!(
+        line.contains("another broker 3 is already running"),
+        "{line:?}"
+    );
 
     // The same with an old configuration that has a peer's former address.
     let gone = TcpListener::bind("127.0.0.1:0").expect("a port");
