@@ -92,7 +92,9 @@ fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
         filler.write(40 * MIB);
         set_policy("compact");
         let deadline = Instant::now() + CATCH_UP_LIMIT;
-        while cluster.node(3).metric("drave_cleaner_rounds_total") < 1.0 {
+        // The series appears when the broker has adopted the round's result as its prefix.
+        let has_prefix = |line: &str| line.starts_with("drave_partition_compacted_offset{");
+        while !cluster.node(3).metrics().lines().any(has_prefix) {
             assert!(Instant::now() < deadline, "broker 3 does not compact");
             std::thread::sleep(Duration::from_millis(200));
         }
