@@ -2,7 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 
-use super::security::TlsFault;
+use super::tls_fault::TlsFault;
 
 /// The coordinator is still completing the previous transaction.
 const CONCURRENT_TRANSACTIONS: i16 = 51;

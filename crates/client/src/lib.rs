@@ -33,6 +33,7 @@ mod security;
 mod share_member;
 mod share_session;
 mod socket;
+mod tls_fault;
 mod transactions;
 mod waits;
 
@@ -53,8 +54,9 @@ pub use offsets::{
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
 pub use record_time::record_time;
 pub use scram::{ScramHash, random_text};
-pub use security::{Account, Dial, SaslMechanism, Security, TlsFault};
+pub use security::{Account, Dial, SaslMechanism, Security};
 pub use share_member::ShareMember;
 pub use share_session::{Acquired, AcquiredRecord, ShareFetchConfig, ShareFetched, ShareSession};
+pub use tls_fault::TlsFault;
 pub use transactions::{ProducerIdentity, TransactionManager};
 pub use waits::{WaitReason, Waits};

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::ClientError;
-use super::security::TlsFault;
+use super::tls_fault::TlsFault;
 
 /// Larger responses are treated as malformed.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
