@@ -9,6 +9,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 
+use crate::files::sync_directory;
+
 /// The part of a manifest that is known to be synced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Manifest {
@@ -53,6 +55,9 @@ pub(crate) fn sync(database: &Path, known: Manifest) -> io::Result<Manifest> {
     let from = if number == known.number {
         known
     } else {
+        // RocksDB syncs the directory after it renames CURRENT. A power cut before that would
+        // restore a CURRENT that is older than the watermark.
+        sync_directory(database)?;
         Manifest {
             number,
             ..Manifest::default()
