@@ -9,7 +9,7 @@ use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::moves::{partitions, start_move, wait_moved};
 use crate::cluster::small_disk::{self, FileSystem, MIB, SmallDisk};
-use crate::topics::configs::alter;
+use crate::topics::configs::{alter, alter_brokers};
 
 const DISK: FileSystem = FileSystem::Tmpfs(128 * MIB);
 const TOPIC: &str = "filled";
@@ -25,6 +25,18 @@ fn make_broker_1_the_leader(kafka: &Kafka) {
     });
 }
 
+fn set_policy(kafka: &Kafka, policy: &str) {
+    assert_eq!(alter(kafka, TOPIC, "cleanup.policy", policy).0, code::NONE);
+}
+
+fn wait_for_compaction(is_done: impl Fn() -> bool) {
+    let deadline = Instant::now() + CATCH_UP_LIMIT;
+    while !is_done() {
+        assert!(Instant::now() < deadline, "broker 3 does not compact");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
 fn write_160_mib(_: &Cluster, filler: &mut Filler) {
     filler.write(160 * MIB);
 }
@@ -36,13 +48,29 @@ fn check_full_follower_catches_up(
     fill: impl FnOnce(&Cluster, &mut Filler),
     free: impl FnOnce(&Kafka),
 ) {
+    check_with_cleaner_rate(None, shape, fill, free);
+}
+
+/// Brokers 1 and 2 compact at `rate` bytes per second.
+fn check_with_cleaner_rate(
+    rate: Option<&str>,
+    shape: Shape,
+    fill: impl FnOnce(&Cluster, &mut Filler),
+    free: impl FnOnce(&Kafka),
+) {
     let flags = [
         "--replica-lag-time-max-ms=1000",
         "--log-cleaner-backoff-ms=100",
     ];
-    let Some((cluster, _disk)) = small_disk::prepare(3, 3, DISK, &flags) else {
+    let Some((mut cluster, _disk)) = small_disk::prepare(3, 3, DISK, &flags) else {
         return;
     };
+    if let Some(rate) = rate {
+        for id in [1, 2] {
+            let flag = "log-cleaner-io-max-bytes-per-second";
+            cluster.node_mut(id).set_flag(flag, rate);
+        }
+    }
     let cluster = cluster.start_all();
     let kafka = cluster.kafka();
     let mut filler = Filler::create(&cluster, TOPIC, shape, &[]);
@@ -73,36 +101,55 @@ fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
         keys: 100,
         ..Shape::LARGE
     };
-    check_full_follower_catches_up(shape, write_160_mib, |kafka| {
-        assert_eq!(
-            alter(kafka, TOPIC, "cleanup.policy", "compact").0,
-            code::NONE
-        );
-    });
+    check_full_follower_catches_up(shape, write_160_mib, |kafka| set_policy(kafka, "compact"));
 }
 
 #[test]
 fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
     let fill = |cluster: &Cluster, filler: &mut Filler| {
         let kafka = cluster.kafka();
-        let set_policy = |policy: &str| {
-            assert_eq!(alter(&kafka, TOPIC, "cleanup.policy", policy).0, code::NONE);
-        };
         // The keys are distinct, so the prefix keeps all 423 records.
         filler.write(40 * MIB);
-        set_policy("compact");
-        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        set_policy(&kafka, "compact");
         // The series appears when the broker has adopted the round's result as its prefix.
         let has_prefix = |line: &str| line.starts_with("drave_partition_compacted_offset{");
-        while !cluster.node(3).metrics().lines().any(has_prefix) {
-            assert!(Instant::now() < deadline, "broker 3 does not compact");
-            std::thread::sleep(Duration::from_millis(200));
-        }
-        set_policy("delete");
+        wait_for_compaction(|| cluster.node(3).metrics().lines().any(has_prefix));
+        set_policy(&kafka, "delete");
         filler.write(95 * MIB);
     };
     // All deleted records are in the prefix, so a purge of the Raft log frees nothing.
     check_full_follower_catches_up(Shape::LARGE, fill, |kafka| {
+        assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
+    });
+}
+
+/// Broker 3 writes the result of a round, and its disk fills with `bytes` more before any other
+/// broker finishes that round. Then the round is confirmed, and `free` is called.
+fn check_follower_that_fills_during_a_round(bytes: u64, free: impl FnOnce(&Kafka)) {
+    let fill = |cluster: &Cluster, filler: &mut Filler| {
+        let kafka = cluster.kafka();
+        // The keys are distinct, so the result keeps all 423 records.
+        filler.write(40 * MIB);
+        set_policy(&kafka, "compact");
+        wait_for_compaction(|| cluster.node(3).metric("drave_cleaner_rounds_total") >= 1.0);
+        set_policy(&kafka, "delete");
+        filler.write(bytes);
+    };
+    check_with_cleaner_rate(Some("1"), Shape::LARGE, fill, |kafka| {
+        let rate = "log.cleaner.io.max.bytes.per.second";
+        assert_eq!(alter_brokers(kafka, rate, "1e12").0, code::NONE);
+        free(kafka);
+    });
+}
+
+#[test]
+fn a_full_follower_purges_the_input_of_a_round_before_the_confirmation_reaches_it() {
+    check_follower_that_fills_during_a_round(55 * MIB, |_| {});
+}
+
+#[test]
+fn a_full_follower_trims_the_result_of_a_round_before_the_confirmation_reaches_it() {
+    check_follower_that_fills_during_a_round(95 * MIB, |kafka| {
         assert_eq!(kafka.delete_before(TOPIC, 420).0, code::NONE);
     });
 }

@@ -18,6 +18,8 @@ pub(super) enum Step {
     Confirm(u64),
     /// Have readers use the next prefix.
     Replace,
+    /// As a follower with a full disk, ask the leader whether the next prefix is confirmed.
+    AdoptEarly,
     /// The next prefix differs from that of the majority: copy that instead.
     Discard,
 }

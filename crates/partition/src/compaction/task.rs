@@ -22,6 +22,7 @@ use tracing::{debug, error, warn};
 
 use super::background;
 use super::copies::{copy_from_others, replace};
+use super::early_adoption::adopt_if_confirmed;
 use super::key_map::KeyMap;
 use super::order::{Circumstances, next_order};
 use super::pace::Pace;
@@ -121,7 +122,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             let reads_log = match step {
                 Step::Run(_) => true,
                 Step::Order(_) => replica.compaction.wants_dry_run.load(Ordering::Relaxed),
-                Step::Confirm(_) | Step::Replace | Step::Discard => false,
+                Step::Confirm(_) | Step::Replace | Step::AdoptEarly | Step::Discard => false,
             };
             let permit = reads_log.then(|| cleaners.begin(threads)).flatten();
             if permit.is_none() && matches!(step, Step::Run(_)) {
@@ -150,7 +151,9 @@ impl Partition {
         let next = self.compaction.next().map(|next| (next.round, next.digest));
         let leads = self.serving_epoch().is_some();
         let prefix = self.log.prefix();
+        let is_stuck = next.is_some() && self.group.refuses_entries();
         let step = next_step(&rounds, prefix.round, next, leads);
+        let step = step.or(is_stuck.then_some(Step::AdoptEarly));
         let is_new = prefix.end.base_offset.0 < self.view.last_stable_offset();
         let may_order = leads && is_new && rounds.last() == prefix.round;
         step.or(configs.filter(|_| may_order).map(Step::Order))
@@ -223,6 +226,7 @@ async fn take(
             Ok(())
         }
         Step::Replace => replace(partitions, replica).await,
+        Step::AdoptEarly => adopt_if_confirmed(partitions, replica).await,
         Step::Discard => discard(partitions, replica).await,
     }
 }
