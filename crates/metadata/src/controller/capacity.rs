@@ -70,10 +70,40 @@ pub async fn describe_disks(
     let mut peers = raft.peers();
     peers.retain(|peer| peer.alive && peer.levels.max > SILENT_LEVEL_MAX);
     let calls = peers.into_iter().map(|peer| async move {
-        match peer_calls::call(raft, peer.broker, request, TIMEOUT).await {
-            Err(CallError::UnknownService(..)) => None,
-            response => Some((peer.broker, response.ok().flatten())),
-        }
+        let response = peer_calls::call(raft, peer.broker, request, TIMEOUT).await;
+        (peer.broker, response)
     });
-    join_all(calls).await.into_iter().flatten().collect()
+    reports_of(join_all(calls).await)
+}
+
+/// Keeps every broker that was asked, because the planner applies no limit to a broker that is left
+/// out. [`CallError::UnknownService`] comes from a broker that is still starting.
+fn reports_of(
+    responses: Vec<(u32, Result<Option<DiskReport>, CallError>)>,
+) -> BTreeMap<u32, Option<DiskReport>> {
+    let responses = responses.into_iter();
+    responses
+        .map(|(id, response)| (id, response.ok().flatten()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_starting_broker_counts_as_one_that_did_not_respond() {
+        let report = DiskReport {
+            disk: Disk::new(100, 50, 0.8, false),
+            replica_bytes: BTreeMap::new(),
+        };
+        let starting = CallError::UnknownService(2, Service::DescribeDisk as u8);
+        let reports = reports_of(vec![
+            (1, Ok(Some(report))),
+            (2, Err(starting)),
+            (3, Err(CallError::TimedOut(3))),
+        ]);
+        let responded: Vec<_> = reports.iter().map(|(id, it)| (*id, it.is_some())).collect();
+        assert_eq!(responded, [(1, true), (2, false), (3, false)]);
+    }
 }
