@@ -19,7 +19,7 @@ use drave_config::protocol::ClientListener;
 use drave_kafka_server::{Connection, Dispatch, Dispatched};
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_protocol::header;
-use drave_raft::{CallError, FormatError};
+use drave_raft::{CallError, FormatError, PeerStatus};
 use drave_storage::Unpoisoned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -36,6 +36,8 @@ const MUTED_MAX: Duration = Duration::from_secs(5);
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// What this broker is called until it has registered; from then on all have the addresses that clients are told.
 const THIS_BROKER: &str = "this broker";
+/// Brokers that support no higher feature level don't know [`Envelope`].
+const OLDER_LEVEL_MAX: u16 = 6;
 
 /// A request of somebody. Sent between brokers.
 #[derive(Serialize, Deserialize)]
@@ -149,6 +151,13 @@ fn broker_at(broker: &Broker, address: &str) -> Option<u32> {
     brokers.find(|id| address_of(broker, *id).is_some_and(|it| it == address))
 }
 
+/// Whether the broker's version predates envelopes. A newer one also refuses them while it starts.
+fn is_older(peers: &[PeerStatus], broker: u32) -> bool {
+    peers
+        .iter()
+        .any(|peer| peer.broker == broker && peer.levels.max <= OLDER_LEVEL_MAX)
+}
+
 /// Passes on what is written to a connection, one request after the other, until the client closes it or the broker would.
 async fn carry(
     (broker, older): (Arc<Broker>, Older),
@@ -170,9 +179,10 @@ async fn carry(
             request: request.into(),
         };
         let answered = peer_calls::call(&broker.raft, to, &envelope, CALL_TIMEOUT).await;
-        if let Err(CallError::UnknownService(..)) = answered {
+        let is_unknown = matches!(answered, Err(CallError::UnknownService(..)));
+        if is_unknown && is_older(&broker.raft.peers(), to) {
             older.lock().unpoisoned().insert(to);
-        } else if answered.is_ok() {
+        } else if is_unknown || answered.is_ok() {
             older.lock().unpoisoned().remove(&to);
         }
         let Ok(Some(answer)) = answered else {
@@ -187,5 +197,27 @@ async fn carry(
         if written.await.is_err() {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broker_below_feature_level_7_is_older() {
+        let peer = |broker: u32, max: u16| PeerStatus {
+            broker,
+            replica: None,
+            alive: true,
+            present: true,
+            incarnation: 1,
+            sync_age_ms: 0,
+            levels: drave_raft::Levels { min: 1, max },
+        };
+        let peers = [peer(1, 6), peer(2, 7)];
+        assert!(is_older(&peers, 1));
+        assert!(!is_older(&peers, 2));
+        assert!(!is_older(&peers, 3));
     }
 }
