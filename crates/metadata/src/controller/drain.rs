@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
 use drave_raft::{GroupId, PeerStatus};
 use kafka_protocol::ResponseError;
 
@@ -17,6 +18,9 @@ type Reports = BTreeMap<u32, DiskReport>;
 
 /// Plans the reassignment of all replicas of a broker, or fails as a whole. A coordinator group
 /// shrinks with the cluster: it loses a replica if no other broker is available.
+///
+/// Returns only as many reassignments as fit in one command. The client repeats its request when
+/// they have finished.
 pub(super) fn plan_drain(
     image: &Image,
     reports: &Reports,
@@ -89,6 +93,7 @@ pub(super) fn plan_drain(
             changes_factor: may_shrink(place, placed),
         });
     }
+    moves.truncate(PARTITIONS_PER_COMMAND_MAX);
     Ok(moves)
 }
 
@@ -123,4 +128,75 @@ fn loaded_planner(image: &Image, reports: &Reports) -> Planner {
         planner.count_in_flight(&Reassignment { remaining_bytes });
     }
     planner
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use drave_raft::{Levels, ReplicaId};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::state::image::{BrokerRegistration, Topic};
+
+    fn replica(broker: u32) -> ReplicaId {
+        ReplicaId {
+            broker,
+            directory: 1,
+        }
+    }
+
+    fn registration(broker: u32) -> BrokerRegistration {
+        BrokerRegistration {
+            replica: replica(broker),
+            incarnation: 1,
+            host: "localhost".into(),
+            port: 1,
+            peer_address: "127.0.0.1:1".parse().unwrap(),
+            rack: None,
+            fenced: false,
+            endpoints: Vec::new(),
+        }
+    }
+
+    fn peer(broker: u32) -> PeerStatus {
+        PeerStatus {
+            broker,
+            replica: Some(replica(broker)),
+            alive: true,
+            present: true,
+            incarnation: 1,
+            sync_age_ms: 0,
+            levels: Levels { min: 1, max: 8 },
+        }
+    }
+
+    /// Plans a drain of broker 1 after `moved` of its `total` partitions have gone to broker 2.
+    fn plan(total: usize, moved: usize) -> Vec<RequestedMove> {
+        let placement = |index: usize| {
+            let broker = if index < moved { 2 } else { 1 };
+            Placement::new(index as u64 + 100, vec![replica(broker)])
+        };
+        let topic = Topic {
+            id: Uuid::from_u128(1),
+            name: "t".to_owned(),
+            partitions: (0..total).map(placement).collect(),
+            configs: BTreeMap::new(),
+        };
+        let brokers = (1..=2).map(|broker: u32| (broker, Arc::new(registration(broker))));
+        let mut image = Image {
+            brokers: brokers.collect(),
+            ..Image::default()
+        };
+        image.topics.insert("t".to_owned(), Arc::new(topic));
+        plan_drain(&image, &Reports::new(), 1, &[peer(1), peer(2)]).unwrap()
+    }
+
+    #[test]
+    fn a_drain_that_exceeds_one_command_is_planned_in_batches() {
+        let total = PARTITIONS_PER_COMMAND_MAX + 1;
+        assert_eq!(plan(total, 0).len(), PARTITIONS_PER_COMMAND_MAX);
+        assert_eq!(plan(total, PARTITIONS_PER_COMMAND_MAX).len(), 1);
+    }
 }

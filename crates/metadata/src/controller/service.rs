@@ -129,7 +129,7 @@ pub(crate) async fn begin_placing<'a>(
     Some(placing)
 }
 
-/// Cordons a broker and starts to move all its replicas, if the other brokers can take them.
+/// Cordons a broker and starts a batch of reassignments, if the others can take all its replicas.
 async fn drain(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
