@@ -8,6 +8,9 @@
 //! under pressure. Above the limit, the replicas with the most slack rebuild a checkpoint right
 //! before their first retained entry. A rebuild reads the slack once, which is why it does not
 //! follow every trim.
+//!
+//! A leader keeps no compacted slack while a follower's disk is full. That follower can't store the
+//! entries before the round, so only a snapshot lets it replace its log with the result.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -37,6 +40,8 @@ struct Purged {
     inputs: (i64, u64, Option<i64>),
     first: FirstEntry,
     slack_bytes: u64,
+    /// The slack is compacted, and this replica leads a follower whose disk is full.
+    is_urgent: bool,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
     is_rebuilt: bool,
@@ -130,11 +135,15 @@ impl Purger {
                 slack_bytes.await?
             }
         };
+        let is_urgent = slack_bytes >= SLACK_BYTES_MIN
+            && start < replica.log.prefix().end.base_offset.0
+            && leads_full_follower(partitions, replica);
         let purged = Purged {
             replica: weak,
             inputs,
             first,
             slack_bytes,
+            is_urgent,
             is_rebuilt: false,
         };
         self.purged.insert(group, purged);
@@ -169,7 +178,7 @@ impl Purger {
         }
     }
 
-    /// Starts to rebuild checkpoints if the total slack is above the limit.
+    /// Starts to rebuild checkpoints if some slack is urgent, or the total is above the limit.
     pub(crate) fn limit_slack(&mut self, disk: &Disk) {
         let is_under_pressure = disk.is_under_pressure();
         if !self.rebuilding.is_empty() || !(self.has_changed || is_under_pressure) {
@@ -182,7 +191,13 @@ impl Purger {
             disk.room().total / SLACK_DISK_SHARE
         };
         let waiting = self.purged.values_mut().filter(|it| !it.is_rebuilt);
-        let chosen = choose(waiting.map(|it| (it.slack_bytes, it)).collect(), limit);
+        let slacks = waiting.map(|it| (it.slack_bytes, it));
+        let (urgent, others): (Vec<_>, Vec<_>) = slacks.partition(|(_, it)| it.is_urgent);
+        let chosen = if urgent.is_empty() {
+            choose(others, limit)
+        } else {
+            choose(urgent, 0)
+        };
         self.has_changed = !chosen.is_empty();
         if chosen.is_empty() {
             return;
@@ -193,6 +208,13 @@ impl Purger {
         });
         self.rebuilding.spawn(rebuild_all(chosen.collect()));
     }
+}
+
+fn leads_full_follower(partitions: &Partitions, replica: &Partition) -> bool {
+    let disks = partitions.metadata.capacity.disks.load();
+    let is_full = |broker: u32| disks.get(&broker).is_some_and(|disk| disk.is_full);
+    replica.serving_epoch().is_some()
+        && (replica.group.voters().iter()).any(|voter| is_full(voter.broker))
 }
 
 /// Chooses the replicas to rebuild next, given the slack of each: none while the total is within

@@ -105,6 +105,21 @@ fn a_full_follower_purges_compacted_records_to_copy_the_compacted_log() {
 }
 
 #[test]
+fn a_full_follower_gets_the_compacted_log_if_it_has_the_last_checkpoint_of_its_leader() {
+    let shape = Shape {
+        keys: 100,
+        ..Shape::LARGE
+    };
+    // The leader's last checkpoint is at 98 MiB. Broker 3 fills up between that and the log end.
+    let fill = |cluster: &Cluster, filler: &mut Filler| {
+        let ballast = cluster.node(3).data().join("ballast");
+        std::fs::write(ballast, vec![1_u8; 15 * MIB as usize]).expect("a ballast file");
+        filler.write(112 * MIB);
+    };
+    check_full_follower_catches_up(shape, fill, |kafka| set_policy(kafka, "compact"));
+}
+
+#[test]
 fn a_full_follower_trims_its_compacted_prefix_before_the_deletion_reaches_it() {
     let fill = |cluster: &Cluster, filler: &mut Filler| {
         let kafka = cluster.kafka();
