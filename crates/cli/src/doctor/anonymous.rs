@@ -1,8 +1,8 @@
 //! Anonymizes a diagnostic bundle: replaces the names of topics, groups, users, clients and hosts.
 //!
-//! Names are collected from metric labels, JSON fields and log fields. A name gets the same
-//! pseudonym in every file. Addresses and paths are replaced wherever they occur. The values of
-//! settings that may contain user-chosen names are omitted.
+//! Names are collected from metric labels, JSON fields, log fields and [`KnownNames`]. A name gets
+//! the same pseudonym in every file. Addresses and paths are replaced wherever they occur. The
+//! values of settings that may contain user-chosen names are omitted.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -50,11 +50,6 @@ static FIELD: LazyLock<Regex> = LazyLock::new(|| {
     );
     Regex::new(&pattern).expect("the pattern is valid")
 });
-/// Finds certificate names and the user in the doctor's messages, and depends on their wording.
-static SAID: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r#"(?:behind TLS, for|is for) ([^\s",]+(?:, [^\s",]+)*?)(?:, logged in as ([^"]+))?(?:"|: connect)|logged in as ([^"]+)"#)
-        .expect("the pattern is valid")
-});
 /// A path of two parts or more, which may name people and projects.
 static PATH: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("the pattern is valid")
@@ -66,13 +61,22 @@ static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
 static IPV4: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}").expect("the pattern is valid"));
 
-pub(super) fn anonymize(files: &mut Files) {
+/// Names that the doctor's checks mention in prose, where no label identifies them.
+#[derive(Default)]
+pub(super) struct KnownNames {
+    /// The names in the brokers' certificates.
+    pub(super) hosts: Vec<String>,
+    /// The user that the client authenticated as.
+    pub(super) user: Option<String>,
+}
+
+pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
     for (name, text) in files.iter_mut() {
         if name.ends_with("settings.toml") {
             *text = text.lines().map(|line| setting(line) + "\n").collect();
         }
     }
-    let names = names(files);
+    let names = names(files, known);
     for text in files.values_mut() {
         let without_paths = PATH.replace_all(text, "${1}PATH");
         *text = without_addresses(&replaced(&without_paths, &names));
@@ -91,7 +95,7 @@ fn setting(line: &str) -> String {
 }
 
 /// Every name, with the other one.
-fn names(files: &Files) -> HashMap<String, String> {
+fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     let mut found = BTreeSet::new();
     for captures in files.values().flat_map(|text| FIELD.captures_iter(text)) {
         let kind = NAMED.iter().find(|(label, _)| *label == &captures[1]);
@@ -109,14 +113,13 @@ fn names(files: &Files) -> HashMap<String, String> {
             }
         }
     }
-    for said in files.values().flat_map(|text| SAID.captures_iter(text)) {
-        let hosts = said
-            .get(1)
-            .into_iter()
-            .flat_map(|it| it.as_str().split(", "));
-        let user = said.get(2).or(said.get(3)).map(|it| (it.as_str(), "user"));
-        for (value, kind) in hosts.map(|host| (host, "host")).chain(user) {
-            found.extend(name_in(value, true).map(|name| (name.to_owned(), kind)));
+    let hosts = known.hosts.iter().map(|host| (host, "host"));
+    let user = known.user.iter().map(|user| (user, "user"));
+    for (value, kind) in hosts.chain(user) {
+        if let Some(name) = name_in(value, true) {
+            // JSON files contain the escaped form.
+            found.insert((name.replace('\\', "\\\\").replace('"', "\\\""), kind));
+            found.insert((name.to_owned(), kind));
         }
     }
     let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
@@ -233,7 +236,7 @@ mod tests {
                 text("super.users = \"User:carol\"\nretention.ms = \"5\"\nnode_id = \"2\""),
             ),
         ]);
-        anonymize(&mut files);
+        anonymize(&mut files, &KnownNames::default());
         assert_eq!(
             files["metrics.txt"],
             "a{topic=\"topic-1\",partition=\"0\"} 1\nb{group=\"group-1\"} 2"
@@ -256,18 +259,22 @@ mod tests {
     fn no_kind_of_name_is_left_and_our_own_words_are() {
         let log = r#"drave::node: erasing topics={"gone", "lost"} path=/home/carol/data group=17
 drave_raft::log: at [fe80::1]:9092 and 2001:db8::2: refused; tcp:10.1.2.3:55; group=say "boo" has left
-"a broker behind TLS, for alpha.example, beta.example, logged in as dora" "a broker, logged in as emil""#;
+"a broker behind TLS, for alpha.example, beta.example, logged in as dora""#;
         let metrics = r#"a{topic="4711471",partition="0"} 1
 b{group="say \"boo\""} 2"#;
         let mut files = Files::from(
             [("log.txt", log), ("metrics.txt", metrics)]
                 .map(|(name, text)| (name.to_owned(), text.to_owned())),
         );
-        anonymize(&mut files);
+        let known = KnownNames {
+            hosts: vec!["alpha.example".to_owned(), "beta.example".to_owned()],
+            user: Some("dora".to_owned()),
+        };
+        anonymize(&mut files, &known);
         let all = format!("{} {}", files["log.txt"], files["metrics.txt"]);
         for name in [
             "gone", "lost", "carol", "fe80", "db8", "10.1", "4711471", "boo", "alpha", "beta",
-            "dora", "emil",
+            "dora",
         ] {
             assert!(!all.contains(name), "{name}: {all}");
         }
@@ -283,13 +290,30 @@ b{group="say \"boo\""} 2"#;
     }
 
     #[test]
+    fn a_known_name_is_replaced_in_any_wording_and_in_json() {
+        let user = r#"corp\"emil""#;
+        let text = serde_json::json!({ "found": format!("welcome, {user}") }).to_string();
+        let mut files = Files::from([("doctor.json".to_owned(), text)]);
+        let known = KnownNames {
+            hosts: Vec::new(),
+            user: Some(user.to_owned()),
+        };
+        anonymize(&mut files, &known);
+        let text = &files["doctor.json"];
+        assert!(
+            text.contains("welcome, user-") && !text.contains("emil"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn many_names_take_no_longer_than_the_text() {
         let lines = (0..10_000)
             .map(|at| format!("a{{topic=\"topic-of-{at}\",partition=\"0\"}} 12345678\n"));
         let text: String = lines.collect();
         let mut files = Files::from([("metrics.txt".to_owned(), text.repeat(3))]);
         let began = Instant::now();
-        anonymize(&mut files);
+        anonymize(&mut files, &KnownNames::default());
         assert!(!files["metrics.txt"].contains("topic-of-"));
         assert!(began.elapsed().as_secs() < 10, "{:?}", began.elapsed());
     }

@@ -19,7 +19,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde_json::{Value, json};
 use tar::{Builder, Header};
 
-use super::anonymous::anonymize;
+use super::anonymous::{KnownNames, anonymize};
 
 /// A broker watches itself for a second, and sends some megabytes.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,6 +44,7 @@ pub(super) async fn write(
     cluster: &Cluster,
     path: &Path,
     examined: &Value,
+    known: &KnownNames,
     is_anonymous: bool,
 ) -> anyhow::Result<Vec<String>> {
     let mut files = Files::from([("README.txt".to_owned(), README.to_owned())]);
@@ -89,7 +90,7 @@ pub(super) async fn write(
     let down = brokers.iter().filter(|broker| broker.state != State::Up);
     missing.extend(down.map(|broker| format!("broker {}: no response", broker.id)));
     if is_anonymous {
-        anonymize(&mut files);
+        anonymize(&mut files, known);
     }
     pack(path, &files).with_context(|| path.display().to_string())?;
     Ok(missing)

@@ -27,6 +27,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::advice::Place;
+use self::anonymous::KnownNames;
 use self::port::Port;
 use super::Connect;
 use super::output::{
@@ -70,6 +71,8 @@ struct Examination {
     advice: Option<String>,
     /// Whether a broker is there that can't say anything about the others.
     is_without_cluster: bool,
+    /// Names in the checks and the advice, which an anonymized bundle must not contain.
+    names: KnownNames,
 }
 
 impl Examination {
@@ -93,7 +96,7 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let code = ExitCode::from(u8::from(found.advice.is_some()));
     let said = json!({ "checks": found.checks, "advice": found.advice });
     if let Some(path) = &args.bundle {
-        for missing in bundle::write(&cluster, path, &said, args.anonymize).await? {
+        for missing in bundle::write(&cluster, path, &said, &found.names, args.anonymize).await? {
             print_message("not in the bundle", &missing);
         }
         print_message("written", &path.display().to_string());
@@ -139,6 +142,8 @@ async fn examine(cluster: &Cluster) -> Examination {
         examine_address(cluster, Place::Bootstrap(address), &mut tried).await;
         is_reached |= tried.advice.is_none();
         found.checks.append(&mut tried.checks);
+        found.names.hosts.append(&mut tried.names.hosts);
+        found.names.user = found.names.user.or(tried.names.user);
         found.advice = found.advice.or(tried.advice);
     }
     if !is_reached {
@@ -174,6 +179,9 @@ async fn examine_address(
     };
     let security = cluster.security();
     let port = port::ask(address).await;
+    if let Port::Tls(names) = &port {
+        found.names.hosts.extend_from_slice(names);
+    }
     let advice = advice::on_port(place, &port, security.has_tls());
     if advice.is_some() {
         found.note(check, words(&port), advice);
@@ -205,6 +213,7 @@ async fn examine_address(
         );
         return None;
     }
+    found.names.user = security.user().map(str::to_owned);
     let by = security.user().map(|user| format!(", logged in as {user}"));
     found.note(
         check,
