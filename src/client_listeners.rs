@@ -29,7 +29,7 @@ pub(crate) struct ClientListeners {
 impl ClientListeners {
     pub(crate) async fn open(config: &Config) -> anyhow::Result<ClientListeners> {
         let mut opened = ClientListeners::default();
-        let listeners = listeners::of(config).map_err(anyhow::Error::msg)?;
+        let listeners = listeners::of(config)?;
         let first = listeners[0].protocol;
         for listener in listeners {
             let socket = bind("clients", &listener.address).await?;

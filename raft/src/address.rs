@@ -54,24 +54,39 @@ impl fmt::Display for HostPort {
     }
 }
 
-impl FromStr for HostPort {
-    type Err = String;
+/// Why a text is not a [`HostPort`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HostPortError {
+    /// The port is missing, or the host is neither a name nor an IP address.
+    #[error("HOST:PORT is expected")]
+    Malformed,
+    /// The text is a URL; holds its scheme.
+    #[error("HOST:PORT is expected, without `{0}://`")]
+    Scheme(String),
+    /// The port is not a number from 0 to 65535; holds its text.
+    #[error("`{0}` is not a valid port")]
+    Port(String),
+    /// The host contains a colon and is not in brackets.
+    #[error("an IPv6 address must be in brackets: [::1]:9092")]
+    MissingBrackets,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for HostPort {
+    type Err = HostPortError;
+
+    fn from_str(text: &str) -> Result<Self, HostPortError> {
         if let Some((scheme, _)) = text.split_once("://") {
-            return Err(format!("HOST:PORT is expected, without `{scheme}://`"));
+            return Err(HostPortError::Scheme(scheme.to_owned()));
         }
-        let (host, port) = text.rsplit_once(':').ok_or("HOST:PORT is expected")?;
+        let (host, port) = text.rsplit_once(':').ok_or(HostPortError::Malformed)?;
         let port = port
             .parse()
-            .map_err(|_| format!("`{port}` is not a valid port"))?;
+            .map_err(|_| HostPortError::Port(port.to_owned()))?;
         let host = match host.strip_prefix('[').map(|host| host.strip_suffix(']')) {
             Some(Some(host)) if host.parse::<Ipv6Addr>().is_ok() => host,
-            None if host.contains(':') => {
-                return Err("an IPv6 address must be in brackets: [::1]:9092".to_owned());
-            }
+            None if host.contains(':') => return Err(HostPortError::MissingBrackets),
             None if is_host(host) => host,
-            _ => return Err("HOST:PORT is expected".to_owned()),
+            _ => return Err(HostPortError::Malformed),
         };
         let host = host.to_owned();
         Ok(HostPort { host, port })
@@ -136,7 +151,7 @@ mod tests {
             let address: HostPort = text.parse().expect(text);
             assert_eq!(address.to_string(), text);
         }
-        let refused = |text: &str| text.parse::<HostPort>().unwrap_err();
+        let refused = |text: &str| text.parse::<HostPort>().unwrap_err().to_string();
         assert!(refused("::1:9092").contains("brackets"));
         assert!(refused("localhost").contains("HOST:PORT"));
         assert!(refused("host:70000").contains("not a valid port"));

@@ -28,7 +28,7 @@ pub mod types;
 
 pub use recovery::{quorum_loss, restoration, rewrite};
 
-pub use address::HostPort;
+pub use address::{HostPort, HostPortError};
 pub use codec::FormatError;
 pub use drave_storage::GroupId;
 pub use guest::{Guest, GuestError};
@@ -44,6 +44,7 @@ pub use node::learner_pace::Throttle;
 pub use node::lifecycle::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec};
 pub use node::raft_node::{CallError, NodeConfig, RaftNode};
 pub use node::state::Service;
+pub use recovery::error::RecoveryError;
 pub use replica::group::Group;
 pub use replica::handle::{GroupStatus, Replica};
 pub use replica::proposal::{PendingProposal, Proposed};

@@ -85,7 +85,7 @@ impl Draft {
     pub(crate) fn apply(&mut self, key: &'static str, entry: Entry) {
         let setting = find(key).expect("the key is in SETTINGS");
         if let Err(reason) = setting.set(&mut self.config, &entry.value) {
-            self.report.errors.push(entry.invalid(key, &reason));
+            self.report.errors.push(entry.invalid(key, &reason.0));
             self.invalid.insert(key);
         }
         self.applied.insert(key.to_owned(), entry);
@@ -118,7 +118,7 @@ impl Draft {
             for entry in entries {
                 if let Some(Err(reason)) = defaults.set(&entry.key, &entry.value) {
                     let key = entry.key.replace('_', ".");
-                    self.report.errors.push(entry.invalid(&key, &reason));
+                    self.report.errors.push(entry.invalid(&key, &reason.0));
                 } else if has_no_effect(&entry.key) {
                     self.report.irrelevant.push(entry.name().to_owned());
                 }

@@ -57,7 +57,7 @@ pub use self::topic_defaults::TopicDefaults;
 use self::value::Value;
 pub use self::value::{
     AuditFailurePolicy, AuthorizerMode, ClientAuth, ConsoleChange, ConsoleChanges, HostPort,
-    MigrationPolicy, OnDamage, Peers,
+    InvalidValue, MigrationPolicy, OnDamage, Peers,
 };
 pub use self::value_type::ValueType;
 use crate::protocol::SecurityProtocol;
@@ -94,8 +94,8 @@ impl Setting {
     }
 
     /// Parses `text` into this setting of `config`. The error describes the expected value.
-    pub fn set(&self, config: &mut Config, text: &str) -> Result<(), String> {
-        (self.set)(config, text)
+    pub fn set(&self, config: &mut Config, text: &str) -> Result<(), InvalidValue> {
+        (self.set)(config, text).map_err(InvalidValue)
     }
 
     /// Its value in `config`, as it is written in the file.

@@ -53,12 +53,18 @@ impl Listener {
     }
 }
 
+/// The listener settings are invalid; holds the first problem.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ListenerError(String);
+
 /// Returns the client listeners. The first is the one registered with brokers that support only a
 /// single listener.
-pub fn of(config: &Config) -> Result<Vec<Listener>, String> {
+pub fn of(config: &Config) -> Result<Vec<Listener>, ListenerError> {
     let mut problems = Vec::new();
     let listeners = collect(config, &mut problems);
-    problems.into_iter().next().map_or(Ok(listeners), Err)
+    let first = problems.into_iter().next().map(ListenerError);
+    first.map_or(Ok(listeners), Err)
 }
 
 /// As [`of`], but reports all problems. If there are any, the listeners are incomplete.
@@ -298,7 +304,7 @@ impl Value for Addresses {
                         .parse()
                         .map_err(|_| format!("`{port}` is not a valid port"))?,
                 },
-                None => address.parse()?,
+                None => HostPort::parse(address)?,
             };
             Ok((name.to_uppercase(), address))
         };
@@ -316,7 +322,7 @@ pub struct Protocols(Vec<(String, SecurityProtocol)>);
 
 impl Protocols {
     /// Returns a listener's protocol. A listener that is named after a protocol needs no entry.
-    pub fn of(&self, name: &str) -> Result<SecurityProtocol, String> {
+    pub(crate) fn of(&self, name: &str) -> Result<SecurityProtocol, String> {
         let known = self.0.iter().find(|(known, _)| known == name);
         let known = known.map(|(_, protocol)| *protocol);
         let missing = |_| format!("listener.security.protocol.map has no protocol for {name}");
@@ -387,7 +393,7 @@ pub struct OfListeners(BTreeMap<(String, &'static str), Secret>);
 impl OfListeners {
     /// Sets a per-listener setting by its key in any spelling; `None` if the key is not such a
     /// setting.
-    pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
+    pub(crate) fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
         let key = canonical(key).to_lowercase();
         let rest = key.strip_prefix("listener_name_")?;
         let keys = [&tls::KEYS[..], &[MECHANISMS]].concat();

@@ -60,14 +60,33 @@ enum Case {
     Upper,
 }
 
+/// Why a text is not a valid value of `ssl.principal.mapping.rules`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RulesError {
+    /// A rule has invalid syntax; holds the text from that rule on.
+    #[error("`{0}` does not begin with DEFAULT or RULE:PATTERN/REPLACEMENT/[LU], and a comma")]
+    Syntax(String),
+    /// The pattern or the replacement of a rule is invalid.
+    #[error("`{rule}`: {reason}")]
+    Rewrite {
+        /// The rule as it was written.
+        rule: String,
+        /// The problem with its pattern or replacement.
+        reason: String,
+    },
+    /// The text contains no rule.
+    #[error("at least one rule is required, or no client could connect")]
+    Empty,
+}
+
 impl PrincipalRules {
     /// Parses the setting. The error quotes the invalid rule.
-    pub fn parse(text: &str) -> Result<PrincipalRules, String> {
+    pub fn parse(text: &str) -> Result<PrincipalRules, RulesError> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
-            let found = RULE.captures(rest).ok_or_else(|| {
-                format!("`{rest}` does not begin with DEFAULT or RULE:PATTERN/REPLACEMENT/[LU], and a comma")
-            })?;
+            let found = RULE
+                .captures(rest)
+                .ok_or_else(|| RulesError::Syntax(rest.to_owned()))?;
             let shown = found[0].trim().trim_end_matches(',');
             if let (Some(pattern), Some(replacement)) = (found.get(1), found.get(2)) {
                 let case = match &found[3] {
@@ -76,7 +95,10 @@ impl PrincipalRules {
                     _ => Case::Kept,
                 };
                 let rewrite = Rewrite::parse(pattern.as_str(), replacement.as_str(), case);
-                let rewrite = rewrite.map_err(|why| format!("`{shown}`: {why}"))?;
+                let rewrite = rewrite.map_err(|reason| RulesError::Rewrite {
+                    rule: shown.to_owned(),
+                    reason,
+                })?;
                 rules.push(Rule::Rewrite(Box::new(rewrite)));
             } else if !shown.is_empty() {
                 rules.push(Rule::Default);
@@ -84,7 +106,7 @@ impl PrincipalRules {
             rest = &rest[found[0].len()..];
         }
         if rules.is_empty() {
-            return Err("at least one rule is required, or no client could connect".to_owned());
+            return Err(RulesError::Empty);
         }
         Ok(PrincipalRules {
             text: text.to_owned(),
@@ -264,7 +286,7 @@ mod tests {
             ("RULE:^CN=.*$/$1/", "no group 1"),
             ("RULE:^CN=(.*)$/$x/", "followed by a group number"),
         ] {
-            let error = PrincipalRules::parse(rules).unwrap_err();
+            let error = PrincipalRules::parse(rules).unwrap_err().to_string();
             assert!(error.contains(cause), "{error}");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::value::InvalidValue;
 use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig};
 
 /// Kafka's coarser names of a time: each is the second name, in so many milliseconds. A finer one wins.
@@ -42,13 +43,13 @@ impl TopicDefaults {
     }
 
     /// Sets a default by its key in any spelling; `None` if the key is not a topic default.
-    pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), String>> {
+    pub fn set(&mut self, key: &str, text: &str) -> Option<Result<(), InvalidValue>> {
         let has_key = |name: &str| super::canonical(name) == super::canonical(key);
         let coarser = COARSER.iter().find(|(name, ..)| has_key(name));
         let (name, unit_ms) = coarser.map_or((key, 1), |(_, finer, unit_ms)| (*finer, *unit_ms));
         let mut rows = TOPIC_CONFIGS.iter();
         let row = rows.find(|row| super::canonical(row.broker_name) == super::canonical(name))?;
-        Some(self.set_row(row, text, unit_ms))
+        Some(self.set_row(row, text, unit_ms).map_err(InvalidValue))
     }
 
     fn set_row(&mut self, row: &TopicConfig, text: &str, unit_ms: i64) -> Result<(), String> {

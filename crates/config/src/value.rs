@@ -255,6 +255,11 @@ impl Value for ConsoleChanges {
     }
 }
 
+/// A text is not a valid value of a setting. The message describes the expected value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidValue(pub(crate) String);
+
 /// A type of settings.
 pub(crate) trait Value: Sized {
     /// The error says what is expected.
@@ -363,7 +368,7 @@ impl Value for Option<u64> {
 
 impl Value for HostPort {
     fn parse(text: &str) -> Result<Self, String> {
-        text.parse()
+        text.parse::<HostPort>().map_err(|error| error.to_string())
     }
     fn show(&self) -> String {
         self.to_string()
@@ -375,7 +380,7 @@ impl Value for Option<HostPort> {
         if text.is_empty() {
             Ok(None)
         } else {
-            text.parse().map(Some)
+            HostPort::parse(text).map(Some)
         }
     }
     fn show(&self) -> String {
@@ -390,7 +395,7 @@ impl Value for Peers {
         let peers = texts.map(|text| {
             let (id, address) = text.trim().split_once('@').ok_or_else(expected)?;
             let id = id.parse().map_err(|_| expected())?;
-            Ok((id, address.parse()?))
+            Ok((id, HostPort::parse(address)?))
         });
         peers.collect::<Result<_, String>>().map(Peers)
     }

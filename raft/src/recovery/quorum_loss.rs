@@ -14,6 +14,7 @@ use crate::log::entry::{
 };
 use crate::machine::checkpoint;
 use crate::machine::state_machine::{AnyMachine, COMMAND_TAG_MIN, Erased, StateMachine};
+use crate::recovery::error::RecoveryError;
 use crate::replication::messages::{self, RaftVote};
 use crate::types::ReplicaId;
 
@@ -43,8 +44,8 @@ pub fn orphaned(
     group: GroupId,
     node: ReplicaId,
     lost: &[u32],
-) -> Result<Option<Orphan>, String> {
-    let log = store.log(group).map_err(|error| error.to_string())?;
+) -> Result<Option<Orphan>, RecoveryError> {
+    let log = store.log(group)?;
     let state = log.state();
     let membership = membership(&log, &state)?;
     let voter_here = |held: &GroupMembership| {
@@ -114,8 +115,8 @@ pub fn make_only_voter(
     store: &SharedStore,
     group: GroupId,
     replica: ReplicaId,
-) -> Result<(), String> {
-    let log = store.log(group).map_err(|error| error.to_string())?;
+) -> Result<(), RecoveryError> {
+    let log = store.log(group)?;
     let state = log.state();
     let last_vote = state.vote.as_deref().map(messages::decode_vote);
     let voted = last_vote.transpose()?.map_or(0, |vote| vote.leader_id.term);
@@ -125,7 +126,7 @@ pub fn make_only_voter(
     let vote = messages::encode_vote(&RaftVote::new(term, replica));
     log.submit(Write::Vote(vote), None);
     log.submit(Write::Append(vec![entry]), None);
-    store.flush().map_err(|error| error.to_string())
+    Ok(store.flush()?)
 }
 
 /// Applies the whole log of a group on this node to `machine`, committed or not.
@@ -133,9 +134,9 @@ pub fn replay<M: StateMachine>(
     store: &SharedStore,
     group: GroupId,
     machine: M,
-) -> Result<(), String> {
+) -> Result<(), RecoveryError> {
     let mut machine = Erased(machine);
-    let log = store.log(group).map_err(|error| error.to_string())?;
+    let log = store.log(group)?;
     let state = log.state();
     let newest = checkpoint::newest(&log, &state)?;
     if let Some(newest) = &newest {

@@ -14,6 +14,7 @@ use crate::codec;
 use crate::log::commit_notes;
 use crate::log::entry::{EntryId, entry_id};
 use crate::log::lineage::TermHistory;
+use crate::recovery::error::RecoveryError;
 use crate::recovery::quorum_loss;
 use crate::types::ReplicaId;
 
@@ -46,8 +47,8 @@ pub enum Adapted {
 }
 
 /// Reads a replica; `None` if the store has none of the group.
-pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>, String> {
-    let log = store.log(group).map_err(|error| error.to_string())?;
+pub fn read(store: &SharedStore, group: GroupId) -> Result<Option<StoredReplica>, RecoveryError> {
+    let log = store.log(group)?;
     let state = log.state();
     if state.last.is_none() {
         return Ok(None);
@@ -75,8 +76,8 @@ pub fn follow(
     group: GroupId,
     fork: u64,
     last: (u64, u64),
-) -> Result<Adapted, String> {
-    let mut log = store.log(group).map_err(|error| error.to_string())?;
+) -> Result<Adapted, RecoveryError> {
+    let mut log = store.log(group)?;
     let state = log.state();
     let adapted = if fork >= state.next_index() {
         Adapted::Kept
@@ -86,7 +87,7 @@ pub fn follow(
         Adapted::Cut
     } else {
         log.submit(Write::Drop, None);
-        log = store.log(group).map_err(|error| error.to_string())?;
+        log = store.log(group)?;
         // Its promises stay.
         if let Some(vote) = state.vote {
             log.submit(Write::Vote(vote), None);

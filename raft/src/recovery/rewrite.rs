@@ -10,6 +10,7 @@ use crate::log::entry::{LogEntry, TAG_MEMBERSHIP, decode_membership, entry_id};
 use crate::log::lineage::TermHistory;
 use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{AnyMachine, Erased, StateMachine};
+use crate::recovery::error::RecoveryError;
 use crate::recovery::quorum_loss::read_after;
 
 /// Applies what is known to be committed of a group's log to `machine`, and at least until it `is_complete`; then has
@@ -20,9 +21,9 @@ pub fn rewrite<M: StateMachine>(
     machine: M,
     is_complete: impl Fn(&M) -> bool,
     change: impl FnOnce(&mut M),
-) -> Result<(), String> {
+) -> Result<(), RecoveryError> {
     let mut machine = Erased(machine);
-    let log = store.log(group).map_err(|error| error.to_string())?;
+    let log = store.log(group)?;
     let state = log.state();
     let newest = checkpoint::newest(&log, &state)?;
     let committed = commit_notes::read(&log)?;
@@ -46,7 +47,7 @@ pub fn rewrite<M: StateMachine>(
         Ok(())
     })?;
     let Some((index, term)) = end.filter(|_| is_complete(&machine.0)) else {
-        return Err("its log is incomplete".to_owned());
+        return Err(RecoveryError("its log is incomplete".to_owned()));
     };
     change(&mut machine.0);
     let bytes = checkpoint::encode(&membership, Some(&machine.checkpoint()));
@@ -58,5 +59,5 @@ pub fn rewrite<M: StateMachine>(
     };
     log.submit(write, None);
     log.submit(Write::Purge { index, term }, None);
-    store.flush().map_err(|error| error.to_string())
+    Ok(store.flush()?)
 }

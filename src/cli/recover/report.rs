@@ -132,7 +132,8 @@ fn replica(
     group: GroupId,
     name: &str,
 ) -> Result<Option<ReplicaReport>, String> {
-    let Some(stored) = restoration::read(store, group)? else {
+    let stored = restoration::read(store, group).map_err(|error| error.to_string())?;
+    let Some(stored) = stored else {
         return Ok(None);
     };
     let log = store.log(group).map_err(|error| error.to_string())?;

@@ -21,19 +21,26 @@ pub enum StartPosition {
     Time(i64),
 }
 
-impl FromStr for StartPosition {
-    type Err = String;
+/// A text is not a [`StartPosition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "expected beginning, end, an offset, -N for the last N records, or {}",
+    times::EXPECTED
+)]
+pub struct StartPositionError;
 
-    fn from_str(text: &str) -> Result<StartPosition, String> {
+impl FromStr for StartPosition {
+    type Err = StartPositionError;
+
+    fn from_str(text: &str) -> Result<StartPosition, StartPositionError> {
         match (text, text.parse::<i64>()) {
             ("beginning" | "earliest", _) => Ok(StartPosition::Beginning),
             ("end" | "latest", _) => Ok(StartPosition::End),
             (_, Ok(offset @ 0..)) if !text.starts_with('-') => Ok(StartPosition::Offset(offset)),
             (_, Ok(last)) => Ok(StartPosition::Last(last.saturating_neg())),
-            _ => times::time(text).map(StartPosition::Time).map_err(|_| {
-                let time = times::EXPECTED;
-                format!("expected beginning, end, an offset, -N for the last N records, or {time}")
-            }),
+            _ => times::time(text)
+                .map(StartPosition::Time)
+                .map_err(|_| StartPositionError),
         }
     }
 }

@@ -2,29 +2,24 @@
 
 use std::sync::Arc;
 
-use drave_raft::{GroupId, ReplicaId, quorum_loss, rewrite};
-use drave_storage::SharedStore;
+use drave_raft::{GroupId, RecoveryError, ReplicaId, quorum_loss, rewrite};
+use drave_storage::{SharedStore, StorageError};
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::state::image::{Image, METADATA_GROUP};
 use crate::state::machine::MetadataMachine;
 
-/// The stored metadata cannot be read or rewritten; holds the reason.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct StoredImageError(String);
-
 /// Reads the image up to the end of the log, which may include changes that were never committed.
-pub fn read(store: &SharedStore) -> Result<Arc<Image>, StoredImageError> {
+pub fn read(store: &SharedStore) -> Result<Arc<Image>, RecoveryError> {
     let (published, image) = watch::channel(Arc::default());
     let machine = MetadataMachine::new(published);
-    quorum_loss::replay(store, METADATA_GROUP, machine).map_err(StoredImageError)?;
+    quorum_loss::replay(store, METADATA_GROUP, machine)?;
     Ok(image.borrow().clone())
 }
 
 /// Gives the cluster of a stopped broker another id.
-pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), StoredImageError> {
+pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), RecoveryError> {
     let (published, _image) = watch::channel(Arc::default());
     rewrite::rewrite(
         store,
@@ -33,7 +28,6 @@ pub fn rename_cluster(store: &SharedStore, cluster_id: Uuid) -> Result<(), Store
         MetadataMachine::has_cluster,
         |machine| machine.rename_cluster(cluster_id),
     )
-    .map_err(StoredImageError)
 }
 
 /// Every Raft group with a description for people, the metadata group first.
@@ -51,7 +45,7 @@ pub fn left_with_nothing(
     group: GroupId,
     node: ReplicaId,
     lost: &[u32],
-) -> Result<Option<ReplicaId>, String> {
+) -> Result<Option<ReplicaId>, StorageError> {
     let placement = image.placements().find(|placed| placed.group == group.0);
     let replica = placement.and_then(|placed| {
         let replica = placed.replica_on(node)?;
@@ -60,7 +54,7 @@ pub fn left_with_nothing(
         let waits = placed.first_voters(replica).is_empty();
         (waits && placed.holders().all(is_lost)).then_some(replica)
     });
-    let log = store.log(group).map_err(|error| error.to_string())?;
+    let log = store.log(group)?;
     let state = log.state();
     Ok(replica.filter(|_| state.last.is_none() && state.checkpoints.is_empty()))
 }
