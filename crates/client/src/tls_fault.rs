@@ -10,8 +10,11 @@ pub enum TlsFault {
     WrongHost,
     /// The broker's certificate is signed by an untrusted CA.
     UnknownIssuer,
-    /// Either side rejected the other's certificate as expired.
-    Expired,
+    /// The broker's certificate has expired.
+    BrokerCertificateExpired,
+    /// The broker rejected the client's certificate as expired. TLS uses the same alert for a
+    /// certificate that is not yet valid.
+    ClientCertificateExpired,
     /// The broker requires a client certificate.
     CertificateRequired,
 }
@@ -24,7 +27,7 @@ impl TlsFault {
             return match refusal.reason {
                 Reason::WrongHost { .. } => Some(TlsFault::WrongHost),
                 Reason::UnknownIssuer(_) => Some(TlsFault::UnknownIssuer),
-                Reason::Expired(_) => Some(TlsFault::Expired),
+                Reason::Expired(_) => Some(TlsFault::BrokerCertificateExpired),
                 _ => None,
             };
         }
@@ -32,9 +35,21 @@ impl TlsFault {
             return None;
         };
         match alert {
-            AlertDescription::CertificateExpired => Some(TlsFault::Expired),
+            AlertDescription::CertificateExpired => Some(TlsFault::ClientCertificateExpired),
             AlertDescription::CertificateRequired => Some(TlsFault::CertificateRequired),
             _ => None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_alert_from_the_broker_refers_to_the_client_certificate() {
+        let alert = rustls::Error::AlertReceived(AlertDescription::CertificateExpired);
+        let fault = TlsFault::of(&std::io::Error::other(alert));
+        assert_eq!(fault, Some(TlsFault::ClientCertificateExpired));
     }
 }

@@ -89,10 +89,16 @@ pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) 
              ssl.truststore.location (or ssl.ca.location) to the CA's certificate"
         );
     }
-    if fault == Some(TlsFault::Expired) {
+    if fault == Some(TlsFault::BrokerCertificateExpired) {
         return format!(
             "the certificate at {address} has expired: issue the broker a new certificate (`drave \
              cert broker`)"
+        );
+    }
+    if fault == Some(TlsFault::ClientCertificateExpired) {
+        return format!(
+            "the broker at {address} rejected the client certificate as expired or not yet valid: \
+             issue the client a new certificate (`drave cert client`), or check the broker's clock"
         );
     }
     if fault == Some(TlsFault::CertificateRequired) {
@@ -116,6 +122,23 @@ pub(super) fn on_error(place: Place<'_>, error: &ClientError, names: &[String]) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_advice_renews_the_certificate_that_has_expired() {
+        let advice = |fault| {
+            let error = ClientError::Lost {
+                address: "kafka:9092".to_owned(),
+                reason: String::new(),
+                tls: Some(fault),
+            };
+            on_error(Place::Bootstrap("kafka:9092"), &error, &[])
+        };
+        let client = advice(TlsFault::ClientCertificateExpired);
+        assert!(client.contains("`drave cert client`"), "{client}");
+        assert!(!client.contains("`drave cert broker`"), "{client}");
+        let broker = advice(TlsFault::BrokerCertificateExpired);
+        assert!(broker.contains("`drave cert broker`"), "{broker}");
+    }
 
     #[test]
     fn each_wrong_port_has_its_sentence() {
