@@ -112,8 +112,12 @@ fn a_full_follower_gets_the_compacted_log_if_it_has_the_last_checkpoint_of_its_l
     };
     // The leader's last checkpoint is at 98 MiB. Broker 3 fills up between that and the log end.
     let fill = |cluster: &Cluster, filler: &mut Filler| {
-        let ballast = cluster.node(3).data().join("ballast");
-        std::fs::write(ballast, vec![1_u8; 15 * MIB as usize]).expect("a ballast file");
+        let file = cluster
+            .node(3)
+            .data()
+            .with_file_name("disk")
+            .join("another-program");
+        std::fs::write(file, vec![1_u8; 15 * MIB as usize]).expect("a large file");
         filler.write(112 * MIB);
     };
     check_full_follower_catches_up(shape, fill, |kafka| set_policy(kafka, "compact"));
