@@ -169,9 +169,10 @@ impl SimulatedBroker {
         Some([status.applied, status.last_index])
     }
 
-    /// Lets a replica purge the records that its leader has deleted, as it does on a full disk.
+    /// Lets a replica purge what its leader has deleted or compacted, as it does on a full disk.
     pub async fn purge_obsolete(&self, topic: &str, partition: i32) {
         if let Ok(replica) = self.open_replica(topic, partition) {
+            self.broker.partitions.adopt_early(&replica).await;
             self.broker.partitions.find_obsolete(&replica).await;
         }
     }

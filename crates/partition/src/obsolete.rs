@@ -12,7 +12,7 @@
 //!
 //! These facts are committed. A read of purged records fails until the follower has applied the
 //! deletion or copied the prefix. It copies the result of a round that needs those records.
-//! [`super::compaction::early_adoption`] frees the input of a round that the follower has finished.
+//! `compaction/early_adoption.rs` frees the input of a round that the follower has finished.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -116,13 +116,7 @@ async fn deleted_end(partitions: &Partitions, replica: &Partition) -> Option<i64
 #[cfg(feature = "simulation")]
 impl Partitions {
     /// Does what a follower does when it refuses entries. Simulated disks are never full.
-    pub async fn find_obsolete(self: &Arc<Self>, replica: &Arc<Partition>) {
-        if let Ok(_busy) = replica.compaction.busy.try_lock() {
-            let adopted = super::compaction::early_adoption::adopt_if_confirmed(self, replica);
-            if let Err(error) = adopted.await {
-                tracing::debug!(%error, "can't adopt a compacted log early");
-            }
-        }
+    pub async fn find_obsolete(&self, replica: &Partition) {
         if let Some(end) = deleted_end(self, replica).await {
             replica.obsolete.extend_deleted(end);
         }

@@ -16,7 +16,7 @@ use crate::{Partition, Partitions};
 
 /// Replaces the prefix with the next one if the leader's prefix shows that it is confirmed. The
 /// caller holds [`super::progress::Progress::busy`].
-pub(crate) async fn adopt_if_confirmed(
+pub(super) async fn adopt_if_confirmed(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
 ) -> Result<(), ReadError> {
@@ -42,6 +42,18 @@ fn is_reached(next: &Prefix, applied: Option<u64>) -> bool {
 /// result, so will the result of that following round, which is then replaced with a copy.
 fn is_confirmed(next: &Prefix, leaders: &Prefix) -> bool {
     leaders.round > next.round || (leaders.round, leaders.digest) == (next.round, next.digest)
+}
+
+#[cfg(feature = "simulation")]
+impl Partitions {
+    /// Does what a follower does when it refuses entries. Simulated disks are never full.
+    pub async fn adopt_early(self: &Arc<Self>, replica: &Arc<Partition>) {
+        if let Ok(_busy) = replica.compaction.busy.try_lock()
+            && let Err(error) = adopt_if_confirmed(self, replica).await
+        {
+            debug!(group = %replica.group(), %error, "can't adopt a compacted log early");
+        }
+    }
 }
 
 #[cfg(test)]

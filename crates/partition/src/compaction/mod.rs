@@ -32,7 +32,7 @@ pub(crate) mod copies;
 mod copy_check;
 mod digest;
 pub(crate) mod dirt;
-pub(crate) mod early_adoption;
+mod early_adoption;
 pub(crate) mod key_map;
 mod order;
 pub mod pace;
