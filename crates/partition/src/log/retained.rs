@@ -56,27 +56,39 @@ impl<R: RaftLog> PartitionLog<R> {
                 too_small = position.base_offset
             }
         }
-        let mut found = self.position_after(&prefix, large_enough)?;
+        let found = self.position_after(&prefix, large_enough)?;
         let excess = self.raft.bytes_from(found.index)?.saturating_sub(bytes);
         if excess > excess_max {
             // The points of the index are too far apart: continue entry by entry.
-            let (end, mut skipped) = (self.view.read().log.applied_end(), 0);
-            self.scan_entries(found, end, Reach::Disk, 0, |entry, batch| {
-                if entry.index != found.index.0 {
-                    found = Position {
-                        index: RaftIndex(entry.index),
-                        base_offset: batch.base_offset,
-                    };
+            for later in self.entries_within(found, excess)?.into_iter().rev() {
+                if self.raft.bytes_from(later.index)? >= bytes {
+                    return Ok(later.base_offset.0);
                 }
-                skipped += batch.batch.bytes.len() as u64;
-                if skipped > excess {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            })?;
+            }
         }
         Ok(found.base_offset.0)
+    }
+
+    /// Returns the entries with records that start after `from`, and within `bytes` of its records.
+    /// Dead batches and commands are not counted, so an entry can be further away. Blocks.
+    fn entries_within(&self, from: Position, bytes: u64) -> Result<Vec<Position>, ReadError> {
+        let end = self.view.read().log.applied_end();
+        let (mut entries, mut skipped) = (Vec::<Position>::new(), 0);
+        self.scan_entries(from, end, Reach::Disk, 0, |entry, batch| {
+            if entry.index != entries.last().unwrap_or(&from).index.0 {
+                entries.push(Position {
+                    index: RaftIndex(entry.index),
+                    base_offset: batch.base_offset,
+                });
+            }
+            skipped += batch.batch.bytes.len() as u64;
+            if skipped > bytes {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        Ok(entries)
     }
 }
 

@@ -274,6 +274,23 @@ fn the_newest_bytes_begin_at_an_entry_and_are_enough() {
     }
 }
 
+#[test]
+fn duplicates_before_the_newest_bytes_do_not_reduce_them() {
+    let mut replica = Replica::new();
+    for number in 0..400 {
+        let batch = Spec {
+            body: 939,
+            ..idempotent(7, 0, number, 1)
+        };
+        assert_eq!(replica.append_one(batch), appended(number.into()));
+        assert_eq!(replica.append_one(batch), duplicate(number.into()));
+    }
+    for bytes_min in [1, 2_000, 2_001, 70_000, 300_000, 300_001, 650_000, 800_000] {
+        let start = replica.log.start_of_newest(bytes_min, 0).expect("readable");
+        assert_eq!(start, 400 - bytes_min.div_ceil(2_000) as i64, "{bytes_min}");
+    }
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     /// Batches in one entry: (producer 0..3, repeat an old one, records, body).
