@@ -1,7 +1,7 @@
 //! A sampling CPU profiler for this process. The kernel takes the samples, so the profiler never
 //! interrupts a thread that may hold a lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +12,7 @@ use anyhow::Context;
 use drave_base::limits::{PROFILE_LINES_MAX, PROFILED_THREADS_MAX};
 use drave_storage::Unpoisoned;
 use object::read::ReadCache;
-use object::{Object, SymbolMap, SymbolMapName};
+use object::{Object, ObjectSymbol, SymbolKind};
 use perf_event::data::Record;
 use perf_event::events::Software;
 use perf_event::{Builder, SampleFlag, Sampler};
@@ -29,7 +29,7 @@ pub(super) fn of(time: Duration) -> String {
 }
 
 fn profile(time: Duration) -> anyhow::Result<String> {
-    /// The names of all functions are read for it.
+    /// Each profile holds the symbol table in memory.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock().unpoisoned();
     describe(&watch(time)?)
@@ -98,20 +98,35 @@ impl Mapped {
     }
 }
 
+/// Returns the function at each of the `offsets` in this executable. Only those names are read,
+/// because each name costs a system call.
+fn function_names(offsets: &BTreeSet<u64>) -> anyhow::Result<BTreeMap<u64, String>> {
+    let cache = ReadCache::new(File::open("/proc/self/exe")?);
+    let file = object::File::parse(&cache)?;
+    let mut names = BTreeMap::new();
+    for symbol in file.symbols().filter(|it| it.kind() == SymbolKind::Text) {
+        let start = symbol.address();
+        for offset in offsets.range(start..start.saturating_add(symbol.size())) {
+            names.insert(*offset, format!("{:#}", demangle(symbol.name()?)));
+        }
+    }
+    Ok(names)
+}
+
 fn describe(places: &BTreeMap<u64, usize>) -> anyhow::Result<String> {
     let mapped = Mapped::read()?;
     let program = fs::read_link("/proc/self/exe")?;
     let program = program.to_string_lossy();
     // After an upgrade of the file.
     let program = program.trim_end_matches(" (deleted)");
-    let cache = ReadCache::new(File::open("/proc/self/exe")?);
-    let file = object::File::parse(&cache)?;
-    let symbols: SymbolMap<SymbolMapName<'_>> = file.symbol_map();
+    let found = places.keys().filter_map(|place| mapped.find(*place));
+    let offsets = found.filter_map(|(file, offset)| (file == program).then_some(offset));
+    let names = function_names(&offsets.collect())?;
     let mut functions: BTreeMap<String, usize> = BTreeMap::new();
     for (place, count) in places {
         let name = match mapped.find(*place) {
-            Some((file, offset)) if file == program => match symbols.containing(offset) {
-                Some(symbol) => format!("{:#}", demangle(symbol.name())),
+            Some((file, offset)) if file == program => match names.get(&offset) {
+                Some(name) => name.clone(),
                 None => format!("{offset:#x}"),
             },
             Some((file, _)) => {
