@@ -2,10 +2,8 @@
 
 use std::process::ExitCode;
 
-/// Messages are allocated on one thread and freed on another. With glibc's allocator that takes more time,
-/// and memory that it can't return to the system.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+// Links the global allocator.
+use drave_allocator as _;
 
 fn main() -> ExitCode {
     drave::version::set_commit(

@@ -3,6 +3,10 @@
 //! Start: listeners (so that a port in use is noticed before anything else is touched), data directory,
 //! store, Raft node, metadata, coordinators, partitions, client server. Stop: leadership is handed over while
 //! clients are still served, then everything in reverse.
+//!
+//! rustc compiles generic functions and `async fn` bodies in the crate that uses them. Code that
+//! runs per request or per partition is therefore started through non-generic functions that spawn
+//! a task or return a boxed future, so that it is optimized with its own crate.
 
 use std::future::Future;
 use std::sync::atomic::Ordering;
@@ -18,14 +22,11 @@ use drave_broker::broker::Broker;
 use drave_broker::descriptors::{Shares, raise_limit};
 use drave_broker::disk_reports;
 use drave_broker::envelope;
-use drave_broker::handlers::dispatch::Handlers;
-use drave_broker::handlers::throttling::Throttling;
 use drave_broker::http_server::{self};
 use drave_broker::lag;
 use drave_broker::metrics::collectors::ScrubMetrics;
-use drave_broker::metrics::scrape::scrape;
 use drave_broker::scrub;
-use drave_broker::startup::{health, start_parts};
+use drave_broker::startup::{serve_clients, serve_http, start_parts};
 use drave_config::listeners::{self, Listener};
 use drave_config::memory::Memory;
 use drave_config::protocol::SecurityProtocol;
@@ -38,7 +39,6 @@ use drave_metadata::state::names::kafka_uuid;
 use drave_partition::disk::Disk;
 use drave_raft::{NodeConfig, PeerListener, RaftNode, Rejected, ReplicaId, Security};
 use drave_storage::{DataDirectory, StorageError, Unpoisoned};
-use futures_util::FutureExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -195,13 +195,6 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     )
     .await?;
     tasks.push(disk.watch(broker.raft.clone(), broker.store.clone()));
-    let handlers = Arc::new(Throttling {
-        handlers: Handlers(broker.clone()),
-        quotas: broker.quotas.clone(),
-    });
-    tasks.push(tokio::spawn(
-        broker.quotas.clone().follow(broker.metadata.watch()),
-    ));
     let options = drave_kafka_server::Options {
         connections_max: files.clients,
         ..drave_kafka_server::Options::of(&broker.config)
@@ -218,20 +211,20 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     }
     tasks.push(tokio::spawn(expiry::remind(expiries.clone())));
     let http_access = http_access(&broker, &sockets)?;
-    let clients = Server::start(sockets, handlers, options)?;
-    let (for_health, for_metrics) = (broker.clone(), broker.clone());
+    let (clients, quotas) = serve_clients(&broker, sockets, options)?;
+    tasks.push(quotas);
     let is_loopback = http.local_addr()?.ip().is_loopback();
     envelope::serve(&broker);
     disk_reports::serve(&broker);
-    tasks.push(tokio::spawn(disk_reports::run(broker.clone())));
+    tasks.push(disk_reports::start(broker.clone()));
     tasks.push(tokio::spawn(balancer::run(broker.clone())));
     let scrubbed = Arc::new(Mutex::new(ScrubMetrics::default()));
     let scrub_progress = directory.store_path().join(scrub::PROGRESS_FILE);
-    tasks.push(tokio::spawn(scrub::run(
+    tasks.push(scrub::start(
         broker.clone(),
         scrub_progress,
         scrubbed.clone(),
-    )));
+    ));
     lag::serve(&broker);
     let console = drave_console::start(&broker, &http_access, is_loopback)?;
     tasks.extend(console.tasks);
@@ -244,14 +237,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         metrics.scrub = *scrubbed.lock().unpoisoned();
         metrics.forged = console.forged.counts();
     });
-    let http = tokio::spawn(http_server::serve(
-        http,
-        files.http,
-        Arc::new(move |readiness| health(&for_health, readiness)),
-        Arc::new(move |format, detail| scrape(for_metrics.clone(), format, detail).boxed()),
-        console.router,
-        http_access,
-    ));
+    let http = serve_http(&broker, http, files.http, console.router, http_access);
     Ok(Running {
         broker,
         clients,

@@ -97,7 +97,7 @@ impl Load {
         rate: Option<u64>,
     ) -> anyhow::Result<Figures> {
         let load = self.produce_load(servers, linger, rate);
-        let measured = load::produce(&servers.cluster(), &load, |_| {}).await?;
+        let measured = load::produce(&servers.cluster(), &load, &mut |_| {}).await?;
         Ok(figures(&measured))
     }
 
@@ -177,7 +177,7 @@ pub(crate) async fn read_back(load: &Load, servers: &Servers) -> anyhow::Result<
         },
         pids: servers.pids().to_vec(),
     };
-    let measured = load::consume(&servers.cluster(), &wanted, |_| {}).await?;
+    let measured = load::consume(&servers.cluster(), &wanted, &mut |_| {}).await?;
     let skipped = measured.offsets_skipped;
     ensure!(
         skipped == 0,
@@ -200,7 +200,7 @@ pub(crate) async fn shared(
         records_max: records,
         ..load.produce_load(servers, LINGER, None)
     };
-    load::produce(&servers.cluster(), &written, |_| {}).await?;
+    load::produce(&servers.cluster(), &written, &mut |_| {}).await?;
     let wanted = ShareLoad {
         topic: load.topic.clone(),
         members,

@@ -17,6 +17,7 @@ use drave_partition::log::retained::records_size;
 use drave_protocol::placement_state::PlacementState;
 use drave_raft::{DiskState, GroupId};
 use drave_storage::DiskSpace;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
@@ -108,7 +109,11 @@ pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
 }
 
 /// Polls the disks of all live brokers until the task is aborted.
-pub async fn run(broker: Arc<Broker>) {
+pub fn start(broker: Arc<Broker>) -> JoinHandle<()> {
+    tokio::spawn(run(broker))
+}
+
+async fn run(broker: Arc<Broker>) {
     let capacity = &broker.metadata.capacity;
     let mut history = History::default();
     loop {

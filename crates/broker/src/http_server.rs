@@ -95,7 +95,7 @@ struct Client {
 }
 
 /// Serves until the task is aborted.
-pub async fn serve(
+pub(crate) async fn serve(
     listener: TcpListener,
     connections_max: usize,
     health: HealthSource,

@@ -1,14 +1,18 @@
 //! Starts the components of a broker above its store and Raft node, and reports their health.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
 use drave_auth::authorizer::Authorizer;
 use drave_auth::oauth::Provider;
 use drave_config::{AuditFailurePolicy, Config};
 use drave_groups::{Groups, GroupsConfig, offset_expiry};
+use drave_kafka_server::Options;
+use drave_kafka_server::listener::{Access, Server};
 use drave_metadata::audit_topic;
 use drave_metadata::broker::follower_lag;
 use drave_metadata::state::image::Endpoint;
@@ -18,24 +22,52 @@ use drave_partition::Partitions;
 use drave_partition::disk::Disk;
 use drave_raft::RaftNode;
 use drave_storage::SharedStore;
+use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use crate::broker::Broker;
 use crate::broker_records;
 use crate::dead_letters;
-use crate::http_server::{Health, Readiness};
+use crate::handlers::dispatch::Handlers;
+use crate::handlers::throttling::Throttling;
+use crate::http_server::{self, Health, Readiness};
+use crate::metrics::scrape::scrape;
 use crate::transactions::Transactions;
+
+/// A broker and its background tasks.
+pub type Started = (Arc<Broker>, Vec<JoinHandle<()>>);
 
 /// Starts the broker's components on top of its store and Raft node. The caller must abort the
 /// returned tasks at shutdown.
-pub async fn start_parts(
+pub fn start_parts(
     config: Arc<Config>,
     raft: Arc<RaftNode>,
     store: SharedStore,
     disk: Arc<Disk>,
     endpoints: Vec<Endpoint>,
     persist_cluster_id: PersistClusterId,
-) -> anyhow::Result<(Arc<Broker>, Vec<JoinHandle<()>>)> {
+) -> LocalBoxFuture<'static, anyhow::Result<Started>> {
+    // Boxed, so that the tasks are compiled in this crate and not in the caller's.
+    Box::pin(assemble(
+        config,
+        raft,
+        store,
+        disk,
+        endpoints,
+        persist_cluster_id,
+    ))
+}
+
+async fn assemble(
+    config: Arc<Config>,
+    raft: Arc<RaftNode>,
+    store: SharedStore,
+    disk: Arc<Disk>,
+    endpoints: Vec<Endpoint>,
+    persist_cluster_id: PersistClusterId,
+) -> anyhow::Result<Started> {
     let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
     let token_provider = Provider::load(&config).await?;
     let settings = drave_metadata::Settings {
@@ -103,6 +135,40 @@ pub async fn start_parts(
     tasks.push(dead_letters::start(&broker));
     tasks.extend(crate::audit_writer::start(&broker));
     Ok((broker, tasks))
+}
+
+/// Serves Kafka clients with the broker's handlers and quotas. Returns the server, and the task
+/// that applies quota changes, which the caller must abort at shutdown.
+pub fn serve_clients(
+    broker: &Arc<Broker>,
+    listeners: Vec<(TcpListener, Access)>,
+    options: Options,
+) -> io::Result<(Server, JoinHandle<()>)> {
+    let handlers = Arc::new(Throttling {
+        handlers: Handlers(broker.clone()),
+        quotas: broker.quotas.clone(),
+    });
+    let quotas = tokio::spawn(broker.quotas.clone().follow(broker.metadata.watch()));
+    Ok((Server::start(listeners, handlers, options)?, quotas))
+}
+
+/// Serves `/health`, `/metrics` and the console until the task is aborted.
+pub fn serve_http(
+    broker: &Arc<Broker>,
+    listener: TcpListener,
+    connections_max: usize,
+    console: Router,
+    access: http_server::Access,
+) -> JoinHandle<()> {
+    let (for_health, for_metrics) = (broker.clone(), broker.clone());
+    tokio::spawn(http_server::serve(
+        listener,
+        connections_max,
+        Arc::new(move |readiness| health(&for_health, readiness)),
+        Arc::new(move |format, detail| scrape(for_metrics.clone(), format, detail).boxed()),
+        console,
+        access,
+    ))
 }
 
 /// Builds the response of `/health` for the given readiness condition.

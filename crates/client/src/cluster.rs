@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName,
@@ -165,6 +166,15 @@ impl Cluster {
         if let Some(connection) = open.filter(|connection| !connection.is_lost()) {
             return Ok(connection);
         }
+        self.connect(address).await
+    }
+
+    /// Boxed, so that authentication is not compiled again in every crate that connects.
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Connection, ClientError>> {
+        Box::pin(self.connect_and_authenticate(address))
+    }
+
+    async fn connect_and_authenticate(&self, address: &str) -> Result<Connection, ClientError> {
         let _wait = self.0.waits.begin(format!("connecting to {address}"));
         let Inner {
             client_id,
@@ -255,7 +265,15 @@ impl Cluster {
 
     /// Requests the metadata of some topics, or of all with `None`, and remembers addresses and
     /// leaders.
-    pub async fn metadata(
+    pub fn metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
+        create: bool,
+    ) -> BoxFuture<'a, Result<MetadataResponse, ClientError>> {
+        Box::pin(self.request_metadata(topics, create))
+    }
+
+    async fn request_metadata(
         &self,
         topics: Option<&[&str]>,
         create: bool,

@@ -37,6 +37,7 @@ use std::time::Duration;
 
 use drave_raft::{Group, GroupId, GroupStatus, HostPort, RaftNode, ReplicaId};
 use drave_storage::{SharedStore, Unpoisoned};
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -125,7 +126,17 @@ pub struct Metadata {
 impl Metadata {
     /// Opens the metadata group if that is possible at once, and spawns the tasks listed in the module's
     /// documentation.
-    pub async fn start(
+    pub fn start(
+        settings: Settings,
+        raft: Arc<RaftNode>,
+        store: SharedStore,
+        persist_cluster_id: PersistClusterId,
+    ) -> BoxFuture<'static, anyhow::Result<Arc<Metadata>>> {
+        // Boxed, so that the tasks are compiled in this crate and not in the caller's.
+        Box::pin(Self::start_tasks(settings, raft, store, persist_cluster_id))
+    }
+
+    async fn start_tasks(
         settings: Settings,
         raft: Arc<RaftNode>,
         store: SharedStore,

@@ -552,7 +552,11 @@ impl RaftNode {
 
     /// Transfers all leaderships of this node to live voters, and waits for a few seconds until
     /// they lead.
-    pub async fn hand_over(&self) {
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.hand_over_all())
+    }
+
+    async fn hand_over_all(&self) {
         let mut transfers = JoinSet::new();
         for group in self.inner.open_groups() {
             if group.raft.leading_term().is_some()

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::history::Fault;
 use anyhow::{Context, ensure};
+use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use tokio::process::Command;
@@ -41,7 +42,14 @@ pub struct ExistingCluster {
 
 impl ExistingCluster {
     /// Tests the cluster with a new topic, which is deleted afterwards.
-    pub async fn run(&self, progress: &Progress) -> anyhow::Result<ScenarioOutcome> {
+    pub fn run<'a>(
+        &'a self,
+        progress: &'a Progress,
+    ) -> LocalBoxFuture<'a, anyhow::Result<ScenarioOutcome>> {
+        Box::pin(self.run_on_new_topic(progress))
+    }
+
+    async fn run_on_new_topic(&self, progress: &Progress) -> anyhow::Result<ScenarioOutcome> {
         let cluster = || Cluster::new(&self.bootstrap, "drave-bench");
         let admin = cluster();
         let known = admin.metadata(Some(&[]), false).await?;

@@ -229,7 +229,7 @@ impl Runner {
             producer: ProducerConfig::default(),
             pids: Vec::new(),
         };
-        let warmed = load::produce(cluster, &load, |_| {}).await;
+        let warmed = load::produce(cluster, &load, &mut |_| {}).await;
         warmed.map(|_| ()).context("the warm-up failed")
     }
 

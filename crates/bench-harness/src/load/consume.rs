@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
 use super::{Measurement, Progress, ProgressReporter, Usage, histogram};
@@ -24,10 +25,18 @@ pub struct ConsumeLoad {
 }
 
 /// Reads from the log start to the log end as it is when the measurement begins.
-pub async fn consume(
+pub fn consume<'a>(
+    cluster: &'a Cluster,
+    load: &'a ConsumeLoad,
+    on_progress: &'a mut dyn FnMut(Progress),
+) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
+    Box::pin(consume_records(cluster, load, on_progress))
+}
+
+async fn consume_records(
     cluster: &Cluster,
     load: &ConsumeLoad,
-    on_progress: impl FnMut(Progress),
+    on_progress: &mut dyn FnMut(Progress),
 ) -> anyhow::Result<Measurement> {
     let mut positions = list_offsets(cluster, &load.topic, EARLIEST).await?;
     let ends = list_offsets(cluster, &load.topic, LATEST).await?;

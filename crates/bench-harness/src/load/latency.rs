@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures_util::future::LocalBoxFuture;
 use tokio::time::Instant;
 
 use super::{Measurement, Progress, ProgressReporter, RandomValues, Usage, histogram};
@@ -29,10 +30,18 @@ pub struct LatencyLoad {
 }
 
 /// Sends a record, waits until the consumer has read it, and sends the next.
-pub async fn latency(
+pub fn latency<'a>(
+    cluster: &'a Cluster,
+    load: &'a LatencyLoad,
+    on_progress: &'a mut dyn FnMut(Progress),
+) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
+    Box::pin(measure_latency(cluster, load, on_progress))
+}
+
+async fn measure_latency(
     cluster: &Cluster,
     load: &LatencyLoad,
-    on_progress: impl FnMut(Progress),
+    on_progress: &mut dyn FnMut(Progress),
 ) -> anyhow::Result<Measurement> {
     let producer =
         Producer::new(cluster.clone(), &load.topic, load.producer.clone(), |_| {}).await?;

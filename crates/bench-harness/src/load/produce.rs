@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures_util::future::LocalBoxFuture;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -81,10 +82,18 @@ fn scattered(number: u64) -> u64 {
 }
 
 /// Sends records and measures the time until each is acknowledged.
-pub async fn produce(
+pub fn produce<'a>(
+    cluster: &'a Cluster,
+    load: &'a ProduceLoad,
+    on_progress: &'a mut dyn FnMut(Progress),
+) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
+    Box::pin(produce_records(cluster, load, on_progress))
+}
+
+async fn produce_records(
     cluster: &Cluster,
     load: &ProduceLoad,
-    on_progress: impl FnMut(Progress),
+    on_progress: &mut dyn FnMut(Progress),
 ) -> anyhow::Result<Measurement> {
     let now = Instant::now();
     let counted = Arc::new(Mutex::new(Counted {

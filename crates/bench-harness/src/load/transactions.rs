@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use futures_util::future::try_join_all;
+use futures_util::future::{LocalBoxFuture, try_join_all};
 use hdrhistogram::Histogram;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +42,14 @@ struct Committed {
 
 /// Commits transactions, sequentially within each producer. The reported latency is that of the
 /// commits.
-pub async fn transactions(
+pub fn transactions<'a>(
+    cluster: &'a Cluster,
+    load: &'a TransactionLoad,
+) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
+    Box::pin(commit_transactions(cluster, load))
+}
+
+async fn commit_transactions(
     cluster: &Cluster,
     load: &TransactionLoad,
 ) -> anyhow::Result<Measurement> {

@@ -17,7 +17,7 @@ use drave_config::OnDamage;
 use drave_metadata::state::stored_image::groups;
 use drave_raft::{GroupId, ReplicaId};
 use drave_storage::{ScrubStep, StorageError, Unpoisoned};
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
@@ -38,7 +38,15 @@ const REPAIR_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// Scrubs until the task is aborted, and publishes its metrics to `published`.
-pub async fn run(broker: Arc<Broker>, path: PathBuf, published: Arc<Mutex<ScrubMetrics>>) {
+pub fn start(
+    broker: Arc<Broker>,
+    path: PathBuf,
+    published: Arc<Mutex<ScrubMetrics>>,
+) -> JoinHandle<()> {
+    tokio::spawn(run(broker, path, published))
+}
+
+async fn run(broker: Arc<Broker>, path: PathBuf, published: Arc<Mutex<ScrubMetrics>>) {
     if broker.config.scrub_interval_ms == 0 {
         return;
     }

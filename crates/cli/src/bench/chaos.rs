@@ -52,7 +52,7 @@ pub(super) async fn run(args: &ChaosArgs) -> anyhow::Result<()> {
         words.extend([bootstrap, from, to, number.to_string()].map(OsString::from));
         words
     };
-    let found = chaos.run(folder.path(), command).await?;
+    let found = chaos.run(folder.path(), &command).await?;
     print_line(&format!(
         "seed {seed}: {} broker kills, {} application kills; \
          input: {} records, {} acknowledged, {} lost; \

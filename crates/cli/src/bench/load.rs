@@ -153,8 +153,7 @@ pub(super) async fn produce(args: ProduceBenchArgs) -> anyhow::Result<()> {
         None => Bar::of_time(load.warm_up + load.measured),
     };
     let measure = async |cluster: &Cluster| {
-        let on_progress = |progress| bar.update(progress);
-        load::produce(cluster, &load, on_progress).await
+        load::produce(cluster, &load, &mut |progress| bar.update(progress)).await
     };
     args.common.run(&load.topic, true, &bar, measure).await
 }
@@ -171,8 +170,7 @@ pub(super) async fn consume(args: ConsumeBenchArgs) -> anyhow::Result<()> {
     };
     let bar = Bar::of_records(0);
     let measure = async |cluster: &Cluster| {
-        let on_progress = |progress| bar.update(progress);
-        load::consume(cluster, &load, on_progress).await
+        load::consume(cluster, &load, &mut |progress| bar.update(progress)).await
     };
     args.common.run(&load.topic, false, &bar, measure).await
 }
@@ -208,8 +206,7 @@ pub(super) async fn latency(args: LatencyBenchArgs) -> anyhow::Result<()> {
     };
     let bar = Bar::of_records(args.records);
     let measure = async |cluster: &Cluster| {
-        let on_progress = |progress| bar.update(progress);
-        load::latency(cluster, &load, on_progress).await
+        load::latency(cluster, &load, &mut |progress| bar.update(progress)).await
     };
     args.common.run(&load.topic, true, &bar, measure).await
 }

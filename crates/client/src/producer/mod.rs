@@ -189,7 +189,7 @@ impl Producer {
         Ok(Producer {
             shared,
             partitions,
-            sender: tokio::spawn(sender.run(inbox)),
+            sender: sender.spawn(inbox),
         })
     }
 

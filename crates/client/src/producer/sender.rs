@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::ProduceResponse;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::accumulator::{Batch, Open};
@@ -67,7 +68,12 @@ impl Numbering {
 }
 
 impl Sender {
-    pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Event>) {
+    /// Not generic and not async, so that the task is compiled in this crate only.
+    pub(super) fn spawn(self, inbox: mpsc::Receiver<Event>) -> JoinHandle<()> {
+        tokio::spawn(self.run(inbox))
+    }
+
+    async fn run(mut self, mut inbox: mpsc::Receiver<Event>) {
         loop {
             let wake_at = self.send_ready();
             let sleep = async {

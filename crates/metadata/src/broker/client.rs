@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use drave_raft::CallError;
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +20,16 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
 
 /// Calls the controller, or its successor, until `timeout` has passed. On success this broker's image has the
 /// change; if a client asked for it, so have the images of all live brokers.
-pub(crate) async fn call(
+pub(crate) fn call(
+    metadata: &Metadata,
+    request: Request,
+    timeout: Duration,
+) -> BoxFuture<'_, Result<Reply, SubmitError>> {
+    // Boxed, so that the controller is not compiled again in every crate that calls it.
+    Box::pin(call_with_retry(metadata, request, timeout))
+}
+
+async fn call_with_retry(
     metadata: &Metadata,
     request: Request,
     timeout: Duration,

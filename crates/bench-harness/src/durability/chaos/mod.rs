@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -140,10 +141,18 @@ impl Drop for Applications {
 
 impl Chaos {
     /// Runs brokers with data below `folder`, and applications by the command line that `command` returns.
-    pub async fn run(
+    pub fn run<'a>(
+        &'a self,
+        folder: &'a Path,
+        command: &'a dyn Fn(Application) -> Vec<OsString>,
+    ) -> LocalBoxFuture<'a, anyhow::Result<ChaosOutcome>> {
+        Box::pin(self.run_with_kills(folder, command))
+    }
+
+    async fn run_with_kills(
         &self,
         folder: &Path,
-        command: impl Fn(Application) -> Vec<OsString>,
+        command: &dyn Fn(Application) -> Vec<OsString>,
     ) -> anyhow::Result<ChaosOutcome> {
         let no_faults = FaultInjection::default();
         let drave = Implementation::Drave { program: None };
