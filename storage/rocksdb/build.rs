@@ -1,5 +1,5 @@
 //! Compiles RocksDB from the sources in librocksdb-sys as a unity build, with many files per
-//! translation unit, like RocksDB's own `make unity.a`.
+//! translation unit, like RocksDB's own `make unity.a`. Only the hot files are fully optimized.
 //!
 //! All profiles, checkouts and feature sets that share a target directory share the library. It is
 //! stored in `rocksdb-KEY` in that directory, where the key is a hash of all build inputs.
@@ -7,14 +7,17 @@
 //! `cargo install --git` does not read `.cargo/config.toml`. In that case librocksdb-sys compiles
 //! RocksDB itself, and this script adds only what that build lacks.
 
+mod sources;
+
 use std::error::Error;
-use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Files in one translation unit: more save little time and cost the compiler gigabytes of memory.
-const FILES_PER_UNIT: usize = 16;
+/// Optimization of the hot files and of our own.
+const HOT_OPTIMIZATION: &str = "2";
+/// Optimization of the other files. `-Og` compiles as fast as `-O0` and inlines trivial functions.
+const COLD_OPTIMIZATION: &str = "g";
 
 /// What RocksDB's `build_tools/build_detect_platform` finds out on Linux.
 const PLATFORM: &[&str] = &[
@@ -38,6 +41,7 @@ const CHECKSUM_SOURCES: [&str; 2] = ["util/crc32c.cc", "util/crc32c_arm64.cc"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=build.rs");
+    println!("cargo:rerun-if-changed=sources.rs");
     println!("cargo:rerun-if-changed={OWN_SOURCE}");
     println!("cargo:rerun-if-env-changed=CXX");
     println!("cargo:rerun-if-env-changed=CXXFLAGS");
@@ -47,13 +51,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let crate_dir = PathBuf::from(env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR")?);
     let out_dir = PathBuf::from(env::var("OUT_DIR")?);
-    let mut own = compiler(&crate_dir)?;
+    let mut own = compiler(&crate_dir, HOT_OPTIMIZATION)?;
     own.file(OWN_SOURCE);
     // It decides by the same variable whether to compile.
     if env::var_os("ROCKSDB_LIB_DIR").is_some() {
-        // Only the search path: librocksdb-sys names the library itself.
-        let library_dir = library(&crate_dir, &out_dir)?;
+        let library_dir = libraries(&crate_dir, &out_dir)?;
         println!("cargo:rustc-link-search=native={}", library_dir.display());
+        // The linker keeps the first copy of each inline function, so the hot files come first.
+        // librocksdb-sys links the library with the cold files.
+        println!("cargo:rustc-link-lib=static:+whole-archive,-bundle=rocksdb_hot");
     } else {
         own.files(CHECKSUM_SOURCES.map(|file| crate_dir.join("rocksdb").join(file)));
     }
@@ -64,36 +70,46 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The directory of the library, which is compiled if no build has done so before.
-fn library(crate_dir: &Path, out_dir: &Path) -> Result<PathBuf, Box<dyn Error>> {
+/// The directory of the libraries, which are compiled if no build has done so before.
+fn libraries(crate_dir: &Path, out_dir: &Path) -> Result<PathBuf, Box<dyn Error>> {
     // TARGET_DIR/PROFILE/build/PACKAGE/out
     let target_dir = out_dir.ancestors().nth(4).ok_or("OUT_DIR is too short")?;
-    let units = units(crate_dir)?;
+    let list = fs::read_to_string(crate_dir.join("rocksdb_lib_sources.txt"))?;
+    let units = sources::units(&list)?;
+    let hot = compiler(crate_dir, HOT_OPTIMIZATION)?;
+    let mut cold = compiler(crate_dir, COLD_OPTIMIZATION)?;
+    cold.file(crate_dir.join("build_version.cc"));
+
     let mut key = DefaultHasher::new();
-    let tool = compiler(crate_dir)?.try_get_compiler()?;
     (&units, crate_dir.file_name()).hash(&mut key);
-    (tool.path(), tool.args()).hash(&mut key);
+    for build in [&hot, &cold] {
+        let tool = build.try_get_compiler()?;
+        (tool.path(), tool.args()).hash(&mut key);
+    }
     let library_dir = target_dir.join(format!("rocksdb-{:016x}", key.finish()));
-    if !library_dir.join("librocksdb.a").exists() {
-        compile(&units, crate_dir, out_dir)?;
-        fs::create_dir_all(&library_dir)?;
-        // Whole or not at all, whoever else compiles it at the same time.
-        fs::rename(
-            out_dir.join("librocksdb.a"),
-            library_dir.join("librocksdb.a"),
-        )?;
+    fs::create_dir_all(&library_dir)?;
+    for (name, build, units) in [
+        ("rocksdb_hot", hot, &units.hot),
+        ("rocksdb", cold, &units.cold),
+    ] {
+        let file = format!("lib{name}.a");
+        if !library_dir.join(&file).exists() {
+            compile(name, build, units, out_dir)?;
+            // The rename is atomic, because another build may be compiling the same library.
+            fs::rename(out_dir.join(&file), library_dir.join(&file))?;
+        }
     }
     Ok(library_dir)
 }
 
 /// The C++ compiler with every option.
-fn compiler(crate_dir: &Path) -> Result<cc::Build, Box<dyn Error>> {
+fn compiler(crate_dir: &Path, optimization: &str) -> Result<cc::Build, Box<dyn Error>> {
     let source_dir = crate_dir.join("rocksdb");
     let mut build = cc::Build::new();
     build
         .cpp(true)
         .std("c++20")
-        .opt_level(3)
+        .opt_level_str(optimization)
         .debug(false)
         .warnings(false)
         .cargo_metadata(false);
@@ -114,34 +130,16 @@ fn compiler(crate_dir: &Path) -> Result<cc::Build, Box<dyn Error>> {
     Ok(build)
 }
 
-/// The text of each translation unit.
-fn units(crate_dir: &Path) -> Result<Vec<String>, Box<dyn Error>> {
-    let sources = fs::read_to_string(crate_dir.join("rocksdb_lib_sources.txt"))?;
-    let sources: Vec<&str> = sources
-        .lines()
-        .map(str::trim)
-        // librocksdb-sys has one with the version filled in.
-        .filter(|file| !file.is_empty() && *file != "util/build_version.cc")
-        .collect();
-    let mut units = Vec::new();
-    for files in sources.chunks(FILES_PER_UNIT) {
-        let mut unit = String::new();
-        for file in files {
-            writeln!(unit, "#include \"{file}\"")?;
-        }
-        units.push(unit);
-    }
-    Ok(units)
-}
-
-fn compile(units: &[String], crate_dir: &Path, out_dir: &Path) -> Result<(), Box<dyn Error>> {
-    let mut build = compiler(crate_dir)?;
+fn compile(
+    name: &str,
+    mut build: cc::Build,
+    units: &[String],
+    out_dir: &Path,
+) -> Result<(), Box<dyn Error>> {
     for (index, unit) in units.iter().enumerate() {
-        let path = out_dir.join(format!("unit{index}.cc"));
+        let path = out_dir.join(format!("{name}{index}.cc"));
         fs::write(&path, unit)?;
         build.file(path);
     }
-    build.file(crate_dir.join("build_version.cc"));
-    build.try_compile("rocksdb")?;
-    Ok(())
+    Ok(build.try_compile(name)?)
 }
