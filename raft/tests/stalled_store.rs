@@ -86,7 +86,7 @@ fn start(broker: u32, listener: TcpListener, peers: &[(u32, HostPort)]) -> Node 
             cluster_id: Some(7),
             peers: peers.to_vec(),
             listener: listener.try_into().unwrap(),
-            peer_dead_after: Duration::from_secs(1),
+            peer_dead_after: Duration::from_secs(3),
             peers_max: 16,
             levels: Levels::default(),
             security: None,

@@ -224,14 +224,15 @@ fn a_store_whose_last_owner_is_a_completion_is_closed() {
     let engine = open(directory.path());
     let log = engine.log(G).unwrap();
     let owner = engine.clone();
+    let (dropped, others_dropped) = std::sync::mpsc::channel::<()>();
     let done = Box::new(move |result: std::io::Result<()>| {
         result.unwrap();
-        // The others are gone by then.
-        std::thread::sleep(Duration::from_millis(300));
+        others_dropped.recv().unwrap();
         drop(owner);
     });
     log.submit(Write::Append(entries(0..5, 1, 1_000)), Some(done));
     drop((log, engine));
+    dropped.send(()).unwrap();
     let until = Instant::now() + Duration::from_secs(20);
     let engine = loop {
         match Engine::open(directory.path(), small()) {

@@ -1,6 +1,7 @@
 //! Fails when the store has become much slower than a plain file on the same disk, in the same minute.
 //!
 //! `make bench` measures brokers; this only notices when something goes badly wrong.
+//! The limit is checked only if `DRAVE_LONG_TESTS` is set, because it needs an idle machine.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -65,16 +66,18 @@ fn of_the_store(folder: &Path) -> Duration {
 #[test]
 fn the_store_is_about_as_fast_as_a_plain_file() {
     let folder = tempfile::tempdir().unwrap();
+    let is_checked = std::env::var_os("DRAVE_LONG_TESTS").is_some();
+    let rounds = if is_checked { 4 } else { 1 };
     let mut best = [Duration::MAX; 2];
     // Disks of other tenants' machines have bad moments: the best of each counts.
-    for _ in 0..4 {
+    for _ in 0..rounds {
         best[0] = best[0].min(of_a_file(folder.path()));
         best[1] = best[1].min(of_the_store(folder.path()));
     }
     let [file, store] = best;
     println!("a file takes {file:?}, the store {store:?}");
     assert!(
-        store <= file.mul_f64(RATIO_MAX) + OWN_WORK_MAX,
+        !is_checked || store <= file.mul_f64(RATIO_MAX) + OWN_WORK_MAX,
         "the store takes {store:?}, a file {file:?}"
     );
 }

@@ -376,17 +376,24 @@ mod tests {
     fn a_login_that_ends_can_be_renewed_by_the_same_user() {
         let login = Login::new(Rule::Private);
         assert!(login.choose(Mechanism::Plain));
-        let lifetime = Some(AGAIN_AFTER + Duration::from_millis(300));
+        let minute = Duration::from_secs(60);
+        let lifetime = Some(minute);
+        let age_session = |by: Duration| {
+            let mut progress = login.progress.lock().unpoisoned();
+            let session = progress.session.as_mut().unwrap();
+            session.since -= by;
+            session.until = session.until.map(|until| until - by);
+        };
         let proven = |user: &str| Step::Proven(Proof::of(user));
         assert!(login.put(proven("alice"), lifetime));
         assert!(!login.is_missing());
         assert!(!login.choose(Mechanism::Plain), "too early");
-        std::thread::sleep(AGAIN_AFTER);
+        age_session(AGAIN_AFTER);
         assert!(!login.choose(Mechanism::Scram(scram::Mechanism::Sha256)));
         assert!(login.choose(Mechanism::Plain) && login.is_missing());
         assert!(!login.put(proven("bob"), lifetime), "somebody else");
         assert!(login.put(proven("alice"), lifetime) && !login.is_missing());
-        std::thread::sleep(AGAIN_AFTER + Duration::from_millis(400));
+        age_session(minute + Duration::from_millis(1));
         assert!(login.is_missing(), "it has ended");
         assert_eq!(&*login.principal(), "User:alice");
     }

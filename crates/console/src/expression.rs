@@ -357,6 +357,21 @@ mod tests {
         assert!(Expression::parse(&deep).is_err());
     }
 
+    /// CPU time of this thread, which does not depend on the machine's load.
+    fn cpu_time() -> Duration {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        // utime and stime, in ticks of 10 ms.
+        let fields = stat
+            .rsplit_once(") ")
+            .unwrap()
+            .1
+            .split(' ')
+            .skip(11)
+            .take(2);
+        let ticks: u64 = fields.map(|field| field.parse::<u64>().unwrap()).sum();
+        Duration::from_millis(10 * ticks)
+    }
+
     #[test]
     fn a_loop_over_all_that_fits_ends_in_time() {
         let many = format!(
@@ -371,14 +386,11 @@ mod tests {
             "value.filter(a, a > 0).size() > 0",
             "value.exists(a, (value + value).size() < 0)",
         ] {
-            let began = Instant::now();
+            let began = cpu_time();
             let expression = Expression::parse(slow).unwrap();
             expression.passes(&record, 0, contents).ok();
-            assert!(
-                began.elapsed() < Duration::from_secs(2),
-                "{slow}: {:?}",
-                began.elapsed()
-            );
+            let took = cpu_time() - began;
+            assert!(took < Duration::from_secs(2), "{slow}: {took:?}");
         }
         let larger = Record {
             value: Some(vec![b'x'; CONSOLE_EXPRESSION_VALUE_BYTES_MAX + 1].into()),

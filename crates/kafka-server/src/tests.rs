@@ -19,6 +19,8 @@ use super::*;
 
 const PRODUCE: i16 = ApiKey::Produce as i16;
 const METADATA: i16 = ApiKey::Metadata as i16;
+/// Time limit for steps that must succeed.
+const SOON: Duration = Duration::from_secs(20);
 
 /// Echoes the request's body. Produce requests wait for a permit of `gate`.
 struct Echo {
@@ -135,13 +137,28 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 async fn until(condition: impl Fn() -> bool) {
-    for _ in 0..500 {
+    for _ in 0..4_000 {
         if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     panic!("the condition did not come true");
+}
+
+/// Waits until the server has stopped dispatching, and returns the number of dispatched requests.
+///
+/// The server runs on the test's thread. Counting polls instead of time ensures that it had the
+/// chance to continue.
+async fn dispatched_when_stalled(echo: &Echo) -> usize {
+    let (mut dispatched, mut unchanged) = (0, 0);
+    while dispatched == 0 || unchanged < 60 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        let now = echo.dispatched.load(Ordering::SeqCst);
+        unchanged = if now == dispatched { unchanged + 1 } else { 0 };
+        dispatched = now;
+    }
+    dispatched
 }
 
 #[tokio::test]
@@ -238,15 +255,10 @@ async fn a_client_that_reads_nothing_is_disconnected_when_others_wait() {
         while deaf.write_all(&large).await.is_ok() {}
     });
     // Waits until the socket's buffers and the limit of unsent responses are full.
-    let begun = || echo.dispatched.load(Ordering::SeqCst);
-    let mut before = 0;
-    while begun() == 0 || begun() != before {
-        before = begun();
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    dispatched_when_stalled(&echo).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client.write_all(&frame(METADATA, 2, b"me")).await.unwrap();
-    let answered = tokio::time::timeout(Duration::from_secs(20), reply(&mut client));
+    let answered = tokio::time::timeout(SOON, reply(&mut client));
     assert_eq!(answered.await.expect("in time"), (2, b"me".to_vec()));
     deaf.await.unwrap();
 }
@@ -391,16 +403,7 @@ async fn a_client_that_reads_no_replies_holds_up_its_own_requests_only() {
         }
         write
     });
-    let settled = || async {
-        loop {
-            let before = echo.dispatched.load(Ordering::SeqCst);
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            if echo.dispatched.load(Ordering::SeqCst) == before {
-                return before;
-            }
-        }
-    };
-    let begun = settled().await;
+    let begun = dispatched_when_stalled(&echo).await;
     assert!(
         begun < 100,
         "{begun} requests began, and none of their replies was read"
@@ -428,7 +431,7 @@ async fn connections_above_the_limit_are_refused_until_others_close() {
     let mut refused = TcpStream::connect(server.address()).await.unwrap();
     assert!(is_closed(&mut refused).await);
     drop(clients);
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    until(|| server.connections().load(Ordering::Relaxed) == 0).await;
     let mut client = TcpStream::connect(server.address()).await.unwrap();
     client.write_all(&frame(METADATA, 9, b"")).await.unwrap();
     assert_eq!(reply(&mut client).await.0, 9);
@@ -445,7 +448,7 @@ async fn connections_above_the_limit_of_their_address_are_refused() {
     let mut refused = TcpStream::connect(server.address()).await.unwrap();
     assert!(is_closed(&mut refused).await);
     drop(first);
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    until(|| server.connections().load(Ordering::Relaxed) == 0).await;
     let mut next = TcpStream::connect(server.address()).await.unwrap();
     next.write_all(&frame(METADATA, 2, b"")).await.unwrap();
     assert_eq!(reply(&mut next).await.0, 2);
@@ -464,11 +467,15 @@ async fn incomplete_frames_are_charged_only_for_bytes_that_arrived() {
         client.write_all(&request[..20_000]).await.unwrap();
         slow.push(client);
     }
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    let budget = server.budget();
+    until(|| server.connections().load(Ordering::Relaxed) == 50).await;
+    until(|| budget.in_use() >= 50 * (20_000 - 4)).await;
+    let in_use = budget.in_use();
+    assert!(in_use + 900_000 < options.in_flight_bytes_max, "{in_use}");
     let mut other = TcpStream::connect(server.address()).await.unwrap();
     let body = vec![1; 900_000];
     other.write_all(&frame(METADATA, 2, &body)).await.unwrap();
-    let replied = tokio::time::timeout(Duration::from_secs(1), reply(&mut other)).await;
+    let replied = tokio::time::timeout(SOON, reply(&mut other)).await;
     assert_eq!(replied.expect("there is room for it").0, 2);
 }
 
@@ -476,7 +483,7 @@ async fn incomplete_frames_are_charged_only_for_bytes_that_arrived() {
 async fn a_client_that_sends_too_slowly_is_closed_and_a_steady_one_is_not() {
     let mut options = options();
     options.pace = Pace {
-        window: Duration::from_millis(400),
+        window: Duration::from_secs(3),
         bytes_min: 1_000,
         total: Duration::from_secs(20),
     };
@@ -487,9 +494,10 @@ async fn a_client_that_sends_too_slowly_is_closed_and_a_steady_one_is_not() {
     let mut length_only = TcpStream::connect(server.address()).await.unwrap();
     length_only.write_all(&request[..2]).await.unwrap();
     let mut steady = TcpStream::connect(server.address()).await.unwrap();
-    for part in request.chunks(5_000) {
+    // The whole request takes longer than one window.
+    for part in request.chunks(1_000) {
         steady.write_all(part).await.unwrap();
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(80)).await;
     }
     assert_eq!(reply(&mut steady).await.0, 1);
     assert!(is_closed(&mut still).await);
@@ -502,8 +510,12 @@ async fn an_idle_connection_is_closed_but_not_one_that_awaits_its_reply() {
     options.idle = Duration::from_millis(100);
     let (server, echo) = start(options).await;
     let mut idle = TcpStream::connect(server.address()).await.unwrap();
-    let mut waiting = TcpStream::connect(server.address()).await.unwrap();
-    waiting.write_all(&frame(PRODUCE, 1, b"")).await.unwrap();
+    // Blocking calls send the request before the server, which shares this thread, starts the
+    // connection's idle timer.
+    let mut waiting = std::net::TcpStream::connect(server.address()).unwrap();
+    std::io::Write::write_all(&mut waiting, &frame(PRODUCE, 1, b"")).unwrap();
+    waiting.set_nonblocking(true).unwrap();
+    let mut waiting = TcpStream::from_std(waiting).unwrap();
     assert!(is_closed(&mut idle).await);
     tokio::time::sleep(Duration::from_millis(200)).await;
     echo.gate.add_permits(1);
@@ -518,8 +530,7 @@ async fn stopping_answers_what_was_read_and_accepts_no_more() {
     client.write_all(&frame(PRODUCE, 1, b"x")).await.unwrap();
     until(|| echo.dispatched.load(Ordering::SeqCst) == 1).await;
     let stopping = tokio::spawn(server.stop());
-    tokio::time::sleep(Duration::from_millis(50)).await;
-    assert!(TcpStream::connect(address).await.is_err());
+    until(|| std::net::TcpStream::connect(address).is_err()).await;
     echo.gate.add_permits(1);
     assert_eq!(reply(&mut client).await.0, 1);
     assert!(is_closed(&mut client).await);

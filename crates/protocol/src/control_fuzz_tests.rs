@@ -1,7 +1,7 @@
 //! Fuzz tests: random and mutated request bodies are decoded or rejected without a panic, and
 //! without allocating for counts that exceed the body.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -15,8 +15,23 @@ use crate::header::{self, Request, RequestHeader};
 use crate::produce::ProduceRequest;
 use crate::{control, request_guard};
 
-/// Time for all edited requests. Allocating for a single wrong count takes longer.
+/// CPU time for all edited requests. Allocating for a single wrong count takes longer.
 const ALL_LENGTHS_MAX: Duration = Duration::from_secs(15);
+
+/// CPU time of this thread, which does not depend on the machine's load.
+fn cpu_time() -> Duration {
+    let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+    // utime and stime, in ticks of 10 ms.
+    let fields = stat
+        .rsplit_once(") ")
+        .unwrap()
+        .1
+        .split(' ')
+        .skip(11)
+        .take(2);
+    let ticks: u64 = fields.map(|field| field.parse::<u64>().unwrap()).sum();
+    Duration::from_millis(10 * ticks)
+}
 
 /// Decodes a body as its handler does. Returns whether it is accepted.
 fn judge(api: &Api, api_version: i16, body: Bytes) -> bool {
@@ -60,7 +75,7 @@ fn the_input_that_is_edited_below_is_valid() {
 /// checks every count first.
 #[test]
 fn nothing_is_allocated_by_a_wrong_length_in_any_field() {
-    let begun = Instant::now();
+    let begun = cpu_time();
     let huge: [&[u8]; 3] = [
         &[0x7f, 0xff, 0xff, 0xff],
         &[0xff, 0xff, 0xff, 0xff, 0x07],
@@ -81,7 +96,8 @@ fn nothing_is_allocated_by_a_wrong_length_in_any_field() {
             }
         }
     }
-    assert!(begun.elapsed() < ALL_LENGTHS_MAX, "{:?}", begun.elapsed());
+    let took = cpu_time() - begun;
+    assert!(took < ALL_LENGTHS_MAX, "{took:?}");
 }
 
 #[test]

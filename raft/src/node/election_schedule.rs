@@ -210,6 +210,10 @@ mod tests {
             assert_eq!(elections.next().await, GroupId(group));
             elections.campaign_started(GroupId(group), 2);
         }
+        // These campaigns must not time out, however slowly the test runs.
+        for campaign in elections.schedule().campaigns.values_mut() {
+            campaign.until += Duration::from_secs(3600);
+        }
         let soon = Duration::from_millis(20);
         let next = tokio::time::timeout(soon, elections.next());
         assert!(next.await.is_err(), "one group too many stands");

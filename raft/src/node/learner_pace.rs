@@ -331,14 +331,21 @@ mod tests {
     async fn who_can_wait_rests_while_producers_are_served() {
         let pace = Arc::new(LearnerPace::default());
         pace.note_served();
+        assert_ne!(pace.served.load(Ordering::Relaxed), 0);
+        // Keeps the write recent, however slowly the test runs.
+        pace.served.store(u64::MAX, Ordering::Relaxed);
         let append = pace.admit((GroupId(1), 4), MIB, || true).await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        let took = Duration::from_millis(200);
+        tokio::time::sleep(took).await;
+        let ended = Instant::now();
         drop(append);
+        assert!(*pace.rests_until.lock().unpoisoned() >= ended + took * REST);
+        // The pause must not end during the checks below.
+        *pace.rests_until.lock().unpoisoned() += Duration::from_secs(3600);
         let begins = async |can_wait: bool| {
             let append = pace.admit((GroupId(1), 4), MIB, || can_wait);
             (tokio::time::timeout(Duration::from_millis(50), append).await).is_ok()
         };
-        pace.note_served();
         assert!(!begins(true).await, "it rests");
         assert!(begins(false).await, "it is in danger");
     }

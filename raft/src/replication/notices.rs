@@ -68,6 +68,7 @@ where
 mod tests {
     use bytes::Bytes;
     use drave_storage::Entry;
+    use futures_util::FutureExt;
     use tokio::sync::mpsc;
 
     use super::*;
@@ -135,9 +136,8 @@ mod tests {
         assert_eq!(passed.next().await.map(|a| shape(&a)), Some((5, 0, 5)));
         assert!(began.elapsed() >= WAIT);
         sender.send(append(5, 1, 5)).await.unwrap();
-        let sent = Instant::now();
-        assert_eq!(passed.next().await.map(|a| shape(&a)), Some((5, 1, 5)));
-        assert!(sent.elapsed() < WAIT, "entries never wait");
+        let next = passed.next().now_or_never().expect("entries never wait");
+        assert_eq!(next.map(|a| shape(&a)), Some((5, 1, 5)));
     }
 
     #[tokio::test]

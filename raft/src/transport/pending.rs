@@ -153,7 +153,7 @@ mod tests {
             async move { pending.run_timer().await }
         });
         let started = Instant::now();
-        let (_, late) = pending.add(Duration::from_millis(400)).expect("added");
+        let (_, late) = pending.add(Duration::from_secs(3)).expect("added");
         let (_, early) = pending.add(Duration::from_millis(50)).expect("added");
         let (answered, reply) = pending.add(Duration::from_millis(20)).expect("added");
         pending.resolve(
@@ -171,7 +171,7 @@ mod tests {
             "only the late one waits"
         );
         assert!(matches!(late.await, Ok(Err(TransportError::TimedOut))));
-        assert!(started.elapsed() >= Duration::from_millis(400));
+        assert!(started.elapsed() >= Duration::from_secs(3));
         let (_, open) = pending.add(Duration::from_secs(5)).expect("added");
         pending.close();
         assert!(matches!(open.await, Ok(Err(TransportError::Lost))));

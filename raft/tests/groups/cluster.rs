@@ -165,7 +165,7 @@ impl Cluster {
                 .map(|(id, at)| (*id, (*at).into()))
                 .collect(),
             listener,
-            peer_dead_after: Duration::from_secs(1),
+            peer_dead_after: Duration::from_secs(3),
             peers_max: 16,
             levels: Levels::default(),
             security: None,
@@ -294,7 +294,7 @@ impl Cluster {
                     continue;
                 };
                 let command = Payload(Bytes::copy_from_slice(payload.as_bytes()));
-                match open.propose(command, Duration::from_secs(5)).await {
+                match open.propose(command, LONG).await {
                     Ok(_) => return,
                     Err(ProposeError::NotLeader { .. }) => {}
                     Err(error) => panic!("{error}"),

@@ -51,14 +51,7 @@ async fn a_stopped_node_is_replaced_as_leader_and_catches_up_when_it_is_back() {
         cluster.open(at, 7, None).await;
     }
     cluster.write(7, "one").await;
-    let leader = cluster.nodes[0]
-        .as_ref()
-        .unwrap()
-        .raft
-        .leadership(GroupId(7))
-        .unwrap()
-        .leader;
-    let at = leader.broker as usize - 1;
+    let (at, _) = cluster.leader(7).await;
     cluster.stop_node(at).await;
     cluster.write(7, "two").await;
     cluster.restart_node(at).await;
@@ -230,12 +223,10 @@ async fn a_leader_that_lost_its_disk_is_replaced_also_when_all_nodes_start_again
         cluster.open(at, 7, None).await;
     }
     cluster.write(7, "one").await;
-    let leadership = cluster.nodes[1]
-        .as_ref()
-        .unwrap()
-        .raft
-        .leadership(GroupId(7));
-    let led = leadership.unwrap().leader.broker as usize - 1;
+    for at in 0..3 {
+        cluster.expect(at, &["one".into()]).await;
+    }
+    let (led, _) = cluster.leader(7).await;
     for at in (0..3).filter(|at| *at != led) {
         cluster.stop_node(at).await;
     }
@@ -244,7 +235,13 @@ async fn a_leader_that_lost_its_disk_is_replaced_also_when_all_nodes_start_again
         cluster.restart_node(at).await;
     }
     // The nodes have met before they open the group.
-    sleep(Duration::from_secs(1)).await;
+    let deadline = Instant::now() + LONG;
+    for node in cluster.running() {
+        while node.raft.peers().iter().filter(|peer| peer.alive).count() < 3 {
+            assert!(Instant::now() < deadline, "the nodes do not connect");
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
     for at in 0..3 {
         cluster.open(at, 7, None).await;
     }
@@ -354,12 +351,7 @@ async fn a_restarted_leader_does_not_say_that_it_leads() {
         cluster.open(at, 7, None).await;
     }
     cluster.write(7, "one").await;
-    let led = cluster.nodes[0]
-        .as_ref()
-        .unwrap()
-        .raft
-        .leadership(GroupId(7));
-    let leader = led.unwrap().leader.broker as usize - 1;
+    let (leader, _) = cluster.leader(7).await;
     let other = (leader + 1) % 3;
     for at in 0..3 {
         cluster.stop_node(at).await;

@@ -190,17 +190,23 @@ mod tests {
             }
             began.elapsed()
         };
+        let write = |bytes: usize| {
+            reads.written(bytes);
+            // Keeps the write recent, however slowly the test runs.
+            let mut state = reads.state.lock().unpoisoned();
+            state.written = state.written.map(|at| at + Duration::from_secs(3600));
+        };
         read();
         assert_eq!(
             reads.state.lock().unpoisoned().pause_end,
             None,
             "nobody writes"
         );
-        reads.written(2 * DISK_READ_BYTES_MAX);
+        write(2 * DISK_READ_BYTES_MAX);
         read();
         assert_eq!(reads.state.lock().unpoisoned().free_bytes, 0);
         assert!(reads.state.lock().unpoisoned().pause_end <= Some(Instant::now()));
-        reads.written(1);
+        write(1);
         assert!(
             read() >= Duration::from_millis(4 * 5 + 3 * 15),
             "a pause after each but the last"

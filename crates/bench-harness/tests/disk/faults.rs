@@ -114,7 +114,7 @@ fn a_slow_sync_keeps_nobody_else_waiting() {
 #[test]
 fn a_sync_that_waits_when_the_power_goes_keeps_nothing() {
     let Some(rig) = plain() else { return };
-    rig.disk.set_sync_delay(Duration::from_secs(2));
+    rig.disk.set_sync_delay(Duration::from_secs(5));
     let mut file = File::create(rig.path("file")).expect("a file");
     file.write_all(b"bytes").expect("written");
     std::thread::scope(|scope| {

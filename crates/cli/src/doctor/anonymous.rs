@@ -209,7 +209,7 @@ fn without_addresses(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::time::Duration;
 
     use super::*;
 
@@ -306,15 +306,31 @@ b{group="say \"boo\""} 2"#;
         );
     }
 
+    /// CPU time of this thread, which does not depend on the machine's load.
+    fn cpu_time() -> Duration {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").unwrap();
+        // utime and stime, in ticks of 10 ms.
+        let fields = stat
+            .rsplit_once(") ")
+            .unwrap()
+            .1
+            .split(' ')
+            .skip(11)
+            .take(2);
+        let ticks: u64 = fields.map(|field| field.parse::<u64>().unwrap()).sum();
+        Duration::from_millis(10 * ticks)
+    }
+
     #[test]
     fn many_names_take_no_longer_than_the_text() {
         let lines = (0..10_000)
             .map(|at| format!("a{{topic=\"topic-of-{at}\",partition=\"0\"}} 12345678\n"));
         let text: String = lines.collect();
         let mut files = Files::from([("metrics.txt".to_owned(), text.repeat(3))]);
-        let began = Instant::now();
+        let began = cpu_time();
         anonymize(&mut files, &KnownNames::default());
         assert!(!files["metrics.txt"].contains("topic-of-"));
-        assert!(began.elapsed().as_secs() < 10, "{:?}", began.elapsed());
+        let took = cpu_time() - began;
+        assert!(took.as_secs() < 10, "{took:?}");
     }
 }

@@ -43,9 +43,8 @@ async fn stopping_answers_what_was_read_on_each() {
     }
     until(|| echo.dispatched.load(Ordering::SeqCst) == 2).await;
     let stopping = tokio::spawn(server.stop());
-    tokio::time::sleep(Duration::from_millis(50)).await;
     for address in addresses {
-        assert!(TcpStream::connect(address).await.is_err());
+        until(|| std::net::TcpStream::connect(address).is_err()).await;
     }
     echo.gate.add_permits(2);
     for client in &mut clients {

@@ -100,7 +100,7 @@ async fn answers_of_every_size_arrive_whole_over_tls() {
         client.flush().await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
         let mut answer = vec![0; 8 + size];
-        let read = tokio::time::timeout(Duration::from_secs(5), client.read_exact(&mut answer));
+        let read = tokio::time::timeout(SOON, client.read_exact(&mut answer));
         read.await.expect("all of it comes").unwrap();
         assert_eq!(answer[4..8], id.to_be_bytes());
         assert!(answer[8..].iter().all(|byte| *byte == id as u8));
@@ -154,7 +154,7 @@ async fn a_client_that_takes_all_it_can_leaves_half_to_the_others() {
     let mut bob = connect("bob").await;
     let large = vec![8; 900_000];
     bob.write_all(&frame(METADATA, 2, &large)).await.unwrap();
-    let answer = tokio::time::timeout(Duration::from_secs(1), reply(&mut bob));
+    let answer = tokio::time::timeout(SOON, reply(&mut bob));
     assert_eq!(answer.await.expect("bob is served").1, large);
 
     echo.gate.add_permits(100);
@@ -200,7 +200,7 @@ async fn requests_that_fill_the_memory_piece_by_piece_all_come_to_their_end() {
         });
     }
     let all = async { while clients.join_next().await.is_some_and(|done| done.is_ok()) {} };
-    let all = tokio::time::timeout(Duration::from_secs(30), all);
+    let all = tokio::time::timeout(6 * SOON, all);
     all.await.expect("nobody waits for ever");
     assert!(clients.is_empty(), "none was refused");
 }

@@ -15,6 +15,8 @@ const KIND_SHUFFLE: u8 = 21;
 const KIND_DROP: u8 = 22;
 const KIND_KEEP: u8 = 23;
 const SOON: Duration = Duration::from_secs(20);
+/// Long enough that a descheduled thread does not cause a heartbeat timeout.
+const DEAD_AFTER: Duration = Duration::from_secs(5);
 
 /// A peer's application: answers by kind and notes what it sees.
 struct Recorder {
@@ -93,7 +95,7 @@ fn config(broker: u32, peers: &[(u32, SocketAddr)]) -> TransportConfig {
         directory: None,
         cluster_id: Some(1),
         peers: peers.iter().map(|(id, at)| (*id, (*at).into())).collect(),
-        dead_after: Duration::from_secs(1),
+        dead_after: DEAD_AFTER,
         heartbeat_every: Duration::from_millis(100),
         peers_max: 16,
         levels: Levels::default(),
@@ -252,7 +254,13 @@ async fn a_dropped_reply_is_refused_and_a_kept_one_times_out() {
     assert_eq!(kept.await, Err(TransportError::TimedOut));
     assert!(started.elapsed() >= Duration::from_millis(200));
     let kept = one.transport.request(2, message(KIND_KEEP, 3, ""), SOON);
-    sleep(Duration::from_millis(50)).await;
+    timeout(SOON, async {
+        while lock(&two.recorder.kept).len() < 2 {
+            sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await
+    .expect("both requests arrive");
     two.transport.shutdown().await;
     assert_eq!(kept.await, Err(TransportError::Lost));
     assert_eq!(
@@ -291,7 +299,8 @@ async fn a_process_that_ends_is_down_at_once_and_restarted_it_is_up_again() {
         }
     );
     let took = started.elapsed();
-    assert!(took < Duration::from_millis(600), "{took:?}");
+    // Well before the heartbeat timeout.
+    assert!(took < DEAD_AFTER * 3 / 5, "{took:?}");
     assert!(!one.transport.is_alive(2));
     timeout(SOON, watch.changed())
         .await
@@ -342,7 +351,7 @@ async fn a_broker_that_nobody_configured_is_heard_and_can_call() {
         }
     );
     connected(&four, 1).await;
-    sleep(Duration::from_millis(1500)).await;
+    sleep(DEAD_AFTER + Duration::from_millis(500)).await;
     assert!(four.events.try_recv().is_err() && four.transport.is_alive(1));
     assert!(one.events.try_recv().is_err() && one.transport.is_alive(4));
     let reply = four
@@ -424,9 +433,9 @@ fn nodes_that_were_stalled_together_do_not_take_each_other_for_dead() {
         .iter()
         .map(|listener| listener.local_addr().expect("bound"));
     let peers: Vec<_> = (1..).zip(addresses).collect();
-    let both = std::sync::Barrier::new(2);
+    let both = tokio::sync::Barrier::new(2);
     // The first wakes well before the second and finds that it was silent for too long.
-    let stalls = [2000, 2200].map(Duration::from_millis);
+    let stalls = [400, 600].map(|ms| DEAD_AFTER + Duration::from_millis(ms));
     std::thread::scope(|threads| {
         for ((broker, listener), stall) in (1..).zip(listeners).zip(stalls) {
             let (peers, both) = (&peers, &both);
@@ -435,20 +444,17 @@ fn nodes_that_were_stalled_together_do_not_take_each_other_for_dead() {
                 let runtime = runtime.enable_all().build().expect("a runtime");
                 runtime.block_on(async {
                     let listener = TcpListener::from_std(listener).expect("a listener");
-                    let dead_after = Duration::from_millis(1600);
-                    let config = TransportConfig {
-                        dead_after,
-                        ..config(broker, peers)
-                    };
-                    let mut node = Node::start(config, listener).await;
+                    let mut node = Node::start(config(broker, peers), listener).await;
                     let up = timeout(SOON, node.events.recv()).await;
-                    sleep(Duration::from_millis(500)).await;
-                    both.wait();
+                    let dialed = timeout(SOON / 2, connected(&node, 3 - broker)).await;
+                    both.wait().await;
                     std::thread::sleep(stall);
-                    sleep(Duration::from_millis(1000)).await;
+                    // Longer than the extra time that peers get after a local stall.
+                    sleep(DEAD_AFTER / 2 + Duration::from_millis(200)).await;
                     let alarm = node.events.try_recv().ok();
-                    both.wait();
+                    both.wait().await;
                     assert!(matches!(up, Ok(Some(PeerEvent::Up { .. }))));
+                    assert!(dialed.is_ok());
                     assert_eq!(alarm, None);
                 });
             });

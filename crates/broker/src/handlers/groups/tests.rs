@@ -447,8 +447,8 @@ async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let (member, generation) = join_alone(&groups, 3).await;
     call(&groups, 9, commit(&member, generation, 1)).await;
-    // From now on the session ends after half a second without a heartbeat.
-    let hasty = join(&member).with_session_timeout_ms(500);
+    // From now on the session ends after 2 s without a heartbeat.
+    let hasty = join(&member).with_session_timeout_ms(2_000);
     let joined = call(&groups, 3, hasty).await;
     let sync = SyncGroupRequest::default()
         .with_group_id(group())
@@ -467,7 +467,9 @@ async fn sessions_expire_in_time_while_upkeep_waits_for_the_disk() {
         described.is_some_and(|described| described.state == "Stable")
     };
     while is_stable() {
-        assert!(since.elapsed() < Duration::from_secs(3), "the member stays");
+        // Less than the 5 s for which upkeep waits for the disk.
+        let limit = Duration::from_millis(4_500);
+        assert!(since.elapsed() < limit, "the member stays");
         sleep(Duration::from_millis(20)).await;
     }
     syncing.abort();

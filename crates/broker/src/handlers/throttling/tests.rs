@@ -91,19 +91,19 @@ async fn an_answer_says_how_long_its_connection_is_not_read() {
     let server = start(quotas.clone());
     let connect = || TcpStream::connect(server.address());
     let (mut client, mut other) = (connect().await.unwrap(), connect().await.unwrap());
-    client.write_all(&produce(10_600)).await.unwrap();
-    let answered = timeout(Duration::from_millis(400), throttle_time(&mut client));
-    let ms = answered.await.expect("the answer does not wait");
-    assert_eq!(ms, 600);
     let begun = Instant::now();
+    client.write_all(&produce(14_000)).await.unwrap();
+    let answered = timeout(Duration::from_millis(3_500), throttle_time(&mut client));
+    let ms = answered.await.expect("the answer does not wait");
+    assert_eq!(ms, 4_000);
+    other.write_all(&produce(10)).await.unwrap();
+    assert!(throttle_time(&mut other).await > 0, "they share the quota");
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
     // The connection was waiting for a request already, which still counts, or has waited.
     client.write_all(&produce(10)).await.unwrap();
     throttle_time(&mut client).await;
-    assert!(begun.elapsed() >= Duration::from_millis(500));
-    other.write_all(&produce(10)).await.unwrap();
-    assert!(throttle_time(&mut other).await > 0, "they share the quota");
+    assert!(begun.elapsed() >= Duration::from_millis(3_900));
     let throttled = quotas.throttled.by_user();
     assert_eq!(&*throttled[0].user, "ANONYMOUS");
     server.stop().await;

@@ -115,7 +115,7 @@ impl Cluster {
                     .map(|(id, at)| (*id, (*at).into()))
                     .collect(),
                 listener,
-                peer_dead_after: Duration::from_millis(500),
+                peer_dead_after: Duration::from_secs(3),
                 peers_max: 16,
                 levels: Levels::default(),
                 security: None,

@@ -206,6 +206,7 @@ async fn a_fetch_waits_for_records_and_no_longer_than_asked() {
         tokio::spawn(async move { cluster.fetch(request).await })
     };
     sleep(Duration::from_millis(50)).await;
+    assert!(!waiting.is_finished());
     cluster.begin("orders", 0, -1, records.clone()).await;
     sleep(Duration::from_millis(50)).await;
     assert!(!waiting.is_finished());
