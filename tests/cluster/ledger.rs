@@ -7,12 +7,12 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::batch::Batch;
-use super::kafka::{self, Kafka, code};
+use super::kafka::{self, Kafka, code, eventually};
 use super::wire::Wire;
 
 /// Number of records in a batch, of 100 bytes each.
@@ -48,6 +48,25 @@ pub struct Writers {
     pause: Duration,
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Ledger>>,
+    progress: Vec<Progress>,
+}
+
+/// Progress of a running writer.
+struct Progress {
+    writer: String,
+    follows_leader: bool,
+    acked_batches: Arc<AtomicUsize>,
+}
+
+impl Progress {
+    fn acked(&self) -> usize {
+        self.acked_batches.load(Ordering::Relaxed)
+    }
+
+    fn wait_for(&self, batches: usize) {
+        let what = format!("{} to have {batches} acknowledged batches", self.writer);
+        eventually(&what, || (self.acked() >= batches).then_some(()));
+    }
 }
 
 /// The broker to which a writer sends its batches.
@@ -71,6 +90,7 @@ impl Writers {
             pause,
             stop: Arc::default(),
             threads: Vec::new(),
+            progress: Vec::new(),
         }
     }
 
@@ -93,6 +113,12 @@ impl Writers {
 
     fn spawn(&mut self, writer: String, partition: i32, producer: (i64, i16), target: Target) {
         let (topic, pause, stop) = (self.topic.clone(), self.pause, Arc::clone(&self.stop));
+        let acked_batches = Arc::new(AtomicUsize::new(0));
+        self.progress.push(Progress {
+            writer: writer.clone(),
+            follows_leader: matches!(target, Target::Leader(_)),
+            acked_batches: Arc::clone(&acked_batches),
+        });
         self.threads.push(std::thread::spawn(move || {
             let batches = Batches {
                 topic: &topic,
@@ -101,13 +127,30 @@ impl Writers {
                 producer,
                 pause,
             };
-            let acked = batches.write(&target, &stop);
+            let acked = batches.write(&target, &stop, &acked_batches);
             Ledger {
                 writer,
                 partition,
                 acked,
             }
         }));
+    }
+
+    /// Waits until every writer has an acknowledged batch.
+    pub fn wait_started(&self) {
+        for writer in &self.progress {
+            writer.wait_for(1);
+        }
+    }
+
+    /// Waits until every writer that follows a leader has `batches` more acknowledged batches, not
+    /// counting the batch that may be in flight at the call.
+    pub fn wait_acked(&self, batches: usize) {
+        let following = self.progress.iter().filter(|it| it.follows_leader);
+        let goals: Vec<_> = following.map(|it| (it, it.acked() + 1 + batches)).collect();
+        for (writer, goal) in goals {
+            writer.wait_for(goal);
+        }
     }
 
     /// Stops all writers.
@@ -142,7 +185,7 @@ impl Batches<'_> {
             .encode()
     }
 
-    fn write(&self, target: &Target, stop: &AtomicBool) -> Vec<Acked> {
+    fn write(&self, target: &Target, stop: &AtomicBool, count: &AtomicUsize) -> Vec<Acked> {
         let mut connection = None;
         let mut acked = Vec::new();
         let mut sequence = 0;
@@ -171,6 +214,7 @@ impl Batches<'_> {
                 offset,
                 at: Instant::now(),
             });
+            count.store(acked.len(), Ordering::Relaxed);
             sequence += BATCH_RECORDS;
             std::thread::sleep(self.pause);
         }

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::cluster::kafka::Kafka;
-use crate::cluster::latency::assert_latency;
+use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::latency::{assert_latency, extend_measurement};
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{self, Cluster};
 
@@ -26,7 +26,9 @@ const ROUNDS: i32 = 2;
 const MEDIAN_GAP_MAX: Duration = Duration::from_millis(1_500);
 /// Longest time without writes after a kill of one broker.
 const GAP_MAX: Duration = Duration::from_secs(15);
-/// Pause between a broker's return and the next kill.
+/// Batches per partition between a broker's return and the next kill.
+const CALM_BATCHES: usize = 50;
+/// Additional time before the next kill when latency limits are asserted.
 const CALM: Duration = Duration::from_millis(1_500);
 
 #[test]
@@ -41,7 +43,14 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
         writers.follow(&cluster.bootstrap(), partition);
     }
     let mut franz = Franz::start(&cluster);
-    std::thread::sleep(CALM);
+    if franz.process.is_some() {
+        eventually("franz-go to write", || {
+            let has_records = |partition| kafka.end(FRANZ_TOPIC, partition) > 0;
+            (0..PARTITIONS).any(has_records).then_some(())
+        });
+    }
+    writers.wait_acked(CALM_BATCHES);
+    extend_measurement(CALM);
 
     let rounds = std::env::var("DRAVE_KILL_ROUNDS").ok();
     let rounds = rounds.map_or(ROUNDS, |rounds| rounds.parse().expect("a number"));
@@ -51,12 +60,13 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
             let led = partitions_led_by(&kafka, id);
             let at = Instant::now();
             cluster.node_mut(id).kill();
-            // Long enough that another broker has to lead its partitions.
-            std::thread::sleep(Duration::from_secs(2));
+            // Other brokers must take over its partitions while it is down.
+            writers.wait_acked(1);
             cluster.node_mut(id).start();
             cluster.wait_ready();
             wait_in_sync(&cluster.addresses(), &[TOPIC, FRANZ_TOPIC]);
-            std::thread::sleep(CALM);
+            writers.wait_acked(CALM_BATCHES);
+            extend_measurement(CALM);
             kills.push(Kill {
                 name: format!("round {}, broker {id}", round + 1),
                 at,
@@ -74,7 +84,8 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
         .for_each(cluster::Node::start);
     cluster.wait_ready();
     wait_in_sync(&cluster.addresses(), &[TOPIC, FRANZ_TOPIC]);
-    std::thread::sleep(CALM);
+    writers.wait_acked(CALM_BATCHES);
+    extend_measurement(CALM);
     let all_at_once = Kill {
         name: "all at once".to_owned(),
         at,

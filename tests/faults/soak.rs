@@ -73,6 +73,7 @@ fn acknowledged_records_survive_random_faults() {
     for partition in 0..PARTITIONS {
         writers.follow(&cluster.bootstrap(), partition);
     }
+    writers.wait_started();
 
     let began = Instant::now();
     let mut faults = 0;

@@ -15,7 +15,8 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::Decodable;
 
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::kafka::{self, Kafka, code, text};
+use crate::cluster::kafka::{self, Kafka, code, eventually, text};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::wire::{Wire, frame};
 use crate::cluster::{Cluster, Shared, Target};
 
@@ -37,11 +38,17 @@ static VICTIM: Shared = Shared::new();
 /// Growth of a broker's memory over all malformed requests.
 const GROWTH_BYTES_MAX: u64 = 96 << 20;
 
-/// Sends bytes on a new connection.
-fn observe(address: &str, bytes: &[u8]) -> (Does, Option<Bytes>) {
+/// Less than the 10 s after which the broker disconnects a client with an incomplete request.
+const BEFORE_DISCONNECT: Duration = Duration::from_secs(8);
+
+/// Sends bytes on a new connection. `expected` only selects how long to wait for a reaction.
+fn observe(address: &str, bytes: &[u8], expected: Does) -> (Does, Option<Bytes>) {
     let mut wire = Wire::connect(address).expect("the broker accepts");
-    wire.set_patience(Duration::from_millis(700))
-        .expect("a time-out");
+    let timeout = match expected {
+        Waits => Duration::from_millis(700),
+        Answers | Closes => BEFORE_DISCONNECT,
+    };
+    wire.set_patience(timeout).expect("a time-out");
     wire.send_bytes(bytes).ok(); // it may close before all is sent
     match wire.read_frame() {
         Ok(Some(frame)) => (Answers, Some(frame)),
@@ -145,7 +152,7 @@ fn malformed_requests_end_as_in_kafka_and_leave_the_broker_as_it_was() {
 
     let mut wrong = Vec::new();
     for (what, expected, bytes) in cases() {
-        let (does, _) = observe(&address, &bytes);
+        let (does, _) = observe(&address, &bytes, expected);
         if does != expected {
             wrong.push(format!("{what}: {does:?} where Kafka {expected:?}"));
         }
@@ -216,6 +223,7 @@ fn an_api_versions_request_from_the_future_is_answered_in_version_0_with_error_3
     let (does, reply) = observe(
         &address,
         &frame(ApiKey::ApiVersions as i16, 99, 77, &[1, 2, 3]),
+        Answers,
     );
     assert_eq!(does, Answers);
     let mut reply = reply.expect("a reply");
@@ -292,6 +300,7 @@ fn connections_that_send_half_a_frame_leave_room_for_requests_and_are_closed_in_
     let kafka = cluster.kafka();
     kafka.create("bystander", 1, &[]);
     let mut bystander = kafka.leader("bystander", 0).expect("a leader");
+    let records = Batch::of(&[("k", &"v".repeat(500_000))]).encode();
     // Together they announce a hundred times `request_bytes_in_flight_max`.
     let mut slow: Vec<_> = (0..200)
         .map(|_| {
@@ -303,14 +312,15 @@ fn connections_that_send_half_a_frame_leave_room_for_requests_and_are_closed_in_
         .collect();
     let begun = Instant::now();
     for _ in 0..5 {
-        let records = Batch::of(&[("k", &"v".repeat(500_000))]).encode();
-        let answer = kafka::produce(&mut bystander, "bystander", 0, records);
+        let answer = kafka::produce(&mut bystander, "bystander", 0, records.clone());
         assert_eq!(answer.expect("an answer").error_code, code::NONE);
     }
-    assert!(
-        begun.elapsed() < Duration::from_secs(5),
-        "{:?}",
-        begun.elapsed()
+    let took = begun.elapsed();
+    assert!(took < BEFORE_DISCONNECT, "{took:?}");
+    assert_latency(
+        "producing beside slow clients",
+        took,
+        Duration::from_secs(5),
     );
     for wire in &mut slow {
         wire.set_patience(Duration::from_secs(20))
@@ -369,11 +379,7 @@ fn one_address_gets_no_more_connections_than_its_share() {
         held.len()
     );
     drop(held);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while connect().is_err() {
-        assert!(Instant::now() < deadline, "no place becomes free");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("a connection to be accepted", || connect().ok());
 }
 
 /// Resident memory of each broker in bytes; empty for an external cluster.

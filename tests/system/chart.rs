@@ -64,8 +64,8 @@ impl Release {
         let ports = free_ports(brokers.into());
         for (node, port) in cluster.nodes_mut().iter_mut().zip(&ports) {
             let plain = node.address();
-            node.unset_flag("listen");
-            node.unset_flag("advertise");
+            node.remove_flag("listen");
+            node.remove_flag("advertise");
             let listeners = format!("PLAINTEXT://{plain},SASL_PLAINTEXT://127.0.0.1:{port}");
             node.set_flag("listeners", &listeners);
             node.set_flag("sasl-admin-password-file", password.to_str().unwrap());

@@ -251,8 +251,8 @@ fn where_clients_log_in_a_listener_can_ask_for_certificates_or_want_them() {
     ];
     let mut cluster = Cluster::prepared(1, &flags);
     let node = cluster.node_mut(1);
-    node.unset_flag("listen");
-    node.unset_flag("advertise");
+    node.remove_flag("listen");
+    node.remove_flag("advertise");
     node.start();
 
     let lists = |port: u16, certificate: Option<String>| {

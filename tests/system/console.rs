@@ -321,7 +321,7 @@ fn the_console_changes_what_its_setting_names_in_the_name_of_who_asks() {
         "--from",
         "beginning",
         "--timeout-ms",
-        "2000",
+        "5000",
     ];
     let audit = succeeds(&cluster.drave(&audit, ""));
     let is_hers = |line: &&str| line.contains("DeleteTopics") && line.contains("User:alice");

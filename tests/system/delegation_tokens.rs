@@ -303,17 +303,18 @@ fn a_token_is_its_owners_and_its_renewers_and_nobody_elses() {
 
 #[test]
 fn a_token_ends_in_time_unless_it_is_renewed() {
-    let users = Users::start(&["--delegation-token-expiry-time-ms=3000"]);
+    let users = Users::start(&["--delegation-token-expiry-time-ms=8000"]);
     let mut alice = users.user("alice");
     let long = created(&mut alice, &wanted(-1).with_renewers(Vec::new()));
     let (mut program, lifetime) = users.by_token(&long).unwrap();
-    assert!((1..=3_000).contains(&lifetime), "{lifetime}");
+    assert!((1..=8_000).contains(&lifetime), "{lifetime}");
     // It can be proven again on the connection, as long as the token is renewed.
-    std::thread::sleep(Duration::from_millis(1_100));
+    std::thread::sleep(Duration::from_secs(4));
     assert_eq!(renew(&mut alice, &long.hmac, 0).0, 0);
     let password = BASE64_STANDARD.encode(&long.hmac);
     prove(&mut program, &long.token_id, &password, ",tokenauth=true").unwrap();
-    std::thread::sleep(Duration::from_millis(2_000));
+    // The first expiry time passes, and the renewed token has almost 4 s left.
+    std::thread::sleep(Duration::from_millis(4_100));
     assert!(works(&mut program));
     let started = Instant::now();
     loop {
@@ -323,7 +324,7 @@ fn a_token_ends_in_time_unless_it_is_renewed() {
             break;
         }
         assert!(
-            sent_after < Duration::from_secs(3),
+            sent_after < Duration::from_secs(6),
             "the session does not expire"
         );
         std::thread::sleep(Duration::from_millis(50));

@@ -3,8 +3,9 @@
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::cluster::kafka::eventually;
 use crate::cluster::latency::assert_latency;
 use crate::cluster::{self, Cluster};
 
@@ -200,11 +201,9 @@ fn an_interrupt_ends_everything_that_was_started() {
     let mut process = command(folder.path(), &["--scenario=calm"])
         .spawn()
         .expect("the built binary");
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while brokers(folder.path()) < 3 {
-        assert!(Instant::now() < deadline, "no brokers were started");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    eventually("three brokers to start", || {
+        (brokers(folder.path()) >= 3).then_some(())
+    });
     cluster::signal("INT", process.id());
     let status = process.wait().expect("its end");
     assert_eq!(status.code(), Some(1));

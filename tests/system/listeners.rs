@@ -247,8 +247,8 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
         config: Some(secrets.path("client.conf")),
     };
     let listen = |node: &mut Node, listeners: &str| {
-        node.unset_flag("listen");
-        node.unset_flag("advertise");
+        node.remove_flag("listen");
+        node.remove_flag("advertise");
         node.set_flag("listeners", listeners);
         node.set_flag("ssl-keystore-location", &secrets.path("broker.pem"));
         node.set_flag("sasl-admin-password-file", &secrets.path("admin.password"));
@@ -261,7 +261,7 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
     };
     let only_secured = |node: &mut Node| {
         listen(node, &format!("SASL_SSL://{}", secured_at(node.id)));
-        node.unset_flag("authorizer");
+        node.remove_flag("authorizer");
     };
     let only_plain = |node: &mut Node| {
         for flag in [
@@ -270,7 +270,7 @@ fn a_cluster_is_secured_without_a_stop_and_back() {
             "sasl-admin-password-file",
             "authorizer",
         ] {
-            node.unset_flag(flag);
+            node.remove_flag(flag);
         }
         node.set_flag("listen", &node.address());
     };
@@ -312,8 +312,8 @@ fn clients_are_told_addresses_of_the_listener_that_they_came_in_by() {
     let node = cluster.node_mut(1);
     let inside = node.address();
     let outside = format!("127.0.0.1:{}", free_ports(1)[0]);
-    node.unset_flag("listen");
-    node.unset_flag("advertise");
+    node.remove_flag("listen");
+    node.remove_flag("advertise");
     node.set_flag(
         "listeners",
         &format!("INSIDE://{inside},OUTSIDE://{outside}"),

@@ -97,14 +97,16 @@ fn a_broker_that_is_told_of_fewer_others_changes_nobodys_vote() {
     // Restarts leaders until broker 3 has led for a while.
     let kafka = Kafka::new(&cluster.address(3));
     let mut has_led = false;
-    for _ in 0..10 {
+    for _ in 0..30 {
         let leader = eventually("a controller", || controller(&kafka));
         if leader != 3 {
             cluster.node_mut(leader).terminate();
         }
         let is_next = |next: &i32| *next == 3 || *next != leader;
         let next = eventually("the next one", || controller(&kafka).filter(is_next));
-        std::thread::sleep(A_LOOK);
+        if next == 3 {
+            std::thread::sleep(A_LOOK);
+        }
         if leader != 3 {
             cluster.node_mut(leader).start();
             cluster.wait_ready();

@@ -44,6 +44,7 @@ fn partitions_move_there_and_back_under_writers() {
     let (cluster, kafka) = cluster();
     let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
     (0..PARTITIONS).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
+    writers.wait_started();
     for to in [[4, 5, 3], [2, 1, 3], [5, 1, 4]] {
         start_move(&kafka, TOPIC, PARTITIONS, &to);
         wait_moved(&kafka, TOPIC);
@@ -98,6 +99,8 @@ fn a_move_is_refused_listed_and_cancelled_as_at_kafka() {
     assert_eq!(ids(&first.removing_replicas), [1, 2]);
     let mut writers = Writers::of(TOPIC);
     writers.follow(&cluster.bootstrap_without(5), 0);
+    writers.wait_started();
+    // The reassignment must not complete during this time.
     std::thread::sleep(Duration::from_secs(2));
     let shown = &partitions(&kafka, TOPIC)[&0];
     assert!([1, 2, 3].contains(&shown.leader_id.0));
@@ -140,10 +143,14 @@ fn brokers_that_die_in_the_middle_of_a_move_cost_nothing() {
     (0..2).for_each(|partition| fill(&kafka, partition, 16));
     let mut writers = Writers::with_pauses(FILLED, Duration::from_millis(2));
     (0..2).for_each(|partition| writers.follow(&cluster.bootstrap(), partition));
+    writers.wait_started();
     // 8 MB would take 80 s.
     throttle(&kafka, FILLED, 100_000);
     start_move(&kafka, FILLED, 2, &[4, 5, 3]);
-    std::thread::sleep(Duration::from_secs(1));
+    eventually("the new replicas to be created", || {
+        let is_there = |broker| held(&cluster.address(broker), FILLED) == [0, 1];
+        (4..=5).all(is_there).then_some(())
+    });
     let leader = kafka.leaders(FILLED).expect("leaders")[&0];
     assert!([1, 2, 3].contains(&leader), "the old ones lead: {leader}");
     let controller = kafka.metadata(&[]).expect("Metadata").controller_id.0;
@@ -297,6 +304,7 @@ fn a_broker_that_is_drained_can_be_forgotten() {
     let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(2));
     let bootstrap = cluster.bootstrap_without(1);
     (0..PARTITIONS).for_each(|partition| writers.follow(&bootstrap, partition));
+    writers.wait_started();
     let run = |arguments: &[&str]| {
         let output = Command::new(cluster::drave())
             .args(arguments)

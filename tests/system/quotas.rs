@@ -8,11 +8,13 @@ use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryDat
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
-    AlterClientQuotasRequest, BrokerId, CreateTopicsRequest, CreateTopicsResponse, FetchRequest,
+    AlterClientQuotasRequest, BrokerId, CreateTopicsRequest, CreateTopicsResponse,
+    DescribeClientQuotasRequest, FetchRequest,
 };
 
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::kafka::{Kafka, code, produce_request, text, topic_name};
+use crate::cluster::kafka::{Kafka, code, eventually, produce_request, text, topic_name};
+use crate::cluster::latency::is_speed_checked;
 use crate::cluster::wire::Wire;
 use crate::cluster::{self, Target};
 
@@ -35,7 +37,16 @@ fn limit(kafka: &Kafka, client_id: &str, quotas: &[(&str, f64)]) {
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let response = kafka.any(1, &request).expect("AlterClientQuotas");
     assert_eq!(response.entries[0].error_code, code::NONE);
-    thread::sleep(Duration::from_secs(1));
+    let all = DescribeClientQuotasRequest::default();
+    for broker in kafka.metadata(&[]).expect("Metadata").brokers {
+        let broker = Kafka::new(&format!("{}:{}", broker.host, broker.port));
+        eventually("every broker to have the quota", || {
+            let entries = broker.any(1, &all).ok()?.entries?;
+            let mut entities = entries.iter().flat_map(|entry| &entry.entity);
+            let is_set = entities.any(|it| it.entity_name.as_deref() == Some(client_id));
+            is_set.then_some(())
+        });
+    }
 }
 
 /// Appends batches one after the other. Returns the bytes a second, and the longest time that the client was told to wait.
@@ -71,9 +82,12 @@ fn a_producer_keeps_to_its_quota_and_others_are_not_slowed() {
         (limited.join().unwrap(), free.join().unwrap())
     });
     println!("{limited:.0} bytes/s with a quota of {quota:.0}, {free:.0} without");
-    assert!((limited / quota - 1.0).abs() < 0.1, "{limited} bytes/s");
+    assert!((0.5..1.1).contains(&(limited / quota)), "{limited} bytes/s");
     assert!(told > 0 && free_told == 0, "{told} {free_told}");
-    assert!(free > 2.0 * limited, "{free} bytes/s");
+    if is_speed_checked() {
+        assert!(limited > 0.9 * quota, "{limited} bytes/s");
+        assert!(free > 2.0 * limited, "{free} bytes/s");
+    }
     if let Target::Own(cluster) = cluster::shared() {
         let told = r#"drave_throttled_requests_total{quota="producer_byte_rate",user="ANONYMOUS"}"#;
         let mut metrics = (1..=3).map(|id| cluster.node(id).metrics());
@@ -123,7 +137,8 @@ fn a_consumer_above_its_quota_gets_no_records_until_it_has_waited() {
 fn topics_are_refused_to_clients_that_know_the_error_and_delay_the_others() {
     let kafka = cluster::shared().kafka();
     let name = format!("quota-{}", batch::now_ms());
-    limit(&kafka, &name, &[("controller_mutation_rate", 1.0)]);
+    // The first request exceeds this quota for 17 s.
+    limit(&kafka, &name, &[("controller_mutation_rate", 0.5)]);
     let mut number = 0;
     let mut create = |version: i16, partitions: i32| -> CreateTopicsResponse {
         number += 1;

@@ -118,7 +118,7 @@ fn records_go_when_they_are_old() {
     let cluster = Cluster::start_with(1, &["--log-retention-check-interval-ms=1000"]);
     let kafka = cluster.kafka();
     let topic = "aged";
-    kafka.create(topic, 1, &[("retention.ms", "15000")]);
+    kafka.create(topic, 1, &[("retention.ms", "10000")]);
     let produced = kafka.produce(topic, 0, Batch::of(&[("k", "old")]).encode());
     assert_eq!((produced.error_code, produced.base_offset), (code::NONE, 0));
     assert_eq!(kafka.offset(topic, 0, EARLIEST).offset, 0);

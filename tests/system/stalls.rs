@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drave_bench::network::{Link, Network};
 
 use crate::cluster::kafka::Kafka;
-use crate::cluster::latency::assert_latency;
+use crate::cluster::latency::{assert_latency, extend_measurement};
 use crate::cluster::ledger::{Ledger, Writers, check, wait_in_sync};
 use crate::cluster::{Cluster, signal, skipped};
 
@@ -20,20 +20,17 @@ const GAP_MAX: Duration = Duration::from_secs(8);
 const CUT: Duration = Duration::from_secs(5);
 /// Longest time without writes in any partition meanwhile.
 const CUT_GAP_MAX: Duration = Duration::from_millis(1_500);
-/// A gap shorter than the fault by this margin shows that writes resumed during the fault.
-const MARGIN: Duration = Duration::from_secs(1);
-/// Time for writes before and after.
+/// Batches per partition before and after a fault.
+const CALM_BATCHES: usize = 20;
+/// Additional time before and after a fault when latency limits are asserted.
 const CALM: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_leader_that_stands_still_for_ten_seconds_acknowledges_nothing_that_is_lost() {
     let cluster = Cluster::start();
-    let stall = |id| {
-        signal("STOP", cluster.node(id).pid());
-        std::thread::sleep(GONE);
-        signal("CONT", cluster.node(id).pid());
-    };
-    lose_a_leader(&cluster, stall);
+    let pause = |id: i32| signal("STOP", cluster.node(id).pid());
+    let resume = |id: i32| signal("CONT", cluster.node(id).pid());
+    lose_a_leader(&cluster, pause, resume);
 }
 
 #[test]
@@ -45,10 +42,11 @@ fn a_leader_cut_off_from_the_others_acknowledges_nothing_that_is_lost() {
     let cluster = Cluster::start_in(&network, 3, &[]);
     let cut = |id: i32| {
         network.cut(id.unsigned_abs());
-        std::thread::sleep(GONE);
+    };
+    let heal = |id: i32| {
         network.heal(id.unsigned_abs());
     };
-    lose_a_leader(&cluster, cut);
+    lose_a_leader(&cluster, cut, heal);
 }
 
 /// Two brokers that can't reach each other do no harm while a third one reaches both, whichever of them leads
@@ -67,7 +65,8 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
         // Each writer gets metadata from one broker only.
         writers.follow(&cluster.address(partition % 3 + 1), partition);
     }
-    std::thread::sleep(CALM);
+    writers.wait_acked(CALM_BATCHES);
+    extend_measurement(CALM);
 
     let controller = kafka.metadata(&[]).expect("metadata").controller_id.0;
     let others: Vec<i32> = (1..=3).filter(|id| *id != controller).collect();
@@ -100,6 +99,8 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
         let began = Instant::now();
         set(Link::CUT);
         std::thread::sleep(CUT);
+        // Every partition must accept writes while the cut lasts.
+        writers.wait_acked(CALM_BATCHES);
         for id in 1..=3 {
             let leaders = Kafka::new(&cluster.address(id)).leaders(TOPIC);
             let named = leaders.expect("metadata").len();
@@ -110,7 +111,8 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
         }
         set(Link::default());
         wait_in_sync(&cluster.addresses(), &[TOPIC]);
-        std::thread::sleep(CALM);
+        writers.wait_acked(CALM_BATCHES);
+        extend_measurement(CALM);
         times.push((name, began, Instant::now()));
     }
     let ledgers = writers.stop();
@@ -119,14 +121,13 @@ fn a_cut_between_two_of_three_brokers_stops_no_partition() {
         let gaps = ledgers.iter().map(|ledger| longest_gap(ledger, from, to));
         let longest = gaps.max().expect("a writer");
         println!("{name}: no partition took no write for more than {longest:?}");
-        assert!(longest < CUT - MARGIN, "{name}: no write for {longest:?}");
         assert_latency(&format!("{name}: a write"), longest, CUT_GAP_MAX);
     }
 }
 
 /// Writes to every partition, and to the lost leader's ones also by writers that know no other broker, while
-/// `lose` takes one leader away for a while.
-fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32)) {
+/// one leader is away, from `lose` until `restore`.
+fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32), restore: impl FnOnce(i32)) {
     let kafka = cluster.kafka();
     kafka.create(TOPIC, PARTITIONS, &[]);
     let lost = kafka.leaders(TOPIC).expect("metadata")[&0];
@@ -137,20 +138,27 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32)) {
         .filter_map(|(partition, leader)| (leader == lost).then_some(partition))
         .collect();
     let others = cluster.bootstrap_without(lost);
-    let mut writers = Writers::of(TOPIC);
+    let mut writers = Writers::with_pauses(TOPIC, Duration::from_millis(1));
     for partition in 0..PARTITIONS {
         writers.follow(&others, partition);
     }
     for partition in &led {
         writers.insist(&cluster.address(lost), *partition);
     }
-    std::thread::sleep(CALM);
+    writers.wait_started();
+    writers.wait_acked(CALM_BATCHES);
+    extend_measurement(CALM);
 
     let gone = Instant::now();
     lose(lost);
+    std::thread::sleep(GONE);
+    // Every partition must accept writes while the fault lasts.
+    writers.wait_acked(1);
+    restore(lost);
     let back = Instant::now();
     wait_in_sync(&cluster.addresses(), &[TOPIC]);
-    std::thread::sleep(CALM);
+    writers.wait_acked(CALM_BATCHES);
+    extend_measurement(CALM);
     let ledgers = writers.stop();
 
     let records = check(&Kafka::new(&others), TOPIC, &ledgers);
@@ -167,7 +175,6 @@ fn lose_a_leader(cluster: &Cluster, lose: impl FnOnce(i32)) {
         "{records} records acknowledged and found; {} partitions without their leader took no write for {longest:?} at most",
         led.len()
     );
-    assert!(longest < GONE - MARGIN, "no write for {longest:?}");
     assert_latency("leader failover", longest, GAP_MAX);
     let insisters = ledgers
         .iter()

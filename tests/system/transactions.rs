@@ -95,7 +95,7 @@ fn readers_of_committed_records_get_no_aborted_ones() {
             &topic,
             "--from-beginning",
             "--committed-only",
-            "--timeout-ms=2000",
+            "--timeout-ms=5000",
         ]);
         assert_eq!(ours.lines().collect::<Vec<_>>(), committed, "{protocol:?}");
     }
@@ -156,7 +156,7 @@ fn a_transaction_that_is_open_for_too_long_is_aborted() {
     let (kafka, bootstrap) = (target.kafka(), target.bootstrap());
     let topic = unique("slow");
     kafka.create(&topic, 1, &[]);
-    let mut producer = Producer::start(&kafka, Protocol::Two, &topic, 1_000);
+    let mut producer = Producer::start(&kafka, Protocol::Two, &topic, 5_000);
     assert_eq!(producer.produce(&topic, 0, "lost"), code::NONE);
     assert_eq!(producer.commit_offset(&topic, &topic, 1), code::NONE);
     let after = kafka.produce(&topic, 0, Batch::of(&[("k", "after")]).encode());

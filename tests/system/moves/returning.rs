@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::{FILLED, fill};
 use crate::cluster::Cluster;
 use crate::cluster::kafka::{code, eventually};
-use crate::cluster::moves::{held, ongoing, partitions, start_move, throttle, wait_moved};
+use crate::cluster::moves::{
+    held, held_bytes, ongoing, partitions, start_move, throttle, wait_moved,
+};
 
 /// Batches of 500 kB, which take some twenty seconds at [`SLOW`].
 const BATCHES: u64 = 20;
@@ -46,7 +48,10 @@ fn returns_whole(replicas: i16, victim: Victim) {
 
     throttle(&kafka, FILLED, SLOW);
     start_move(&kafka, FILLED, 1, &home);
-    std::thread::sleep(Duration::from_secs(4));
+    eventually("three batches to be copied", || {
+        let copied = held_bytes(&cluster.address(home[0]), FILLED).remove(&0)?;
+        (copied >= 3 * 500_000).then_some(())
+    });
     let victim = match victim {
         Victim::Source => away[0],
         Victim::Target => home[0],

@@ -108,22 +108,23 @@ fn with_logins(more: &[&str]) -> (Cluster, tempfile::NamedTempFile) {
 
 #[test]
 fn a_client_logs_in_again_on_its_connection_as_often_as_it_has_to() {
-    let (cluster, _password) = with_logins(&["--connections-max-reauth-ms=2000"]);
+    let (cluster, _password) = with_logins(&["--connections-max-reauth-ms=6000"]);
     let address = cluster.address(1);
     eventually("an admin", || log_in(&address, "admin").ok());
     let mut clients = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].map(|mechanism| {
         let mut client = Wire::connect(&address).unwrap();
-        assert_eq!(prove(&mut client, mechanism, "admin").unwrap(), 2_000);
+        assert_eq!(prove(&mut client, mechanism, "admin").unwrap(), 6_000);
         (mechanism, client)
     });
+    // Together, the rounds outlast the first session.
     for _ in 0..3 {
-        std::thread::sleep(Duration::from_millis(1_200));
+        std::thread::sleep(Duration::from_millis(2_100));
         for (mechanism, client) in &mut clients {
-            assert_eq!(prove(client, mechanism, "admin").unwrap(), 2_000);
+            assert_eq!(prove(client, mechanism, "admin").unwrap(), 6_000);
             metadata(client, "used");
         }
     }
-    std::thread::sleep(Duration::from_millis(2_500));
+    std::thread::sleep(Duration::from_millis(6_500));
     let ended = MetadataRequest::default().with_topics(Some(vec![]));
     for (mechanism, mut client) in clients {
         assert!(

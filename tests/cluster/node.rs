@@ -1,0 +1,316 @@
+//! One broker process of a test cluster.
+
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+use drave_bench::network::Network;
+use drave_storage::DiskSpace;
+
+use super::ports::free_ports;
+use super::{drave, signal};
+
+/// One broker.
+pub struct Node {
+    pub id: i32,
+    pub(super) place: Place,
+    flags: Vec<String>,
+    program: PathBuf,
+    /// Hard limit of open files; `None`: that of the test.
+    pub(super) open_files: Option<u32>,
+    /// Offset of its wall clock in the format of libfaketime.
+    clock_ahead: Option<String>,
+    /// Bug on purpose, in a build that has any.
+    planted_bug: Option<String>,
+    dir: PathBuf,
+    process: Option<Child>,
+}
+
+/// Addresses of a broker, and its network namespace if it has one.
+pub(super) struct Place {
+    pub(super) client: String,
+    pub(super) peer: String,
+    pub(super) http: String,
+    pub(super) namespace: Option<String>,
+}
+
+/// Whether the disk that the brokers share is so full that the default limit would keep replicas
+/// from moving.
+fn is_host_disk_crowded() -> bool {
+    let path = std::env::temp_dir();
+    let space = DiskSpace::at(&path).expect("the size of the disk");
+    let privileged = DiskSpace::privileged_bytes(&path).expect("the size of the disk");
+    space.free < (space.total - privileged) / 10 * 3
+}
+
+impl Node {
+    pub(super) fn new(id: i32, place: Place, peers: &str, dir: &Path, flags: &[&str]) -> Node {
+        let dir = dir.join(format!("node{id}"));
+        let mut all = vec![
+            format!("--node-id={id}"),
+            format!("--listen={}", place.client),
+            format!("--advertise={}", place.client),
+            format!("--peer-listen={}", place.peer),
+            format!("--http-listen={}", place.http),
+            format!("--peers={peers}"),
+            format!("--data={}", dir.join("data").display()),
+            "--group-initial-rebalance-delay-ms=0".to_owned(),
+            "--log=info,openraft=warn".to_owned(),
+        ];
+        all.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        let limit = "--balancer-disk-max-load=";
+        if is_host_disk_crowded() && !flags.iter().any(|flag| flag.starts_with(limit)) {
+            all.push(format!("{limit}1"));
+        }
+        Node {
+            id,
+            place,
+            flags: all,
+            program: drave().to_owned(),
+            open_files: None,
+            clock_ahead: None,
+            planted_bug: None,
+            dir,
+            process: None,
+        }
+    }
+
+    /// Changes the executable for the next start.
+    pub fn set_program(&mut self, program: &Path) {
+        self.program = program.to_owned();
+    }
+
+    /// Changes a flag for the next start.
+    pub fn set_flag(&mut self, name: &str, value: &str) {
+        self.remove_flag(name);
+        self.flags.push(format!("--{name}={value}"));
+    }
+
+    /// Leaves a flag out at the next start.
+    pub fn remove_flag(&mut self, name: &str) {
+        let flag = format!("--{name}=");
+        self.flags.retain(|set| !set.starts_with(&flag));
+    }
+
+    /// Moves the broker to another network namespace for the next start. The other brokers'
+    /// `peers` keep the old address.
+    pub fn move_to(&mut self, network: &Network, part: u32) {
+        let client = format!("{}:9092", network.client_host(part));
+        let peer = format!("{}:9093", network.peer_host(part));
+        let peers = self.flag("peers").replace(&self.place.peer, &peer);
+        self.set_flag("peers", &peers);
+        self.set_flag("listen", &client);
+        self.set_flag("advertise", &client);
+        self.set_flag("peer-listen", &peer);
+        self.place.client = client;
+        self.place.peer = peer;
+        self.place.namespace = Some(network.namespace(part));
+    }
+
+    /// Changes the port for peers for the next start. The other brokers' `peers` keep the old
+    /// address.
+    pub fn move_peer_listener(&mut self) {
+        let peer = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let peers = self.flag("peers").replace(&self.place.peer, &peer);
+        self.set_flag("peers", &peers);
+        self.set_flag("peer-listen", &peer);
+        self.place.peer = peer;
+    }
+
+    /// Value of a flag.
+    pub fn flag(&self, name: &str) -> String {
+        let flag = format!("--{name}=");
+        let mut values = self.flags.iter().filter_map(|set| set.strip_prefix(&flag));
+        values.next().expect("the flag is given").to_owned()
+    }
+
+    /// Client address.
+    pub fn address(&self) -> String {
+        self.place.client.clone()
+    }
+
+    /// Address for `/health` and `/metrics`.
+    pub fn http(&self) -> String {
+        self.place.http.clone()
+    }
+
+    /// Address for other brokers.
+    pub fn peer(&self) -> String {
+        self.place.peer.clone()
+    }
+
+    /// Data directory.
+    pub fn data(&self) -> PathBuf {
+        self.dir.join("data")
+    }
+
+    /// Log file.
+    pub fn log(&self) -> PathBuf {
+        self.dir.join("log")
+    }
+
+    /// Flags of the next start.
+    pub fn flags(&self) -> &[String] {
+        &self.flags
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.as_ref().expect("the broker runs").id()
+    }
+
+    /// Starts the process without waiting until it is ready.
+    pub fn start(&mut self) {
+        assert!(self.process.is_none(), "broker {} runs already", self.id);
+        fs::create_dir_all(&self.dir).expect("the broker's folder");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log())
+            .expect("the broker's log");
+        let mut command = match &self.place.namespace {
+            // `ip netns exec` replaces itself with the broker, so the process id stays the
+            // same.
+            Some(namespace) => {
+                let mut command = Command::new("ip");
+                command
+                    .args(["netns", "exec", namespace])
+                    .arg(&self.program);
+                command
+            }
+            None => match self.open_files {
+                Some(open_files) => {
+                    let mut command = Command::new("sh");
+                    let script = format!("ulimit -n {open_files} && exec \"$0\" \"$@\"");
+                    command.arg("-c").arg(script).arg(&self.program);
+                    command
+                }
+                None => Command::new(&self.program),
+            },
+        };
+        if let Some(ahead) = &self.clock_ahead {
+            command.env("LD_PRELOAD", faketime());
+            command.env("FAKETIME", ahead);
+            command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+            command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
+        }
+        if let Some(bug) = &self.planted_bug {
+            command.env("DRAVE_PLANTED_BUG", bug);
+        }
+        let process = command
+            .arg("server")
+            .args(&self.flags)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("the broker's log"))
+            .stderr(log)
+            .spawn();
+        self.process = Some(process.expect("the built binary starts"));
+    }
+
+    /// Sets the wall clock ahead for the next start, for example by `+3d`, or back by `-3d`.
+    pub fn set_clock_ahead(&mut self, ahead: &str) {
+        self.clock_ahead = Some(ahead.to_owned());
+    }
+
+    /// Plants a bug for the next starts.
+    pub fn set_planted_bug(&mut self, name: Option<&str>) {
+        self.planted_bug = name.map(str::to_owned);
+    }
+
+    /// Sends SIGKILL and waits until the process has ended.
+    pub fn kill(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            process.kill().ok();
+            process.wait().ok();
+        }
+    }
+
+    /// Sends SIGTERM and waits until the process has ended.
+    pub fn terminate(&mut self) -> ExitStatus {
+        signal("TERM", self.pid());
+        self.wait()
+    }
+
+    /// Waits until a process that was told to stop has ended.
+    pub fn wait(&mut self) -> ExitStatus {
+        let mut process = self.process.take().expect("the broker runs");
+        let deadline = Instant::now() + Duration::from_secs(30);
+        loop {
+            if let Some(status) = process.try_wait().expect("the broker's status") {
+                return status;
+            }
+            if Instant::now() >= deadline {
+                process.kill().ok();
+                process.wait().ok();
+                panic!("broker {} did not stop within 30 s of SIGTERM", self.id);
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    /// Whether it was started and not yet stopped by the test.
+    pub fn is_running(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// The exit status, if the process has ended by itself.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process
+            .as_mut()?
+            .try_wait()
+            .expect("the broker's status")
+    }
+
+    /// Response to `GET /metrics`.
+    pub fn metrics(&self) -> String {
+        let mut socket = TcpStream::connect(&self.place.http).expect("the http listener");
+        let request = b"GET /metrics HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n";
+        socket.write_all(request).expect("asked");
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).expect("answered");
+        answer
+    }
+
+    /// Value of a series without labels in `/metrics`.
+    pub fn metric(&self, name: &str) -> f64 {
+        let metrics = self.metrics();
+        let value = (metrics.lines()).find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        let value = value.unwrap_or_else(|| panic!("there is no metric {name}"));
+        value.parse().expect("a number")
+    }
+
+    /// CPU time used by the process, in seconds.
+    pub fn cpu_seconds(&self) -> f64 {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the broker");
+        // The process name is in parentheses. User and system time are the 12th and 13th field
+        // after it, in 1/100 s.
+        let (_, fields) = stat.rsplit_once(')').expect("the process's name");
+        let fields: Vec<&str> = fields.split_whitespace().collect();
+        let ticks = |field: usize| fields[field].parse::<f64>().expect("a number");
+        (ticks(11) + ticks(12)) / 100.0
+    }
+
+    /// Resident memory of the process, in bytes.
+    pub fn resident_bytes(&self) -> u64 {
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the broker runs");
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .expect("VmRSS");
+        line.trim()
+            .trim_end_matches(" kB")
+            .parse::<u64>()
+            .expect("a number")
+            * 1024
+    }
+}
+
+/// The libfaketime library.
+fn faketime() -> PathBuf {
+    let folders = fs::read_dir("/usr/lib").expect("/usr/lib").flatten();
+    let mut files = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
+    files.find(|file| file.exists()).expect("libfaketime")
+}
