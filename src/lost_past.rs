@@ -103,7 +103,7 @@ pub(crate) async fn found(broker: &Broker, directory: &Arc<DataDirectory>) -> St
     let mut found = BTreeMap::new();
     let mut unknown = 0;
     for comparison in 1..=COMPARISONS_MAX {
-        let compared = broker.raft.compare_pasts(&groups).await;
+        let compared = broker.raft.compare_histories(&groups).await;
         found.extend(compared.lost.into_iter().map(|lost| (lost.group, lost)));
         unknown = compared.leaderless;
         if unknown == 0 && comparison >= COMPARISONS_MIN {

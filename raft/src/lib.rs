@@ -50,7 +50,7 @@ pub use replica::handle::{GroupStatus, Replica};
 pub use replica::proposal::{PendingProposal, Proposed};
 pub use replica::synced::Synced;
 pub use replica::tenure::LeaderTerm;
-pub use replication::past::{ComparedPasts, Divergence};
+pub use replication::past::{Divergence, HistoryComparison};
 pub use transport::secured::{Duplex, Proved, Secured, Security, hang_up};
 pub use transport::sockets::{TcpListener as PeerListener, TcpStream as PeerStream};
 pub use transport::{PeerStatus, Rejected};

@@ -17,30 +17,30 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use x509_parser::revocation_list::CertificateRevocationList;
 
 /// A certificate authority (CA) that issues and revokes certificates.
-pub struct Authority {
+pub struct CertificateAuthority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Generates a CA with the display name `name`.
-    pub fn new(name: &str, days: u32) -> anyhow::Result<Authority> {
+    pub fn new(name: &str, days: u32) -> anyhow::Result<CertificateAuthority> {
         // Authorities are told apart by their names.
         let mut params = params(&format!("{name} {:08x}", rand::random::<u32>()), days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = new_key()?;
-        Ok(Authority {
+        Ok(CertificateAuthority {
             certificate: params.self_signed(&key)?.pem(),
             issuer: Issuer::new(params, key),
         })
     }
 
     /// Loads an existing CA from its certificate and key in PEM.
-    pub fn read(certificate: String, key: &str) -> anyhow::Result<Authority> {
+    pub fn read(certificate: String, key: &str) -> anyhow::Result<CertificateAuthority> {
         let key = KeyPair::from_pem(key).context("no unencrypted PEM private key found")?;
         let issuer = Issuer::from_ca_cert_pem(&certificate, key);
-        Ok(Authority {
+        Ok(CertificateAuthority {
             issuer: issuer.context("no PEM certificate found")?,
             certificate,
         })

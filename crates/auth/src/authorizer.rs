@@ -108,7 +108,7 @@ impl Authorizer {
     }
 
     /// The permissions of a client. `principal` is type and name, such as `User:alice`.
-    pub fn rights_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Rights {
+    pub fn rights_of(self: &Arc<Self>, principal: Arc<str>, host: IpAddr) -> Permissions {
         self.rights_with(principal, host, Roles::default())
     }
 
@@ -118,13 +118,13 @@ impl Authorizer {
         principal: Arc<str>,
         host: IpAddr,
         roles: Roles,
-    ) -> Rights {
+    ) -> Permissions {
         let is_super = principal.starts_with(BROKER) || self.super_users.contains(&*principal);
         if self.mode == AuthorizerMode::Off || is_super {
-            return Rights::everything();
+            return Permissions::everything();
         }
         let host = host.to_canonical();
-        Rights(Some(Limited {
+        Permissions(Some(Limited {
             authorizer: self.clone(),
             subject: Subject {
                 principal,
@@ -184,7 +184,7 @@ impl Authorizer {
 
 /// The permissions of a request's client. The default is unrestricted.
 #[derive(Clone, Default)]
-pub struct Rights(Option<Limited>);
+pub struct Permissions(Option<Limited>);
 
 #[derive(Clone)]
 struct Limited {
@@ -192,17 +192,17 @@ struct Limited {
     subject: Subject,
 }
 
-impl std::fmt::Debug for Rights {
+impl std::fmt::Debug for Permissions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let subject = self.0.as_ref().map(|limited| &limited.subject);
-        write!(f, "Rights({subject:?})")
+        write!(f, "Permissions({subject:?})")
     }
 }
 
-impl Rights {
+impl Permissions {
     /// Permissions that allow every operation.
-    pub fn everything() -> Rights {
-        Rights(None)
+    pub fn everything() -> Permissions {
+        Permissions(None)
     }
 
     /// Whether the permissions are unrestricted.
@@ -415,7 +415,7 @@ mod tests {
         Arc::new(Authorizer::new(&config, image))
     }
 
-    fn rights(authorizer: &Arc<Authorizer>, user: &str) -> Rights {
+    fn rights(authorizer: &Arc<Authorizer>, user: &str) -> Permissions {
         authorizer.rights_of(format!("User:{user}").into(), [10, 0, 0, 1].into())
     }
 

@@ -257,12 +257,12 @@ mod tests {
     use drave_config::tls_settings::ClientCertificates;
     use drave_tls::{Keystore, Truststore};
 
-    use super::super::authority::Authority;
+    use super::super::authority::CertificateAuthority;
     use super::*;
 
     struct Files {
         folder: tempfile::TempDir,
-        ca: Authority,
+        ca: CertificateAuthority,
     }
 
     impl Files {
@@ -281,7 +281,7 @@ mod tests {
         fn start(host: &str) -> (Files, Arc<Tls>) {
             let files = Files {
                 folder: tempfile::tempdir().unwrap(),
-                ca: Authority::new("test", 2).unwrap(),
+                ca: CertificateAuthority::new("test", 2).unwrap(),
             };
             let clients = ClientCertificates {
                 are_required: true,

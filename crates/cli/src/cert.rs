@@ -14,7 +14,7 @@ use anyhow::Context;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Subcommand;
-use drave_auth::authority::Authority;
+use drave_auth::authority::CertificateAuthority;
 use drave_auth::peers;
 use drave_base::text;
 use serde_json::json;
@@ -134,7 +134,7 @@ fn cluster(text: &str) -> Result<String, String> {
 pub fn run(command: CertCommand) -> anyhow::Result<()> {
     match command {
         CertCommand::Ca { out, days, output } => {
-            let authority = Authority::new("drave", days)?;
+            let authority = CertificateAuthority::new("drave", days)?;
             fs::create_dir_all(&out).with_context(|| out.display().to_string())?;
             // First the key, which is never replaced.
             let key = out.join(KEY);
@@ -233,12 +233,12 @@ pub fn run(command: CertCommand) -> anyhow::Result<()> {
 }
 
 /// Reads the files that `drave cert ca` has made.
-fn authority(folder: &Path) -> anyhow::Result<Authority> {
+fn authority(folder: &Path) -> anyhow::Result<CertificateAuthority> {
     let read = |name| {
         let file = folder.join(name);
         text::read_file(&file).with_context(|| file.display().to_string())
     };
-    let authority = Authority::read(read(CERTIFICATE)?, &read(KEY)?);
+    let authority = CertificateAuthority::read(read(CERTIFICATE)?, &read(KEY)?);
     authority.with_context(|| folder.display().to_string())
 }
 

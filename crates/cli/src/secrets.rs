@@ -9,7 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use drave_auth::authority::Authority;
+use drave_auth::authority::CertificateAuthority;
 use drave_auth::peers;
 use drave_base::{jaas, java_properties};
 use drave_client::{Security, random_text};
@@ -100,7 +100,7 @@ impl Secrets {
             fs::create_dir_all(&folder)?;
             fs::set_permissions(&folder, Permissions::from_mode(0o700))?;
         }
-        let authority = Authority::new("drave local cluster", DAYS)?;
+        let authority = CertificateAuthority::new("drave local cluster", DAYS)?;
         let names = NAMES.map(str::to_owned);
         write(&self.key(), &authority.issue(&names, None, DAYS)?)?;
         write(&self.authority(), authority.certificate())?;
@@ -115,7 +115,7 @@ impl Secrets {
         if trusted.exists() {
             return Ok(());
         }
-        let authority = Authority::new("drave local brokers", DAYS)?;
+        let authority = CertificateAuthority::new("drave local brokers", DAYS)?;
         for node in 1..=nodes {
             let uri = peers::uri(node, None);
             write(

@@ -350,7 +350,7 @@ async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::R
         operate::configs::alter(cluster, of, &args.config, &args.delete_config).await?;
     }
     if let Some(partitions) = args.partitions {
-        operate::topics::enlarge(cluster, name, partitions).await?;
+        operate::topics::add_partitions(cluster, name, partitions).await?;
     }
     print_done(
         args.output,

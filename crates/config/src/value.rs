@@ -190,13 +190,13 @@ impl Value for Option<AuthorizerMode> {
 /// A kind of change that users can make in the console.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConsoleChange {
-    /// They write records.
+    /// Produce records.
     Produce,
-    /// They create, enlarge and delete topics.
+    /// Create and delete topics, and add partitions.
     Topics,
-    /// They set configs of topics and brokers.
+    /// Set topic and broker configs.
     Configs,
-    /// They have groups go on elsewhere.
+    /// Reset the offsets of groups.
     Offsets,
     /// They move partitions.
     Moves,

@@ -146,7 +146,7 @@ async fn alter_topic(
         if has_configs {
             configs::check_alter(&cluster, owner(), &set, &reset).await?;
         }
-        topics::enlarge(&cluster, &topic, partitions).await?;
+        topics::add_partitions(&cluster, &topic, partitions).await?;
     }
     if has_configs {
         configs::alter(&cluster, owner(), &set, &reset).await?;

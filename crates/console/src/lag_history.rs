@@ -25,7 +25,7 @@ const INTERVAL_MS: i64 = INTERVAL.as_millis() as i64;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Times in milliseconds since 1970, and what a group had not read then in all its partitions.
-pub(crate) type Curve = BTreeMap<i64, Unread>;
+pub(crate) type LagSeries = BTreeMap<i64, Unread>;
 
 /// Samples of this broker.
 #[derive(Default)]
@@ -152,13 +152,13 @@ pub(crate) async fn newest(broker: &Broker) -> HashMap<Arc<str>, Unread> {
     sums(samples.map(|(group, _, unread)| (group, unread)))
 }
 
-pub(crate) async fn curves(broker: &Broker, groups: &[Arc<str>]) -> HashMap<Arc<str>, Curve> {
-    let mut curves: HashMap<Arc<str>, Curve> = HashMap::new();
+pub(crate) async fn series(broker: &Broker, groups: &[Arc<str>]) -> HashMap<Arc<str>, LagSeries> {
+    let mut series: HashMap<Arc<str>, LagSeries> = HashMap::new();
     for (group, at_ms, unread) in ask_all(broker, AskSamples::AllOf(groups.to_vec())).await {
-        let sum = curves.entry(group).or_default().entry(at_ms).or_default();
+        let sum = series.entry(group).or_default().entry(at_ms).or_default();
         *sum = sum.and(unread);
     }
-    curves
+    series
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn very_many_groups_have_shorter_curves() {
+    fn very_many_groups_have_shorter_series() {
         let mut samples = Samples::default();
         for number in 1..=4 {
             let groups = (0..CONSOLE_LAG_SAMPLES_MAX / 2).map(|at| at.to_string());

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_broker::http_server::Caller;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::image::Image;
@@ -43,7 +43,7 @@ pub(crate) enum Question {
 
 impl Question {
     /// Whether brokers hide nothing of the answer from somebody.
-    fn is_all_seen_with(&self, rights: &Rights) -> bool {
+    fn is_all_seen_with(&self, rights: &Permissions) -> bool {
         let has_own_right = match self {
             Question::Topic(name) => rights.have(Operation::DescribeConfigs, Resource::Topic(name)),
             Question::Group(name) => rights.have(Operation::Describe, Resource::Group(name)),
@@ -60,7 +60,7 @@ impl Question {
 enum Viewers {
     /// All from whom ACLs hide nothing of it.
     Unrestricted,
-    /// Rights depend on both.
+    /// Permissions depend on both.
     Person(Arc<str>, IpAddr),
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct Answers(Mutex<HashMap<(Viewers, Question), Arc<Shared>>>);
 
 impl Console {
     /// What the brokers allow somebody, also who has not logged in.
-    pub(crate) fn rights(&self, caller: &Caller) -> Rights {
+    pub(crate) fn rights(&self, caller: &Caller) -> Permissions {
         (self.broker.authorizer).rights_of(caller.principal.clone(), caller.address)
     }
 

@@ -19,7 +19,7 @@ use super::log::state::{LogCheckpoint, LogState};
 use super::producers::{BatchRefusal, Producers, Verdict};
 use super::view::{PartitionView, Shared};
 use super::waiters::NewBytes;
-use super::withheld::NotedWithheld;
+use super::withheld::HighWatermarkHold;
 
 /// The fields of a checkpoint, and the version that each came with. A checkpoint has those that are used, and all before them.
 mod version {
@@ -235,7 +235,7 @@ impl StateMachine for PartitionMachine {
             }
             Command::Withhold { from } => {
                 let index = entry.index;
-                shared.withheld = from.map(|offset| NotedWithheld { offset, index });
+                shared.withheld = from.map(|offset| HighWatermarkHold { offset, index });
                 Reply::Noted
             }
         };

@@ -15,7 +15,7 @@ use super::log::state::LogState;
 use super::producers::Producers;
 use super::share::stored::SharePartitions;
 use super::waiters::Waiters;
-use super::withheld::{Ends, NotedWithheld, Withheld};
+use super::withheld::{Ends, HeldEntries, HighWatermarkHold};
 
 /// State under the lock.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub struct Shared {
     /// Share groups.
     pub shares: SharePartitions,
     /// What any leader withholds from readers.
-    pub withheld: Option<NotedWithheld>,
+    pub withheld: Option<HighWatermarkHold>,
 }
 
 impl Shared {
@@ -65,7 +65,7 @@ pub struct PartitionView {
     last_stable_offset: AtomicI64,
     log_start_offset: AtomicI64,
     /// Committed entries that readers don't see yet.
-    pub(crate) withheld: Withheld,
+    pub(crate) withheld: HeldEntries,
     /// Fetches that wait for records.
     pub waiters: Waiters,
 }

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 /// More are merged: a replica may be away for long, and the others go on.
 const ENTRIES_MAX: usize = 4096;
 
-/// Said in the partition's log, so that every later leader withholds it too, whoever elects it.
+/// A limit on the high watermark. It is recorded in the log, so every later leader respects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NotedWithheld {
+pub struct HighWatermarkHold {
     /// Readers have seen no record from here on.
     pub offset: i64,
     /// Index of the entry that says so.
@@ -42,13 +42,13 @@ struct Queue {
 
 /// The withheld entries of one partition.
 #[derive(Debug, Default)]
-pub(crate) struct Withheld {
+pub(crate) struct HeldEntries {
     /// Term whose entries are withheld; 0: none are. Changes only under the lock of the queue.
     term: AtomicU64,
     queue: Mutex<Queue>,
 }
 
-impl Withheld {
+impl HeldEntries {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unpoisoned()
     }
@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    fn released(withheld: &Withheld, end: u64) -> Option<i64> {
+    fn released(withheld: &HeldEntries, end: u64) -> Option<i64> {
         let shown = Cell::new(None);
         withheld.release(TERM, end, |ends| shown.set(Some(ends.high_watermark)));
         shown.get()
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn entries_are_withheld_until_enough_replicas_have_synced_them() {
-        let withheld = Withheld::default();
+        let withheld = HeldEntries::default();
         assert!(!withheld.add(entry(4, TERM), ends(1)), "off");
         assert!(withheld.begin(TERM) && !withheld.begin(TERM));
         for index in 5..8 {
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn what_another_leader_may_have_shown_is_not_withheld() {
-        let withheld = Withheld::default();
+        let withheld = HeldEntries::default();
         withheld.begin(TERM);
         assert!(withheld.add(entry(5, TERM), ends(1)));
         assert!(!withheld.add(entry(6, TERM + 1), ends(2)));
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_is_away_for_long_takes_no_more_memory() {
-        let withheld = Withheld::default();
+        let withheld = HeldEntries::default();
         withheld.begin(TERM);
         let last = 3 * ENTRIES_MAX as u64;
         for index in 1..=last {

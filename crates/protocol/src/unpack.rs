@@ -24,11 +24,11 @@ pub fn bytes_max(packed: usize) -> u64 {
         .min(UNPACKED_BYTES_MAX)
 }
 
-/// Unpacked records of a batch.
-pub type Records<'a> = BufReader<Unpacked<'a>>;
+/// The decompressed records of a batch.
+pub type Records<'a> = BufReader<Decompressor<'a>>;
 
 /// A stream of unpacked bytes.
-pub struct Unpacked<'a> {
+pub struct Decompressor<'a> {
     from: Box<dyn Read + 'a>,
     /// Bytes that may still be unpacked.
     left: u64,
@@ -50,18 +50,18 @@ pub fn records(compression: i16, packed: &[u8], bytes_max: u64) -> io::Result<Re
     let left = bytes_max;
     Ok(BufReader::with_capacity(
         BUFFER_BYTES,
-        Unpacked { from, left },
+        Decompressor { from, left },
     ))
 }
 
-impl Unpacked<'_> {
+impl Decompressor<'_> {
     /// Bytes that may still be unpacked.
     pub fn left(&self) -> u64 {
         self.left
     }
 }
 
-impl Read for Unpacked<'_> {
+impl Read for Decompressor<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(into)?;
         match self.left.checked_sub(read as u64) {

@@ -30,7 +30,7 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::network::Network;
-use crate::replication::past::ReplicaPast;
+use crate::replication::past::ReplicaHistory;
 use crate::types::ReplicaId;
 
 /// [`GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice costs
@@ -165,7 +165,7 @@ async fn open(
     };
     let progress = driver.progress();
     let stored_leadership = log.stored_leadership();
-    let past = ReplicaPast::new(log.clone(), inner.pasts.clone());
+    let past = ReplicaHistory::new(log.clone(), inner.pasts.clone());
     let learners = Arc::<Learners>::default();
     let votes = Arc::<Votes>::default();
     let network = Network {

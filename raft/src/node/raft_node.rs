@@ -38,7 +38,7 @@ use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
 use crate::replication::messages::{self, kind};
-use crate::replication::past::{ComparedPasts, Divergence};
+use crate::replication::past::{Divergence, HistoryComparison};
 use crate::replication::past_requests::{self, PAST_SERVICE};
 use crate::replication::peer_requests::LateReceiver;
 use crate::transport::secured::Security;
@@ -427,7 +427,7 @@ impl RaftNode {
 
     /// Compares this node's committed history of these groups with their leaders' logs, whether or
     /// not the groups are open on this node.
-    pub async fn compare_pasts(&self, groups: &[GroupId]) -> ComparedPasts {
+    pub async fn compare_histories(&self, groups: &[GroupId]) -> HistoryComparison {
         past_requests::compare(&self.inner, groups).await
     }
 

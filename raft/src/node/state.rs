@@ -25,7 +25,7 @@ use crate::node::learner_pace::LearnerPace;
 use crate::node::resyncs::Resyncs;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
-use crate::replication::past::Pasts;
+use crate::replication::past::NodeHistories;
 use crate::transport::{PeerEvent, Transport};
 use crate::types::{Leadership, ReplicaId};
 
@@ -43,7 +43,7 @@ pub(crate) struct NodeInner {
     pub(crate) repairs: Arc<Repairs>,
     pub(crate) commit_notes: Arc<CommitNotes>,
     pub(crate) activity: Arc<Activity>,
-    pub(crate) pasts: Arc<Pasts>,
+    pub(crate) pasts: Arc<NodeHistories>,
     pub(crate) disk_states: DiskStates,
     pub(crate) learner_pace: Arc<LearnerPace>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,

@@ -24,7 +24,7 @@ use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
-use crate::replication::past::ReplicaPast;
+use crate::replication::past::ReplicaHistory;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
@@ -59,7 +59,7 @@ pub(crate) struct ReplicaInner {
     /// behind their checkpoints.
     pub(crate) purged_by_owner: bool,
     pub(crate) log: SharedLog,
-    pub(crate) past: ReplicaPast,
+    pub(crate) past: ReplicaHistory,
     pub(crate) repairs: Arc<Repairs>,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) progress: Arc<Progress>,

@@ -1,5 +1,5 @@
 //! Detects divergence: checks that a leader has every entry that this replica knows to be
-//! committed. The code calls this committed history the replica's *past*.
+//! committed. In module and field names, *past* means this committed history.
 //!
 //! Raft's Leader Completeness Property normally guarantees this. However, a disk that was restored
 //! from a backup has lost votes and acknowledged entries, and may have helped to elect a leader
@@ -44,9 +44,9 @@ pub struct Divergence {
     pub end: u64,
 }
 
-/// The pasts of groups beside those of their leaders.
+/// The result of comparing the committed history of groups with that of their leaders.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ComparedPasts {
+pub struct HistoryComparison {
     /// What leaders lack.
     pub lost: Vec<Divergence>,
     /// Groups without a live leader, of which nothing is known yet.
@@ -73,9 +73,9 @@ impl From<&Entry> for Fingerprint {
     }
 }
 
-/// Answer of a replica that leads.
+/// The history that a leader reports to a replica.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Past {
+pub(crate) struct LeaderHistory {
     pub(crate) lineage: TermHistory,
     /// The entry that was asked for.
     pub(crate) command: Option<Fingerprint>,
@@ -103,7 +103,7 @@ impl Committed {
     }
 
     /// Returns the first entry that `leader` lacks, if it lacks one.
-    pub(crate) fn lost(&self, leader: &Past) -> Option<u64> {
+    pub(crate) fn lost(&self, leader: &LeaderHistory) -> Option<u64> {
         let fork = self.lineage.fork(&leader.lineage)?;
         if fork < self.end {
             return Some(fork);
@@ -129,8 +129,8 @@ pub(crate) fn entry_at(log: &SharedLog, index: u64) -> Option<Entry> {
     read.into_iter().find(|entry| entry.index == index)
 }
 
-/// The pasts of a node's groups.
-pub(crate) struct Pasts {
+/// The state of the divergence checks for all groups of a node.
+pub(crate) struct NodeHistories {
     /// Starts of processes that this node knows of, its own included.
     starts: AtomicU64,
     /// Incarnation of each peer's process.
@@ -138,9 +138,9 @@ pub(crate) struct Pasts {
     lost: watch::Sender<Vec<Divergence>>,
 }
 
-impl Default for Pasts {
-    fn default() -> Pasts {
-        Pasts {
+impl Default for NodeHistories {
+    fn default() -> NodeHistories {
+        NodeHistories {
             starts: AtomicU64::new(1),
             peers: Mutex::default(),
             lost: watch::Sender::default(),
@@ -148,7 +148,7 @@ impl Default for Pasts {
     }
 }
 
-impl Pasts {
+impl NodeHistories {
     /// A peer is up. Its process may be a new one.
     pub(crate) fn peer_up(&self, peer: ReplicaId, incarnation: u64) {
         let before = self.peers.lock().unpoisoned().insert(peer, incarnation);
@@ -163,19 +163,19 @@ impl Pasts {
     }
 }
 
-/// The past of one replica.
-pub(crate) struct ReplicaPast {
+/// The state of the divergence check for one replica.
+pub(crate) struct ReplicaHistory {
     log: LogStorage,
-    node: Arc<Pasts>,
-    /// Value of [`Pasts::starts`] when it was compared last.
+    node: Arc<NodeHistories>,
+    /// Value of [`NodeHistories::starts`] when it was compared last.
     compared: AtomicU64,
     /// The leader lacks committed entries: nothing is taken from it any more.
     is_lost: AtomicBool,
 }
 
-impl ReplicaPast {
-    pub(crate) fn new(log: LogStorage, node: Arc<Pasts>) -> ReplicaPast {
-        ReplicaPast {
+impl ReplicaHistory {
+    pub(crate) fn new(log: LogStorage, node: Arc<NodeHistories>) -> ReplicaHistory {
+        ReplicaHistory {
             log,
             node,
             compared: AtomicU64::new(0),
@@ -259,7 +259,7 @@ mod tests {
         };
         let lost = |terms: &[u64], command| {
             let lineage = log(terms);
-            here.lost(&Past { lineage, command })
+            here.lost(&LeaderHistory { lineage, command })
         };
         assert_eq!(lost(&[1, 1, 2, 2, 3], print(3, 2, 70)), None);
         assert_eq!(lost(&[1, 1, 2, 3], print(3, 3, 80)), Some(3));
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn every_new_process_of_a_peer_counts_as_a_start() {
-        let (pasts, peer) = (Pasts::default(), ReplicaId::default());
+        let (pasts, peer) = (NodeHistories::default(), ReplicaId::default());
         let starts = |incarnation| {
             pasts.peer_up(peer, incarnation);
             pasts.starts.load(Ordering::Acquire)

@@ -17,7 +17,9 @@ use crate::node::state::{NodeInner, Service};
 use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
 use crate::replication::messages::{RaftVote, concat_payload, kind};
-use crate::replication::past::{Committed, ComparedPasts, Divergence, Fingerprint, Past, entry_at};
+use crate::replication::past::{
+    Committed, Divergence, Fingerprint, HistoryComparison, LeaderHistory, entry_at,
+};
 use crate::transport::{Message, TransportError};
 use crate::types::ReplicaId;
 
@@ -52,7 +54,7 @@ pub(crate) async fn is_shared(group: &ReplicaInner, leader: ReplicaId, vote: &Ra
     };
     if committed.end > 0 && !planted_bugs::FORGET_VOTE.is_planted() {
         let lost = match ask(group, leader, committed.command).await {
-            Answer::Past(answer) => committed.lost(&answer),
+            Answer::LeaderHistory(answer) => committed.lost(&answer),
             Answer::OlderProgram => None,
             Answer::None => return false,
         };
@@ -81,7 +83,7 @@ fn report(group: &ReplicaInner, leader: ReplicaId, from: u64, end: u64) {
 }
 
 enum Answer {
-    Past(Past),
+    LeaderHistory(LeaderHistory),
     /// It does not know the question.
     OlderProgram,
     /// It is gone, or leads no more.
@@ -101,8 +103,11 @@ async fn ask(group: &ReplicaInner, leader: ReplicaId, command: Option<Fingerprin
             Err(TransportError::TimedOut) if group.transport.is_replica_alive(leader) => continue,
             Err(_) => return Answer::None,
         };
-        return match codec::decode::<Vec<Option<Past>>>(VERSION, &answer) {
-            Ok(mut pasts) => pasts.pop().flatten().map_or(Answer::None, Answer::Past),
+        return match codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer) {
+            Ok(mut pasts) => pasts
+                .pop()
+                .flatten()
+                .map_or(Answer::None, Answer::LeaderHistory),
             Err(reason) => {
                 warn!(
                     group = %group.id, %leader, %reason,
@@ -124,8 +129,8 @@ fn message(questions: &Vec<Question>) -> Message {
 }
 
 /// Compares groups in the store with those of their leaders that are alive, whether they are open here or not.
-pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> ComparedPasts {
-    let mut compared = ComparedPasts::default();
+pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> HistoryComparison {
+    let mut compared = HistoryComparison::default();
     for groups in groups.chunks(QUESTIONS_MAX) {
         let (store, wanted) = (node.store.clone(), groups.to_vec());
         let read = move || {
@@ -151,7 +156,8 @@ pub(crate) async fn compare(node: &NodeInner, groups: &[GroupId]) -> ComparedPas
                 continue;
             };
             let answer = concat_payload(&answer.payload);
-            let pasts = codec::decode::<Vec<Option<Past>>>(VERSION, &answer).unwrap_or_default();
+            let pasts =
+                codec::decode::<Vec<Option<LeaderHistory>>>(VERSION, &answer).unwrap_or_default();
             for ((group, committed), past) in here.iter().zip(pasts) {
                 let Some(past) = past else {
                     continue;
@@ -195,7 +201,7 @@ pub(crate) fn service(node: Weak<NodeInner>) -> Service {
 }
 
 /// The past of a group that this node leads.
-async fn past_of(node: &NodeInner, question: &Question) -> Option<Past> {
+async fn past_of(node: &NodeInner, question: &Question) -> Option<LeaderHistory> {
     let group = node.group(GroupId(question.group))?;
     let leads = || group.raft.leading_term().is_some();
     if !leads() {
@@ -206,7 +212,7 @@ async fn past_of(node: &NodeInner, question: &Question) -> Option<Past> {
     let read = move || index.and_then(|index| entry_at(&log, index));
     let command = blocking::run(group.log.never_blocks(), read).await.ok()?;
     // Only a leader is sure to have everything.
-    leads().then(|| Past {
+    leads().then(|| LeaderHistory {
         lineage,
         command: command.as_ref().map(Fingerprint::from),
     })

@@ -54,7 +54,7 @@ pub async fn wait_for_leaders(cluster: &Cluster, topic: &str) -> anyhow::Result<
 }
 
 /// Increases the partition count to `partitions`, and waits for the new leaders.
-pub async fn enlarge(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
+pub async fn add_partitions(cluster: &Cluster, name: &str, partitions: i32) -> anyhow::Result<()> {
     let topic = CreatePartitionsTopic::default()
         .with_name(topic_name(name))
         .with_count(partitions)

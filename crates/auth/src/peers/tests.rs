@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::authority::Authority;
+use crate::authority::CertificateAuthority;
 
 const SOON: Duration = Duration::from_secs(20);
 const SERVICE: u8 = 200;
@@ -22,14 +22,14 @@ const SERVICE: u8 = 200;
 /// The files of some brokers.
 struct Keys {
     folder: tempfile::TempDir,
-    authority: Authority,
+    authority: CertificateAuthority,
 }
 
 impl Keys {
     fn new() -> Keys {
         let keys = Keys {
             folder: tempfile::tempdir().unwrap(),
-            authority: Authority::new("test", 1).unwrap(),
+            authority: CertificateAuthority::new("test", 1).unwrap(),
         };
         keys.write("ca.pem", keys.authority.certificate());
         keys
@@ -295,7 +295,7 @@ async fn a_broker_certificate_in_the_truststore_cannot_vouch_for_another_broker(
     assert_eq!(ask(address, tls(&config)).await, LET_IN);
 
     let (key, certificate) = third.split_at(third.find("-----BEGIN CERTIFICATE").unwrap());
-    let third = Authority::read(certificate.to_owned(), key).unwrap();
+    let third = CertificateAuthority::read(certificate.to_owned(), key).unwrap();
     let forged = keys.write(
         "forged.pem",
         &third.issue(&[], Some(uri(2, None)), 1).unwrap(),

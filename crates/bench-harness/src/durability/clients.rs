@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::caller::Caller;
 use super::clock::Clock;
 use super::producers::{self, Counters, ProducerHistory, ProducerTask};
-use super::sharers::{self, ShareGroup, SharerTask};
+use super::sharers::{self, ShareConsumerTask, ShareGroup};
 use super::{admins, committers, consumers, transactions, transformers};
 use drave_client::{Cluster, delete_group};
 
@@ -222,7 +222,7 @@ impl Clients {
             ));
         }
         for number in 0..share_group.members {
-            let task = SharerTask {
+            let task = ShareConsumerTask {
                 cluster: cluster(),
                 topic: topic.to_owned(),
                 clock,

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_auth::quotas::Client;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::Connection;
@@ -20,7 +20,7 @@ pub(crate) struct Context {
     pub client: SocketAddr,
     /// Identifies the client's connection.
     pub connection: u64,
-    pub rights: Rights,
+    pub rights: Permissions,
     /// `None` without quotas.
     pub quotas: Option<Arc<Client>>,
     /// The listener that the client came in by: it is told of the others' addresses there.
@@ -28,7 +28,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(crate) fn of(connection: &Connection, header: &RequestHeader, rights: Rights) -> Context {
+    pub(crate) fn of(
+        connection: &Connection,
+        header: &RequestHeader,
+        rights: Permissions,
+    ) -> Context {
         Context {
             version: header.api_version,
             client_id: header.client_id.clone().unwrap_or_default(),

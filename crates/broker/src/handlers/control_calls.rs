@@ -99,7 +99,7 @@ impl Call {
         })
     }
 
-    /// The same for a request that changes something. Rights that were taken away count here too, whatever this broker has heard,
+    /// The same for a request that changes something. Permissions that were taken away count here too, whatever this broker has heard,
     /// and the audit has what is changed.
     pub(super) fn change<Part, Req, Fut>(
         self,
@@ -187,7 +187,7 @@ pub(super) fn encode<Req: ControlRequest>(
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use drave_auth::authorizer::Rights;
+    use drave_auth::authorizer::Permissions;
     use drave_kafka_server::Connection;
     use kafka_protocol::messages::{ApiKey, ShareFetchRequest, ShareFetchResponse};
     use kafka_protocol::protocol::Encodable;
@@ -209,7 +209,7 @@ mod tests {
         };
         let body = body.freeze();
         let connection = Connection::new(([127, 0, 0, 1], 9).into());
-        let context = Context::of(&connection, &header, Rights::everything());
+        let context = Context::of(&connection, &header, Permissions::everything());
         let call = Call::new(context, Request { header, body }, Arc::default());
         let budget = Arc::new(Semaphore::new(5));
         let answered = call.on(&budget, |budget, _, _: ShareFetchRequest| async {

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_auth::login::is_before_login;
 use drave_config::AuthorizerMode;
 use drave_groups::Groups;
@@ -101,7 +101,7 @@ impl Broker {
     /// What handlers know of a request.
     fn context(&self, connection: &Connection, request: &Request) -> Context {
         let rights = match self.authorizer.mode() {
-            AuthorizerMode::Off => Rights::everything(),
+            AuthorizerMode::Off => Permissions::everything(),
             _ => {
                 let (principal, roles) = connection.login.principal_and_roles();
                 (self.authorizer).rights_with(principal, connection.peer.ip(), roles)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
 use drave_partition::registry::{PartitionSlot, Registry, TopicHandle};
@@ -48,7 +48,7 @@ pub(super) fn readable_topic<'a>(
 
 /// Refuses a topic, known or not, to a client that has no right to do this to it.
 pub(super) fn granted<'a>(
-    rights: &Rights,
+    rights: &Permissions,
     operation: Operation,
     topic: &TopicRef,
     found: Result<&'a Arc<TopicHandle>, ResponseError>,

@@ -15,7 +15,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_auth::tls::Tls;
 use drave_metadata::state::acls::Operation;
 
@@ -77,17 +77,17 @@ pub struct Caller {
     /// Whether the principal has authenticated.
     pub is_known: bool,
     /// The principal's permissions from that address.
-    pub rights: Rights,
+    pub rights: Permissions,
 }
 
-type Judging = Pin<Box<dyn Future<Output = Result<Caller, Refused>> + Send>>;
-/// Judges somebody at an address.
-type Judge = Arc<dyn Fn(Proof, IpAddr) -> Judging + Send + Sync>;
+type Authentication = Pin<Box<dyn Future<Output = Result<Caller, Refused>> + Send>>;
+/// Authenticates a caller that connects from the given address.
+type Authenticator = Arc<dyn Fn(Proof, IpAddr) -> Authentication + Send + Sync>;
 
-/// Says who somebody is.
+/// The credentials that a caller presents.
 enum Proof {
     Password(String, String),
-    /// By this name of Kafka's.
+    /// The principal name from a client certificate.
     Certificate(Arc<str>),
 }
 
@@ -96,30 +96,30 @@ enum Proof {
 pub struct Access {
     pub(super) tls: Option<Arc<Tls>>,
     /// `None` if everybody may.
-    judge: Option<Judge>,
+    authenticator: Option<Authenticator>,
     by_certificate: bool,
 }
 
 impl Access {
     /// With a `broker`, HTTP clients authenticate as its users, and its ACLs apply.
     pub fn new(tls: Option<Arc<Tls>>, broker: Option<Arc<Broker>>, by_certificate: bool) -> Access {
-        let judge = broker.map(|broker| -> Judge {
+        let authenticator = broker.map(|broker| -> Authenticator {
             let remembered = Arc::new(Remembered::default());
             Arc::new(move |proof, address| {
                 let (broker, remembered) = (broker.clone(), remembered.clone());
-                Box::pin(async move { judge(&broker, &remembered, proof, address).await })
+                Box::pin(async move { verify_proof(&broker, &remembered, proof, address).await })
             })
         });
         Access {
             tls,
-            judge,
+            authenticator,
             by_certificate,
         }
     }
 
     /// Whether authentication is required.
     pub fn requires_authentication(&self) -> bool {
-        self.judge.is_some()
+        self.authenticator.is_some()
     }
 
     /// Requires the Describe permission on the cluster.
@@ -136,23 +136,23 @@ impl Access {
         client: Client,
     ) -> Result<Caller, Refused> {
         let Client { address, principal } = client;
-        let Some(judge) = &self.judge else {
+        let Some(authenticator) = &self.authenticator else {
             return Ok(Caller {
                 principal: principal.unwrap_or_else(|| "User:ANONYMOUS".into()),
                 address,
                 is_known: false,
-                rights: Rights::everything(),
+                rights: Permissions::everything(),
             });
         };
         if self.by_certificate {
             let principal = principal.ok_or(Refused::Uncertified)?;
-            return judge(Proof::Certificate(principal), address).await;
+            return authenticator(Proof::Certificate(principal), address).await;
         }
         let (user, password) = credentials(headers).ok_or(Refused::Unknown)?;
         if self.tls.is_none() && !address.to_canonical().is_loopback() {
             return Err(Refused::Readable);
         }
-        judge(Proof::Password(user, password), address).await
+        authenticator(Proof::Password(user, password), address).await
     }
 }
 
@@ -167,7 +167,7 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     is_basic.then(|| (user.to_owned(), password.to_owned()))
 }
 
-async fn judge(
+async fn verify_proof(
     broker: &Broker,
     remembered: &Remembered,
     proof: Proof,
@@ -247,13 +247,13 @@ mod tests {
 
     #[tokio::test]
     async fn no_password_is_taken_where_others_can_read_it() {
-        let judge: Judge = Arc::new(|proof, address| {
+        let authenticator: Authenticator = Arc::new(|proof, address| {
             let known = if matches!(proof, Proof::Password(user, _) if user == "alice") {
                 Ok(Caller {
                     principal: "User:alice".into(),
                     address,
                     is_known: true,
-                    rights: Rights::everything(),
+                    rights: Permissions::everything(),
                 })
             } else {
                 Err(Refused::Unknown)
@@ -262,7 +262,7 @@ mod tests {
         });
         let access = Access {
             tls: None,
-            judge: Some(judge),
+            authenticator: Some(authenticator),
             by_certificate: false,
         };
         let (here, there) = ([127, 0, 0, 1], [10, 0, 0, 1]);

@@ -85,7 +85,7 @@ impl ShareHistory {
     }
 }
 
-struct Sharer {
+struct ShareConsumer {
     client: Client,
     member: StrBytes,
     topic: Uuid,
@@ -127,7 +127,7 @@ pub(crate) async fn configure(cluster: &Arc<Cluster>) {
 
 /// Shares records while clients write. `driver` is the number of this client.
 pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
-    let mut sharer = Sharer::new(&cluster, &driver.to_string()).await;
+    let mut sharer = ShareConsumer::new(&cluster, &driver.to_string()).await;
     while cluster.is_writing() {
         sleep(cluster.random_ms(0, cluster.shape.think_ms)).await;
         let begun_ms = now_ms();
@@ -148,7 +148,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, driver: usize) {
 
 /// Accepts everything that is left.
 pub(crate) async fn accept_the_rest(cluster: &Arc<Cluster>) {
-    let mut sharer = Sharer::new(cluster, "last").await;
+    let mut sharer = ShareConsumer::new(cluster, "last").await;
     let mut empty = 0;
     while empty < EMPTY_MAX {
         match sharer.fetch().await {
@@ -165,14 +165,14 @@ pub(crate) async fn accept_the_rest(cluster: &Arc<Cluster>) {
     }
 }
 
-impl Sharer {
-    async fn new(cluster: &Arc<Cluster>, member: &str) -> Sharer {
+impl ShareConsumer {
+    async fn new(cluster: &Arc<Cluster>, member: &str) -> ShareConsumer {
         let mut client = Client::new(cluster);
         let named = MetadataRequestTopic::default().with_name(Some(topic_name(SHARED.0)));
         let request = MetadataRequest::default().with_topics(Some(vec![named]));
         let answer = client.ask(To::Any, 12, &request, |it| it.topics[0].error_code);
         let topic = answer.await.response.topics[0].topic_id;
-        Sharer {
+        ShareConsumer {
             client,
             member: text(member),
             topic,

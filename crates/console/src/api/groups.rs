@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Extension, State};
 use drave_admin::inspect::groups::reading::{self, Reading};
 use drave_admin::inspect::groups::{self, GroupLine};
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_broker::broker::Broker;
 use drave_broker::http_server::Caller;
 use drave_broker::lag::{self, Position};
@@ -98,7 +98,7 @@ async fn add_ages(broker: &Broker, read: &mut Reading) {
 }
 
 /// Who may describe the cluster has all groups in `/metrics`, too.
-fn may_see(rights: &Rights, group: &str) -> bool {
+fn may_see(rights: &Permissions, group: &str) -> bool {
     rights.have(Operation::Describe, Resource::Cluster)
         || rights.have(Operation::Describe, Resource::Group(group))
 }
@@ -111,7 +111,7 @@ pub(super) async fn lag(
     if !may_see(&console.rights(&caller), &group) {
         return Err(Failure::lacks_acl("describe on the group"));
     }
-    Ok(Fresh(curves(&console.broker, &[group.into()]).await))
+    Ok(Fresh(lag_chart(&console.broker, &[group.into()]).await))
 }
 
 /// Those whose oldest unread record is oldest.
@@ -129,16 +129,16 @@ pub(super) async fn furthest_behind(
         });
         let first = seen.into_iter().take(PLOTTED_MAX);
         let groups: Vec<Arc<str>> = first.map(|(group, _)| group).collect();
-        Ok(curves(&console.broker, &groups).await)
+        Ok(lag_chart(&console.broker, &groups).await)
     };
     let shared = console.shared(&caller, Question::Lag, asked);
     shared.await.map(Fresh)
 }
 
-async fn curves(broker: &Broker, groups: &[Arc<str>]) -> Value {
-    let curves = lag_history::curves(broker, groups).await;
+async fn lag_chart(broker: &Broker, groups: &[Arc<str>]) -> Value {
+    let series = lag_history::series(broker, groups).await;
     let of_group = |group: &Arc<str>| {
-        let samples = curves.get(group).into_iter().flatten();
+        let samples = series.get(group).into_iter().flatten();
         let samples = samples.map(|(at_ms, unread)| {
             json!({ "at_ms": at_ms, "lag": unread.records, "lag_seconds": unread.seconds })
         });

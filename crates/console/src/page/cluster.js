@@ -46,7 +46,7 @@ const PLOTS = [
 ];
 
 /** Samples of all brokers at common times. */
-function curves({ brokers, interval_seconds: interval }) {
+function alignSamples({ brokers, interval_seconds: interval }) {
   const at = (sample) => Math.round(sample.at_ms / 1000 / interval) * interval;
   const lines = Object.entries(brokers).map(([id, samples]) => ({
     name: `Broker ${id}`,
@@ -65,7 +65,7 @@ function Plots({ only }) {
   const drawn = useMemo(() => {
     if (!answer) return null;
     const brokers = Object.entries(answer.brokers).filter(([id]) => !only || id === only);
-    return curves({ ...answer, brokers: Object.fromEntries(brokers) });
+    return alignSamples({ ...answer, brokers: Object.fromEntries(brokers) });
   }, [answer, only]);
   if (!drawn) return html`<${Problem} text=${error} />`;
   if (drawn.times.length < 2) return html`<p class="quiet">Charts appear a few seconds after a broker starts.</p>`;

@@ -52,7 +52,7 @@ export function Topics({ route, known }) {
 
 function TopicChanges({ name, known, again }) {
   const path = `topics/${encodeURIComponent(name)}`;
-  const enlarge = async ({ partitions }) => {
+  const addPartitions = async ({ partitions }) => {
     await change('PATCH', path, { partitions: typed(partitions) });
     again();
     return `The topic now has ${counted(typed(partitions), 'partition')}.`;
@@ -74,7 +74,7 @@ function TopicChanges({ name, known, again }) {
       <${Field} label="Brokers (preferred leader first)" name="brokers" required pattern="[0-9]+([, ]+[0-9]+)*" placeholder="4, 2, 3" />
     <//>`}
     ${allows(known, 'topics') &&
-    html`<${Change} title="Add partitions" button="Add" send=${enlarge}>
+    html`<${Change} title="Add partitions" button="Add" send=${addPartitions}>
         <${Field} label="New partition count" name="partitions" type="number" min="2" required />
       <//>
       <${Change} title="Delete the topic" button="Delete topic and records" danger send=${remove}>

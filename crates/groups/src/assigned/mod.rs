@@ -35,7 +35,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_metadata::state::changes::TopicChange;
 use drave_metadata::state::group_configs::{
     Bounds, SESSION_TIMEOUT_MS, SHARE_SESSION_TIMEOUT_MS, STREAMS_SESSION_TIMEOUT_MS,
@@ -100,7 +100,7 @@ pub(crate) struct AssignedGroup {
     /// Member ids by `group.instance.id`.
     instances: BTreeMap<String, String>,
     /// Of members with a pattern, from their last heartbeats. A new leader has still to hear them.
-    rights: BTreeMap<String, Rights>,
+    rights: BTreeMap<String, Permissions>,
     /// The member that may read a partition.
     owners: BTreeMap<(Uuid, i32), String>,
     /// Of a streams group.

@@ -1,6 +1,6 @@
 //! Heartbeat requests and responses of groups with broker-side assignment.
 
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
@@ -31,7 +31,7 @@ pub struct Heartbeat {
     /// Regular expression for names of topics.
     pub pattern: Option<String>,
     /// The member's permissions, which limit the topics that its pattern matches.
-    pub rights: Rights,
+    pub rights: Permissions,
     /// Name of the broker-side assignor that the member prefers.
     pub assignor: Option<String>,
     /// Partitions that the member has not given up.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_base::pattern::Pattern;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::image::{Image, Topic};
@@ -17,7 +17,7 @@ use super::stored::{Member, StoredAssignedGroup, Subscription};
 /// Returns the partitions of each member by its id. `rights` has members with a pattern that have been heard.
 pub(super) fn assign(
     group: &StoredAssignedGroup,
-    rights: &BTreeMap<String, Rights>,
+    rights: &BTreeMap<String, Permissions>,
     image: &Image,
 ) -> BTreeMap<String, Partitions> {
     let members = &group.members;
@@ -71,7 +71,7 @@ pub(super) fn assign(
 fn view<'a>(
     id: &'a str,
     member: &'a Member,
-    rights: Option<&'a Rights>,
+    rights: Option<&'a Permissions>,
 ) -> (&'a Subscription, Option<(&'a str, Option<IpAddr>)>) {
     let subscription = &member.subscription;
     let viewer = match rights {

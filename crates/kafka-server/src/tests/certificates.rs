@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use drave_auth::authority::Authority;
+use drave_auth::authority::CertificateAuthority;
 use drave_auth::tls::Tls;
 use drave_config::principal_rules::PrincipalRules;
 use drave_config::tls_settings::{ClientCertificates, TlsSettings};
@@ -15,13 +15,13 @@ use super::*;
 /// An authority, and a server that trusts it and an older one.
 struct Secured {
     folder: tempfile::TempDir,
-    authority: Authority,
-    older: Authority,
+    authority: CertificateAuthority,
+    older: CertificateAuthority,
 }
 
 impl Secured {
     fn new() -> Secured {
-        let authority = || Authority::new("test", 1).unwrap();
+        let authority = || CertificateAuthority::new("test", 1).unwrap();
         Secured {
             folder: tempfile::tempdir().unwrap(),
             authority: authority(),
@@ -94,7 +94,7 @@ async fn a_client_is_who_its_certificate_says() {
     let alice = secured.authority.issue_to_client("alice", 1).unwrap();
     let older = secured.older.issue_to_client("bob, jr.", 1).unwrap();
     let expired = secured.authority.issue_to_client("alice", 0).unwrap();
-    let foreign = Authority::new("test", 1).unwrap();
+    let foreign = CertificateAuthority::new("test", 1).unwrap();
     let foreign = foreign.issue_to_client("alice", 1).unwrap();
 
     for are_required in [true, false] {

@@ -33,24 +33,24 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks whether a broker has state of the metadata group, and whether it is configured with the same founders.
 #[derive(Debug, Serialize, Deserialize)]
-struct AskFounder {
+struct InitialVoterRequest {
     founders: Vec<u32>,
 }
 
 /// Sent between brokers: never reorder the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum FounderStatus {
+enum InitialVoterStatus {
     Empty,
     NotEmpty,
-    OtherFounders,
+    OtherInitialVoters,
 }
 
-impl PeerRequest for AskFounder {
-    type Response = FounderStatus;
+impl PeerRequest for InitialVoterRequest {
+    type Response = InitialVoterStatus;
     const SERVICE: Service = Service::Bootstrap;
 
-    fn refuse(_: Option<FormatError>) -> FounderStatus {
-        FounderStatus::OtherFounders
+    fn refuse(_: Option<FormatError>) -> InitialVoterStatus {
+        InitialVoterStatus::OtherInitialVoters
     }
 
     /// Only the ids, big-endian.
@@ -61,12 +61,12 @@ impl PeerRequest for AskFounder {
             .collect()
     }
 
-    fn decode(bytes: &Bytes) -> Result<AskFounder, FormatError> {
+    fn decode(bytes: &Bytes) -> Result<InitialVoterRequest, FormatError> {
         let (ids, []) = bytes.as_chunks() else {
             return Err(FormatError::Malformed("truncated broker id".to_owned()));
         };
         let founders = ids.iter().map(|id| u32::from_be_bytes(*id)).collect();
-        Ok(AskFounder { founders })
+        Ok(InitialVoterRequest { founders })
     }
 }
 
@@ -147,15 +147,15 @@ async fn open_with(
 
 /// Registers the service that tells whether this broker has state of the metadata group.
 fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
-    let answer = move |metadata: Arc<Metadata>, _, asked: AskFounder| async move {
+    let answer = move |metadata: Arc<Metadata>, _, asked: InitialVoterRequest| async move {
         let status = metadata.quorum();
         let is_untouched = status.last_index.is_none() && status.leadership.is_none();
         if !(empty_at_start && is_untouched) {
-            FounderStatus::NotEmpty
+            InitialVoterStatus::NotEmpty
         } else if founders(&metadata) == asked.founders {
-            FounderStatus::Empty
+            InitialVoterStatus::Empty
         } else {
-            FounderStatus::OtherFounders
+            InitialVoterStatus::OtherInitialVoters
         }
     };
     peer_calls::serve(&metadata.raft, metadata, answer);
@@ -165,7 +165,7 @@ fn serve(metadata: &Arc<Metadata>, empty_at_start: bool) {
 /// as soon as any broker has state, which means that the cluster exists.
 async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<ReplicaId> {
     let me = metadata.raft.replica();
-    let asked = AskFounder {
+    let asked = InitialVoterRequest {
         founders: founders.to_vec(),
     };
     let mut warned = Vec::new();
@@ -176,17 +176,17 @@ async fn wait_for_founders(metadata: &Metadata, founders: &[u32]) -> Vec<Replica
         for peer in peers.filter(|peer| peer.alive && peer.broker != me.broker) {
             let broker = peer.broker;
             match peer_calls::call(&metadata.raft, broker, &asked, CALL_TIMEOUT).await {
-                Ok(FounderStatus::NotEmpty) => {
+                Ok(InitialVoterStatus::NotEmpty) => {
                     info!(
                         broker,
                         "the cluster already exists; waiting for the controller to add this broker"
                     );
                     return Vec::new();
                 }
-                Ok(FounderStatus::Empty) if founders.contains(&broker) => {
+                Ok(InitialVoterStatus::Empty) if founders.contains(&broker) => {
                     replicas.extend(peer.replica)
                 }
-                Ok(FounderStatus::OtherFounders) if founders.contains(&broker) => {
+                Ok(InitialVoterStatus::OtherInitialVoters) if founders.contains(&broker) => {
                     disagreeing.push(broker)
                 }
                 _ => {}

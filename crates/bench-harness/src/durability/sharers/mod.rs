@@ -44,7 +44,7 @@ fn config() -> ShareFetchConfig {
 }
 
 /// What a member works on.
-pub(super) struct SharerTask {
+pub(super) struct ShareConsumerTask {
     pub(super) cluster: Cluster,
     pub(super) topic: String,
     pub(super) clock: Clock,
@@ -54,8 +54,12 @@ pub(super) struct SharerTask {
 }
 
 /// Runs a member until the scenario stops.
-pub(super) async fn share(task: SharerTask, number: u32, stop: watch::Receiver<bool>) -> Shares {
-    let mut sharer = Sharer {
+pub(super) async fn share(
+    task: ShareConsumerTask,
+    number: u32,
+    stop: watch::Receiver<bool>,
+) -> Shares {
+    let mut sharer = ShareConsumer {
         number,
         chance: Chance::new(number),
         member: ShareMember::new(&task.cluster, &group(&task.topic), &task.topic),
@@ -90,8 +94,8 @@ pub(super) async fn share(task: SharerTask, number: u32, stop: watch::Receiver<b
 }
 
 /// A member of the group.
-struct Sharer {
-    task: SharerTask,
+struct ShareConsumer {
+    task: ShareConsumerTask,
     number: u32,
     chance: Chance,
     member: ShareMember,
@@ -120,7 +124,7 @@ struct Given {
     lock: Duration,
 }
 
-impl Sharer {
+impl ShareConsumer {
     /// Sends a heartbeat, and looks for the partitions' leaders. Without an answer the member goes on with what it has.
     async fn beat(&mut self) {
         self.beat_at = Instant::now() + HEARTBEAT_INTERVAL;

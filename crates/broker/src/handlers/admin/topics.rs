@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::audit_topic;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
 use drave_metadata::state::acls::Operation;
@@ -367,7 +367,7 @@ async fn delete_by_name_or_id(
 }
 
 /// Asks again on the topic that was found, which may have been unknown here when the request came.
-fn check_deletion(rights: &Rights, topic: &str) -> Result<(), Refusal> {
+fn check_deletion(rights: &Permissions, topic: &str) -> Result<(), Refusal> {
     if rights.have(Operation::Delete, Resource::Cluster)
         || rights.may(Operation::Delete, Resource::Topic(topic))
     {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_groups::{Groups, GroupsConfig};
 use drave_kafka_server::Connection;
 use drave_metadata::state::feature_level::FeatureLevel;
@@ -75,7 +75,7 @@ where
     let context = Context::of(
         &Connection::new(client),
         &request.header,
-        Rights::everything(),
+        Permissions::everything(),
     );
     let call = Call::new(context, request, Arc::default());
     let key = find(Req::KEY).expect("an API").key;

@@ -224,7 +224,7 @@ impl Authorize for DescribeClusterRequest {
 }
 
 /// The operations on the cluster that somebody may do; none to whom the cluster is not to be described.
-pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Rights, all: i32) -> i32 {
+pub(super) fn cluster_operations(rights: &drave_auth::authorizer::Permissions, all: i32) -> i32 {
     match all {
         i32::MIN => all,
         _ if rights.have(Operation::Describe, Resource::Cluster) => {

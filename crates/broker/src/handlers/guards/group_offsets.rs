@@ -1,6 +1,6 @@
 //! Authorization of requests for the committed offsets of groups.
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_protocol::wire::TopicRef;
 use kafka_protocol::messages::alter_share_group_offsets_response::{
@@ -44,7 +44,7 @@ use crate::handlers::groups::offset_commit::TXN_TOPIC_IDS;
 use crate::handlers::groups::topic_ids::{TOPIC_IDS, topic_ref};
 
 /// Whether an operation is allowed on a topic, which newer versions name by id. An id that no topic has is left to the handler.
-fn on_named(rights: &Rights, operation: Operation, by_id: bool, name: &TopicName) -> bool {
+fn on_named(rights: &Permissions, operation: Operation, by_id: bool, name: &TopicName) -> bool {
     match topic_ref(by_id, name.clone()) {
         TopicRef::Name(name) => rights.may(operation, Resource::Topic(&name)),
         TopicRef::Id(id) => {

@@ -1,6 +1,6 @@
 //! Authorization of group membership and group admin requests.
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_protocol::streams_groups::{
     self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest,
@@ -111,7 +111,7 @@ impl Authorize for LeaveGroupRequest {
 
 /// The error of a member that reads topics, if it may not.
 fn member_fault<'a>(
-    rights: &Rights,
+    rights: &Permissions,
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Option<i16> {
@@ -185,7 +185,7 @@ impl Authorize for StreamsGroupHeartbeatRequest {
 }
 
 /// The operations on a group that somebody may do, if they are asked for.
-fn group_operations(rights: &Rights, all: i32, group: &str) -> i32 {
+fn group_operations(rights: &Permissions, all: i32, group: &str) -> i32 {
     if all == i32::MIN {
         all
     } else {

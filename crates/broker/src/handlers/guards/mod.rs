@@ -5,7 +5,7 @@
 //! the exception: they authorize each partition themselves. The error codes are Kafka's, and do not
 //! reveal whether a resource exists to a client that may not describe it.
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use drave_protocol::control::ControlRequest;
 use kafka_protocol::ResponseError;
@@ -76,15 +76,15 @@ fn take_denied<T>(list: &mut Vec<T>, mut is_allowed: impl FnMut(&T) -> bool) -> 
     list.extract_if(.., |item| !is_allowed(item)).collect()
 }
 
-fn on_topic(rights: &Rights, operation: Operation, name: &TopicName) -> bool {
+fn on_topic(rights: &Permissions, operation: Operation, name: &TopicName) -> bool {
     rights.may(operation, Resource::Topic(name))
 }
 
-fn on_group(rights: &Rights, operation: Operation, id: &GroupId) -> bool {
+fn on_group(rights: &Permissions, operation: Operation, id: &GroupId) -> bool {
     rights.may(operation, Resource::Group(id))
 }
 
-fn on_transaction(rights: &Rights, operation: Operation, id: &TransactionalId) -> bool {
+fn on_transaction(rights: &Permissions, operation: Operation, id: &TransactionalId) -> bool {
     rights.may(operation, Resource::TransactionalId(id))
 }
 

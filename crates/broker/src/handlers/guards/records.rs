@@ -1,7 +1,7 @@
 //! Authorization of requests for records and their offsets. Produce and Fetch do their own
 //! authorization.
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -121,7 +121,7 @@ impl Authorize for DescribeProducersRequest {
     }
 }
 
-fn may_read_in_group(rights: &Rights, group: Option<&GroupId>) -> bool {
+fn may_read_in_group(rights: &Permissions, group: Option<&GroupId>) -> bool {
     on_group(
         rights,
         Operation::Read,

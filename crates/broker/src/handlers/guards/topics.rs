@@ -1,6 +1,6 @@
 //! Authorization of Metadata, and of requests that create, alter and delete topics.
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_metadata::state::acls::Operation;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -22,20 +22,20 @@ use super::cluster::cluster_operations;
 use super::{Authorize, TOPIC_DENIED, Verdict, message, on_topic, take_denied};
 
 /// The operations on a topic that somebody may do, if they are asked for.
-fn topic_operations(rights: &Rights, all: i32, name: Option<&TopicName>) -> i32 {
+fn topic_operations(rights: &Permissions, all: i32, name: Option<&TopicName>) -> i32 {
     match name {
         Some(name) if all != i32::MIN => rights.among(all, Resource::Topic(name)),
         _ => all,
     }
 }
 
-pub(in crate::handlers) fn may_create(rights: &Rights, name: &str) -> bool {
+pub(in crate::handlers) fn may_create(rights: &Permissions, name: &str) -> bool {
     rights.have(Operation::Create, Resource::Cluster)
         || rights.may(Operation::Create, Resource::Topic(name))
 }
 
 /// Name of a topic that a request names by either; `None` for an id that no topic has.
-fn name_of(rights: &Rights, name: Option<&TopicName>, id: Uuid) -> Option<String> {
+fn name_of(rights: &Permissions, name: Option<&TopicName>, id: Uuid) -> Option<String> {
     match name {
         Some(name) if id.is_nil() || !name.is_empty() => Some(name.to_string()),
         _ => rights.topic_name(&id),

@@ -16,7 +16,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_auth::authorizer::{Resource, Rights};
+use drave_auth::authorizer::{Permissions, Resource};
 use drave_base::limits::QUICK_RECOMPRESSION_BYTES_MAX;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::CloseConnection;
@@ -160,7 +160,7 @@ pub(crate) fn produce(
 /// The producer of the transactional batches in a request, if it has any, and the client may use its id.
 fn producer_of(
     request: &ProduceRequest,
-    rights: &Rights,
+    rights: &Permissions,
 ) -> Result<Option<TransactionalProducer>, Fault> {
     let producer = begin_transaction::producer_of(request)?;
     let is_allowed = producer.as_ref().is_none_or(|producer| {

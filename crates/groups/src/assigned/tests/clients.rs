@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_config::Config;
 use drave_metadata::state::acls::Acl;
 use drave_metadata::state::group_configs::Bounds;
@@ -239,7 +239,7 @@ pub(super) struct Client {
     /// It uses the classic protocol, and a cooperative assignor.
     pub is_classic: bool,
     pub pattern: Option<String>,
-    pub rights: Rights,
+    pub rights: Permissions,
     /// It is a thread of this process, and in a streams group.
     pub process: Option<String>,
     pub epoch: i32,
@@ -261,7 +261,7 @@ impl Client {
             instance_id: None,
             is_classic: false,
             pattern: None,
-            rights: Rights::everything(),
+            rights: Permissions::everything(),
             process: None,
             epoch: 0,
             owned: Partitions::default(),

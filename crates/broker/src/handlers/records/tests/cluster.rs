@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use drave_auth::authorizer::Rights;
+use drave_auth::authorizer::Permissions;
 use drave_config::Config;
 use drave_metadata::controller::planning::{Assignment, NewTopic};
 use drave_metadata::state::feature_level::KNOWN;
@@ -47,7 +47,7 @@ pub(super) fn client(version: i16) -> Context {
         client_id: StrBytes::from_static_str("tests"),
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
-        rights: Rights::everything(),
+        rights: Permissions::everything(),
         quotas: None,
         listener: Arc::default(),
     }
@@ -96,7 +96,7 @@ pub(super) fn context(version: i16) -> Context {
         client_id: StrBytes::default(),
         client: ([127, 0, 0, 1], 9).into(),
         connection: 0,
-        rights: Rights::everything(),
+        rights: Permissions::everything(),
         quotas: None,
         listener: Arc::default(),
     }
