@@ -1,8 +1,8 @@
 //! Wires the parts of a broker, starts them and stops them.
 //!
-//! Start: listeners (so that a port in use is noticed before anything else is touched), data directory,
-//! store, Raft node, metadata, coordinators, partitions, client server. Stop: leadership is handed over while
-//! clients are still served, then everything in reverse.
+//! Start: listeners (so that a port in use is noticed before anything else is touched), data
+//! directory, store, Raft node, metadata, coordinators, partitions, client server. Stop: leadership
+//! is transferred while clients are still served, then everything in reverse.
 //!
 //! rustc compiles generic functions and `async fn` bodies in the crate that uses them. Code that
 //! runs per request or per partition is therefore started through non-generic functions that spawn

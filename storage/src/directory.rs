@@ -6,9 +6,9 @@
 //!
 //! A directory that was restored from a backup has the same id, but lacks the writes that it
 //! acknowledged after the backup. The other brokers detect this, because each broker stores the
-//! last incarnation that it has seen of every other directory ([`crate::directory::incarnations`]). Each
-//! broker also stores the addresses of its peers, so that the brokers find each other after a full
-//! cluster restart.
+//! last incarnation that it has seen of every other directory ([`crate::directory::incarnations`]).
+//! Each broker also stores the addresses of its peers, so that the brokers find each other after a
+//! full cluster restart.
 
 pub(crate) mod identity;
 pub mod incarnations;

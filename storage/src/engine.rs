@@ -1,9 +1,9 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
 //! An engine has three threads: the committer ([`crate::engine::committer`]), the housekeeper
-//! ([`crate::background::upkeep`]) and the reclaimer ([`crate::background::reclaim`]). Each runs step functions and sleeps
-//! while there is nothing to do. The simulation runs the same steps on one thread. Dropping the
-//! engine writes and syncs what is queued, then ends the threads.
+//! ([`crate::background::upkeep`]) and the reclaimer ([`crate::background::reclaim`]). Each runs
+//! step functions and sleeps while there is nothing to do. The simulation runs the same steps on
+//! one thread. Dropping the engine writes and syncs what is queued, then ends the threads.
 
 pub(crate) mod committer;
 pub(crate) mod evictor;

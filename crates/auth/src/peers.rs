@@ -1,8 +1,9 @@
 //! Mutual TLS between brokers.
 //!
-//! Both ends present a certificate from a CA that is trusted to name brokers. A URI among its subject alternative names
-//! identifies the broker: `drave:broker/1`, or `drave:cluster/ID/broker/1` for one cluster only. Host names are not checked,
-//! because a broker keeps its id when it moves.
+//! Both ends present a certificate from a CA that is trusted to name brokers. A URI among its
+//! subject alternative names identifies the broker: `drave:broker/1`, or
+//! `drave:cluster/ID/broker/1` for one cluster only. Host names are not checked, because a broker
+//! keeps its id when it moves.
 
 use std::io;
 use std::net::IpAddr;

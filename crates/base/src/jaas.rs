@@ -2,7 +2,8 @@
 //!
 //! Kafka reads it with Java's `StreamTokenizer`, and this module follows the same rules. A value is
 //! a bare word or is enclosed in single or double quotes, with C-style escapes. Outside quotes, `/`
-//! starts a comment. Any token can be part of a password, so errors and `Debug` output contain none.
+//! starts a comment. Any token can be part of a password, so errors and `Debug` output contain
+//! none.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The format of `java.util.Properties`, which Kafka's brokers and tools read their configuration in.
+//! The format of `java.util.Properties`, which Kafka's brokers and tools read their configuration
+//! in.
 //!
 //! The syntax is exactly Java's. The encoding is not: Java reads every file as Latin-1, while this
 //! parser also detects UTF-8 and UTF-16, because that is how editors and shells save files. Values

@@ -1,4 +1,5 @@
-//! Text in files, as editors and shells save it: UTF-8 with or without a byte-order mark, or UTF-16, as PowerShell writes it.
+//! Decodes text files as editors and shells save them: UTF-8 with or without a byte order mark, or
+//! UTF-16, which PowerShell writes.
 
 use std::io;
 use std::path::Path;

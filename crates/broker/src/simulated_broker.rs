@@ -1,5 +1,6 @@
-//! [`SimulatedBroker`]: a whole broker on a simulated network and disk, for tests/simulation. It has all parts but the
-//! data directory and the listeners for clients and for HTTP; a test passes it the requests of clients.
+//! [`SimulatedBroker`]: a whole broker on a simulated network and disk, for tests/simulation. It
+//! has all parts but the data directory and the listeners for clients and for HTTP; a test passes
+//! it the requests of clients.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};

@@ -11,8 +11,8 @@ use serde_json::json;
 use super::output::{Output, OutputArgs, commas, count, print_done, print_json, print_line, table};
 use super::{Connect, waiting};
 
-/// Whether the brokers do so by themselves.
-const BY_ITSELF: &str = "balancer.enable";
+/// The setting that enables automatic rebalancing.
+const BALANCER_ENABLE: &str = "balancer.enable";
 
 /// Arguments of `drave cluster balance`.
 #[derive(Args)]
@@ -35,7 +35,7 @@ pub struct BalanceArgs {
 
 pub(crate) async fn run(args: BalanceArgs) -> anyhow::Result<()> {
     if args.pause || args.resume {
-        let set = [(BY_ITSELF.to_owned(), args.resume.to_string())];
+        let set = [(BALANCER_ENABLE.to_owned(), args.resume.to_string())];
         let alter =
             async |cluster: &Cluster| configs::alter(cluster, Owner::Brokers, &set, &[]).await;
         args.connect.run(alter).await?;

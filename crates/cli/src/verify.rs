@@ -1,4 +1,5 @@
-//! `drave cluster verify`: compares the replicas of partitions, and repairs the minority on request.
+//! `drave cluster verify`: compares the replicas of partitions, and repairs the minority on
+//! request.
 
 use std::process::ExitCode;
 

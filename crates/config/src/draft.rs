@@ -1,4 +1,5 @@
-//! A configuration while it is assembled: the values so far, where each came from, and the findings.
+//! A configuration while it is assembled: the values so far, where each came from, and the
+//! findings.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Assembles a broker's configuration from a file, variables and flags, in this order of precedence.
+//! Assembles a broker's configuration from a file, variables and flags, in this order of
+//! precedence.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Defaults of topic configs in a broker's configuration, under the names that they have in Kafka's server.properties.
+//! The broker settings that define defaults for topic configs, named as in Kafka's
+//! server.properties.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! The lag of each group over the last 15 minutes.
 //!
-//! All brokers sample [`drave_broker::lag`] at the same instants. A group's chart combines the samples of
-//! all brokers, so it does not depend on which broker was the coordinator or led the partitions of
-//! a share group.
+//! All brokers sample [`drave_broker::lag`] at the same instants. A group's chart combines the
+//! samples of all brokers, so it does not depend on which broker was the coordinator or led the
+//! partitions of a share group.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};

@@ -5,8 +5,8 @@
 //! - [`history`] and [`lag_history`] keep the samples for the charts.
 //! - [`sharing`] shares one response among identical requests.
 //!
-//! Any broker's console covers the whole cluster. [`drave_broker::envelope`] forwards requests to the
-//! other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
+//! Any broker's console covers the whole cluster. [`drave_broker::envelope`] forwards requests to
+//! the other brokers with the user's principal, so ACLs are enforced as for Kafka clients.
 
 mod api;
 mod changes;

@@ -1,14 +1,14 @@
 //! Lets a follower with a full disk purge records that its leader no longer has in its Raft log.
 //!
-//! A deletion or a round of compaction reaches a follower as a log entry. A full follower can't store
-//! the entries before that one, so it would keep exactly the data that fills its disk. It therefore
-//! learns from the leader which records are *obsolete*:
+//! A deletion or a round of compaction reaches a follower as a log entry. A full follower can't
+//! store the entries before that one, so it would keep exactly the data that fills its disk. It
+//! therefore learns from the leader which records are *obsolete*:
 //!
 //! - those before the leader's log start offset, if the follower refuses entries and no round of
 //!   compaction is open;
 //! - those before its own log start offset, if it lacks the space or input for a confirmed round;
-//! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy of
-//!   that prefix fits only in their place.
+//! - those that the leader's compacted prefix replaces, if the leader sends a snapshot and the copy
+//!   of that prefix fits only in their place.
 //!
 //! These facts are committed. A read of purged records fails until the follower has applied the
 //! deletion or copied the prefix. It copies the result of a round that needs those records.

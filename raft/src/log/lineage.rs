@@ -1,4 +1,5 @@
-//! [`TermHistory`]: the term history of a log, used to compare two logs without reading their entries.
+//! [`TermHistory`]: the term history of a log, used to compare two logs without reading their
+//! entries.
 //!
 //! By Raft's Log Matching Property, two logs with the same term at an index are identical up to
 //! that index. A purge removes the terms of the purged entries from the log. They are therefore

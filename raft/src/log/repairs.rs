@@ -7,8 +7,8 @@
 //! does not delay other repairs. The tasks belong to [`Repairs`], and stop with their group or the
 //! node.
 //!
-//! A replica is *blocked* while Raft itself waits for an entry that no peer has. It can neither serve
-//! nor replicate that entry, so it transfers its leadership and accepts no more entries.
+//! A replica is *blocked* while Raft itself waits for an entry that no peer has. It can neither
+//! serve nor replicate that entry, so it transfers its leadership and accepts no more entries.
 
 use std::collections::HashMap;
 use std::io;

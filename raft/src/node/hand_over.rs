@@ -1,6 +1,6 @@
 //! Leadership transfer: to the preferred leader when it is back, to a replica with disk space when
-//! this node has none, to any voter when this node stops, and away from a replica that is blocked by
-//! a corrupt entry.
+//! this node has none, to any voter when this node stops, and away from a replica that is blocked
+//! by a corrupt entry.
 //!
 //! Once openraft was asked to transfer leadership, this leader takes no more writes, whether the
 //! other replica takes over or not. So a transfer is repeated, to the live voter with the longest

@@ -1,5 +1,5 @@
-//! The mailbox of the background threads ([`crate::background::upkeep`], [`crate::background::reclaim`]), and the writer of
-//! the watermark.
+//! The mailbox of the background threads ([`crate::background::upkeep`],
+//! [`crate::background::reclaim`]), and the writer of the watermark.
 //!
 //! The watermark is a small separate file that records how far the journal is known to be synced.
 //! If recovery ends below the watermark, synced data was lost, and the replica must not vote.

@@ -1,4 +1,5 @@
-//! The groups of an engine: applies writes to memory and queues them for the database, and joins both for reads.
+//! The groups of an engine: applies writes to memory and queues them for the database, and joins
+//! both for reads.
 //!
 //! A write takes effect in memory under its group's lock before it is queued. So memory is always
 //! ahead of the database, and whatever is not in a group's tail cache is in the database.

@@ -1,4 +1,5 @@
-//! Finds out whether the cluster has a controller, and why not: that explains why a request failed or a result may be outdated.
+//! Checks whether the cluster has a controller, and if not, why. The result explains a failed
+//! request or stale output.
 
 use std::time::Duration;
 

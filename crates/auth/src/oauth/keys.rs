@@ -1,8 +1,8 @@
 //! The cached key set of an identity provider (JWKS, RFC 7517).
 //!
 //! The set is fetched periodically, and when no cached key verifies a token. Any client can cause
-//! the latter, so only one fetch runs at a time and fetches are [`FETCH_PAUSE`] apart. A failed fetch
-//! keeps the cached keys. A successful one replaces them, even with none.
+//! the latter, so only one fetch runs at a time and fetches are [`FETCH_PAUSE`] apart. A failed
+//! fetch keeps the cached keys. A successful one replaces them, even with none.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Metrics of the services that are started on top of the broker, such as listeners and the console.
+//! Metrics of the services that are started on top of the broker, such as listeners and the
+//! console.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;

@@ -1,9 +1,9 @@
 //! The metrics of `/metrics`, in the Prometheus text formats.
 //!
-//! [`series`] has the table of all metrics. [`drave_kafka_server::request_metrics`] counts requests as
-//! they complete, without a lock. [`snapshot`] reads all other values from the live broker at each
-//! scrape. The number of series is bounded by the served APIs, the partitions with a replica on
-//! this broker, the brokers of the cluster and the committed offsets.
+//! [`series`] has the table of all metrics. [`drave_kafka_server::request_metrics`] counts requests
+//! as they complete, without a lock. [`snapshot`] reads all other values from the live broker at
+//! each scrape. The number of series is bounded by the served APIs, the partitions with a replica
+//! on this broker, the brokers of the cluster and the committed offsets.
 
 pub mod collectors;
 pub mod process;

@@ -1,4 +1,5 @@
-//! Decodes Protobuf records: message indexes, which select a message of the schema, then the message.
+//! Decodes Protobuf records: message indexes, which select a message of the schema, then the
+//! message.
 
 mod builtin;
 mod compile;

@@ -1,8 +1,9 @@
 //! This broker's view of the disks of all brokers, and the inter-broker request that reports a
 //! disk.
 //!
-//! `crates/broker/src/disk_reports.rs` serves the request and keeps the reports current. A broker that supports
-//! only feature level 7 or lower does not report, and the planner applies no limit to its disk.
+//! `crates/broker/src/disk_reports.rs` serves the request and keeps the reports current. A broker
+//! that supports only feature level 7 or lower does not report, and the planner applies no limit to
+//! its disk.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

@@ -2,8 +2,8 @@
 //! delivery limit.
 //!
 //! If the group has a dead-letter queue (KIP-1191), these records remain pending in the partition's
-//! state until `drave_broker::dead_letters` has written them to the queue. A new leader resumes that
-//! work. Without a queue, the records are archived immediately.
+//! state until `drave_broker::dead_letters` has written them to the queue. A new leader resumes
+//! that work. Without a queue, the records are archived immediately.
 
 use std::sync::atomic::AtomicU64;
 

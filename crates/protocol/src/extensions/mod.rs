@@ -1,7 +1,7 @@
 //! drave's private extensions of Kafka's protocol: tagged fields and one config resource type.
 //!
-//! This file assigns all numbers, and docs/PROTOCOL.md lists them. The tags are far above those that
-//! Kafka may add, and other clients ignore them. Each submodule encodes one field.
+//! This file assigns all numbers, and docs/PROTOCOL.md lists them. The tags are far above those
+//! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
 
 pub mod cleaning_status;
 pub mod drain;

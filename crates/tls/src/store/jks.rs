@@ -1,8 +1,8 @@
 //! Java's JKS format, version 2.
 //!
 //! All numbers are big-endian. The file has a magic number, the version and the number of entries,
-//! 4 bytes each, then the entries and a SHA-1 digest keyed with the password. An entry has a tag, an
-//! alias and a timestamp, followed by a protected key with its chain (tag 1) or by a trusted
+//! 4 bytes each, then the entries and a SHA-1 digest keyed with the password. An entry has a tag,
+//! an alias and a timestamp, followed by a protected key with its chain (tag 1) or by a trusted
 //! certificate (tag 2).
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};

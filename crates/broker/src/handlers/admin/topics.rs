@@ -1,4 +1,5 @@
-//! CreateTopics, DeleteTopics, CreatePartitions: translates between Kafka's messages and [`drave_metadata`].
+//! CreateTopics, DeleteTopics, CreatePartitions: translates between Kafka's messages and
+//! [`drave_metadata`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

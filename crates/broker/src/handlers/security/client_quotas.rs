@@ -1,5 +1,5 @@
-//! DescribeClientQuotas and AlterClientQuotas: reads and stores quotas, which [`drave_auth::quotas`]
-//! enforces.
+//! DescribeClientQuotas and AlterClientQuotas: reads and stores quotas, which
+//! [`drave_auth::quotas`] enforces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

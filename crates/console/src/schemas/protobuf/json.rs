@@ -1,4 +1,5 @@
-//! Decodes a Protobuf message to its standard JSON mapping, except that 64-bit integers stay numbers.
+//! Decodes a Protobuf message to its standard JSON mapping, except that 64-bit integers stay
+//! numbers.
 //!
 //! The library's decoder is not used, because it does not limit what a few bytes can expand to.
 
