@@ -1,13 +1,14 @@
 //! Draws flame graphs of the brokers' CPU time under load, from samples that `perf` records.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use inferno::flamegraph::color::{Color, PaletteMap};
+use inferno::flamegraph::{self, Direction};
 
 /// Takes samples of processes while a load runs.
 pub(crate) struct Recording {
@@ -47,52 +48,21 @@ impl Recording {
             .stderr(Stdio::null())
             .output()?;
         fs::remove_file(&self.samples).ok();
-        let all = Frame::of(&String::from_utf8_lossy(&script.stdout));
-        ensure!(all.samples > 0, "`perf` recorded no samples");
-        fs::write(to, all.svg(title)).with_context(|| to.display().to_string())
+        let (stacks, mut colors) = fold(&String::from_utf8_lossy(&script.stdout));
+        ensure!(!stacks.is_empty(), "`perf` recorded no samples");
+        let mut options = flamegraph::Options::default();
+        options.title = format!("{title}: blue is drave, violet openraft, orange the kernel");
+        options.direction = Direction::Inverted;
+        options.image_width = Some(1400);
+        options.min_width = 0.2; // percent
+        options.palette_map = Some(&mut colors);
+        let mut svg = Vec::new();
+        flamegraph::from_lines(&mut options, stacks.iter().map(String::as_str), &mut svg)?;
+        fs::write(to, svg).with_context(|| to.display().to_string())
     }
 }
 
-/// A function, by way of those that called it.
-#[derive(Default)]
-struct Frame {
-    samples: u32,
-    owner: Owner,
-    callees: BTreeMap<String, Frame>,
-}
-
-/// Whose code it is.
-#[derive(Clone, Copy, Default)]
-enum Owner {
-    Drave,
-    Openraft,
-    Kernel,
-    #[default]
-    Other,
-}
-
-impl Owner {
-    fn of(function: &str, file: &str) -> Owner {
-        let name = function.trim_start_matches(['<', '&']);
-        match name {
-            _ if file.contains("kernel") => Owner::Kernel,
-            _ if name.starts_with("drave") => Owner::Drave,
-            _ if name.starts_with("openraft") => Owner::Openraft,
-            _ => Owner::Other,
-        }
-    }
-
-    fn color(self) -> &'static str {
-        match self {
-            Owner::Drave => "#8ec7e8",
-            Owner::Openraft => "#b9a7e0",
-            Owner::Kernel => "#f0b27a",
-            Owner::Other => "#d5d8dc",
-        }
-    }
-}
-
-/// What the runtime and the language put between two functions that mean something.
+/// Prefixes of the frames of the runtime and the standard library, which are omitted.
 const PLUMBING: [&str; 14] = [
     "[unknown]",
     "clone3",
@@ -110,101 +80,44 @@ const PLUMBING: [&str; 14] = [
     "__x64_sys",
 ];
 
-const WIDTH: f64 = 1400.0;
-const ROW: f64 = 17.0;
-/// Of a letter of the text.
-const LETTER: f64 = 6.2;
-/// Narrower frames are left out.
-const WIDTH_MIN: f64 = 3.0;
-
-impl Frame {
-    /// Adds up what `perf script` prints: the thread, then its functions, the innermost first.
-    fn of(script: &str) -> Frame {
-        let mut all = Frame::default();
-        for sample in script.split("\n\n") {
-            let mut lines = sample.trim_start_matches('\n').lines();
-            let Some(thread) = lines.next() else {
-                continue;
-            };
-            let functions: Vec<_> = lines.filter_map(function).collect();
-            all.samples += 1;
-            let mut frame = all.callee(thread.trim(), Owner::Other);
-            for (name, owner) in functions.into_iter().rev() {
-                frame = frame.callee(name, owner);
-            }
+/// Converts the output of `perf script` to lines of the form `thread;caller;callee samples`, and
+/// assigns each frame its color.
+fn fold(script: &str) -> (Vec<String>, PaletteMap) {
+    let mut samples = BTreeMap::<String, u32>::new();
+    let mut colors = PaletteMap::default();
+    for sample in script.split("\n\n") {
+        // The thread's name, and then the functions from the innermost to the outermost.
+        let mut lines = sample.trim_start_matches('\n').lines();
+        let Some(thread) = lines.next() else {
+            continue;
+        };
+        let frames = std::iter::once((thread.trim(), "")).chain(lines.rev().filter_map(frame));
+        let mut stack = Vec::new();
+        for (function, file) in frames {
+            let name = function.replace(';', ",");
+            colors.insert(&name, color(function, file));
+            stack.push(name);
         }
-        all
+        *samples.entry(stack.join(";")).or_default() += 1;
     }
-
-    /// Counts a sample of it.
-    fn callee(&mut self, name: &str, owner: Owner) -> &mut Frame {
-        let frame = self.callees.entry(name.to_owned()).or_default();
-        frame.samples += 1;
-        frame.owner = owner;
-        frame
-    }
-
-    /// How many rows its callees take.
-    fn depth(&self, scale: f64) -> usize {
-        let shown = (self.callees.values()).filter(|it| f64::from(it.samples) * scale >= WIDTH_MIN);
-        shown.map(|it| 1 + it.depth(scale)).max().unwrap_or(0)
-    }
-
-    fn svg(&self, title: &str) -> String {
-        let scale = WIDTH / f64::from(self.samples);
-        let height = ROW * (self.depth(scale) + 2) as f64;
-        let mut svg = format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"11\">\n\
-            <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-            <text x=\"4\" y=\"13\">{}: blue is drave, violet openraft, orange the kernel</text>\n",
-            escape(title),
-        );
-        self.draw_callees(&mut svg, self.samples, scale, (0.0, ROW * 1.5));
-        svg + "</svg>\n"
-    }
-
-    fn draw_callees(&self, svg: &mut String, all: u32, scale: f64, (mut x, y): (f64, f64)) {
-        for (name, frame) in &self.callees {
-            let width = f64::from(frame.samples) * scale;
-            if width >= WIDTH_MIN {
-                let letters = (width / LETTER) as usize;
-                let shown: String = match letters {
-                    ..4 => String::new(),
-                    _ => name.chars().take(letters - 1).collect(),
-                };
-                let percent = 100.0 * f64::from(frame.samples) / f64::from(all);
-                writeln!(
-                    svg,
-                    "<g><title>{} {percent:.1}%</title><rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{:.0}\" fill=\"{}\"/>\
-                    <text x=\"{:.1}\" y=\"{:.1}\">{}</text></g>",
-                    escape(name),
-                    width - 0.5,
-                    ROW - 1.0,
-                    frame.owner.color(),
-                    x + 2.0,
-                    y + 12.0,
-                    escape(&shown),
-                )
-                .expect("writing to a String cannot fail");
-                frame.draw_callees(svg, all, scale, (x, y + ROW));
-            }
-            x += width;
-        }
-    }
+    let line = |(stack, samples)| format!("{stack} {samples}");
+    (samples.into_iter().map(line).collect(), colors)
 }
 
-/// The function in a line like `  55d0c3 name (file)`, unless it says nothing.
-fn function(line: &str) -> Option<(&str, Owner)> {
+/// The function and the file in a line like `  55d0c3 name (file)`, unless it is omitted.
+fn frame(line: &str) -> Option<(&str, &str)> {
     let (_, rest) = line.trim_start().split_once(' ')?;
     let (name, file) = rest.rsplit_once(" (").unwrap_or((rest, ""));
     let plain = name.trim_start_matches(['<', '&']);
     let is_plumbing = PLUMBING.iter().any(|start| plain.starts_with(start));
-    let name = name.trim_end_matches("::{{closure}}");
-    (!is_plumbing).then(|| (name, Owner::of(name, file)))
+    (!is_plumbing).then(|| (name.trim_end_matches("::{{closure}}"), file))
 }
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+fn color(function: &str, file: &str) -> Color {
+    match function.trim_start_matches(['<', '&']) {
+        _ if file.contains("kernel") => Color::new(0xf0, 0xb2, 0x7a),
+        name if name.starts_with("drave") => Color::new(0x8e, 0xc7, 0xe8),
+        name if name.starts_with("openraft") => Color::new(0xb9, 0xa7, 0xe0),
+        _ => Color::new(0xd5, 0xd8, 0xdc),
+    }
 }
