@@ -1,7 +1,7 @@
 # The newcomer's commands. `make up` is a running cluster, `make test` is everything that CI runs, `make test-long` what takes longer.
 
 SHELL := /bin/bash
-# RocksDB takes some 12 CPU minutes to compile: it is built once, outside the checkout, for every clone.
+# Outside the checkout, so that all clones share RocksDB and the other dependencies.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/drave/target
 # What `drave --version` names.
 export BUILD_COMMIT := $(shell git describe --always --dirty --abbrev=12 2>/dev/null)
@@ -39,7 +39,7 @@ compat: build
 
 # Half an hour of random faults; the tests have some seconds of it.
 soak: build
-	TEST_PROGRAM=$(DRAVE) DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) cargo test --locked --workspace --test faults soak
+	DRAVE_PROGRAM_TIMEOUT=0 DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) scripts/cargo-test --test faults soak
 
 # An hour of retention, compaction and faults on small disks; requires root. MINUTES= and SEED= change duration and seed.
 ageing: build
@@ -65,17 +65,17 @@ monitoring: build
 lint:
 	@scripts/install-tools --tests
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --locked -- -D warnings
+	cargo clippy --release --workspace --all-targets --locked -- -D warnings
 	scripts/lint-scripts
 
 docs: tools
-	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --workspace --no-deps --locked
+	RUSTDOCFLAGS="-D warnings -A rustdoc::private_intra_doc_links" cargo doc --release --workspace --no-deps --locked
 
 # Measures drave beside Apache Kafka and writes docs/PERFORMANCE.md; with BENCH= what its options say.
 bench: build
 	cargo bench --profile release --locked --bench end_to_end -- $(or $(BENCH),--kafka-script benches/kafka/cluster --page docs/PERFORMANCE.md)
 
-# Function names stay in it, for profiles and backtraces; the line tables stay in the build's own.
+# Keeps the function names, for profiles and backtraces.
 install: build
 	install -d $(or $(DESTDIR),/usr/local/bin)
 	strip --strip-debug -o $(or $(DESTDIR),/usr/local/bin)/drave $(DRAVE)
