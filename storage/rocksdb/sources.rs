@@ -43,12 +43,10 @@ const HOT: &[&str] = &[
 ];
 
 /// Files that no function that drave calls can reach. The linker reports an undefined symbol if
-/// drave starts to use one.
+/// drave starts to use one. In an unoptimized build, `DB::open` also refers to read-only, secondary
+/// and TTL databases.
 const UNUSED: &[&str] = &[
-    "db/db_impl/compacted_db_impl.cc",
     "db/db_impl/db_impl_follower.cc",
-    "db/db_impl/db_impl_readonly.cc",
-    "db/db_impl/db_impl_secondary.cc",
     "db/experimental.cc",
     "db/repair.cc",
     "env/fs_on_demand.cc",
@@ -83,7 +81,6 @@ const UNUSED: &[&str] = &[
     "utilities/transactions/pessimistic_",
     "utilities/transactions/transaction_",
     "utilities/transactions/write_",
-    "utilities/ttl/",
 ];
 
 /// Each unit spends several seconds on the same headers. Fewer units would need over 2 GB each.
