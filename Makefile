@@ -39,7 +39,7 @@ compat: build
 
 # Half an hour of random faults; the tests have some seconds of it.
 soak: build
-	DRAVE_PROGRAM_TIMEOUT=0 DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) scripts/cargo-test --test faults soak
+	DRAVE_TEST_PROGRAM_TIMEOUT=0 DRAVE_SOAK_MINUTES=$(or $(MINUTES),30) scripts/cargo-test --test faults soak
 
 # An hour of retention, compaction and faults on small disks; requires root. MINUTES= and SEED= change duration and seed.
 ageing: build

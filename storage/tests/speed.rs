@@ -1,7 +1,7 @@
 //! Fails when the store has become much slower than a plain file on the same disk, in the same minute.
 //!
 //! `make bench` measures brokers; this only notices when something goes badly wrong.
-//! The limit is checked only if `DRAVE_LONG_TESTS` is set, because it needs an idle machine.
+//! The limit is checked only if `DRAVE_TEST_LONG` is set, because it needs an idle machine.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
@@ -66,7 +66,7 @@ fn of_the_store(folder: &Path) -> Duration {
 #[test]
 fn the_store_is_about_as_fast_as_a_plain_file() {
     let folder = tempfile::tempdir().unwrap();
-    let is_checked = std::env::var_os("DRAVE_LONG_TESTS").is_some();
+    let is_checked = std::env::var_os("DRAVE_TEST_LONG").is_some();
     let rounds = if is_checked { 4 } else { 1 };
     let mut best = [Duration::MAX; 2];
     // Disks of other tenants' machines have bad moments: the best of each counts.

@@ -302,22 +302,38 @@ impl Kafka {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
-        let mut leader = self.leader(topic, 0).expect("a leader");
-        let response = leader.call(2, &request).expect("DeleteRecords");
-        let result = &response.topics[0].partitions[0];
-        (result.error_code, result.low_watermark)
+        eventually("a leader to answer DeleteRecords", || {
+            let mut leader = self.leader(topic, 0).ok()?;
+            let response = leader.call(2, &request).expect("DeleteRecords");
+            let result = &response.topics[0].partitions[0];
+            (result.error_code != code::NOT_LEADER_OR_FOLLOWER)
+                .then_some((result.error_code, result.low_watermark))
+        })
     }
 
     /// Fetches from an offset; waits up to a second for records.
     pub fn fetch(&self, topic: &str, partition: i32, offset: i64) -> fetch_response::PartitionData {
-        let mut wire = self.leader(topic, partition).expect("a leader");
-        fetch(&mut wire, topic, partition, offset, 1 << 20).expect("Fetch")
+        self.fetch_from_leader(topic, partition, offset, 1 << 20)
+    }
+
+    /// Follows a change of leader, as a consumer does.
+    fn fetch_from_leader(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+        bytes_max: i32,
+    ) -> fetch_response::PartitionData {
+        eventually("a leader to answer a Fetch", || {
+            let mut wire = self.leader(topic, partition).ok()?;
+            let data = fetch(&mut wire, topic, partition, offset, bytes_max).expect("Fetch");
+            (data.error_code != code::NOT_LEADER_OR_FOLLOWER).then_some(data)
+        })
     }
 
     /// Reads a whole partition of uncompressed batches.
     pub fn read_all(&self, topic: &str, partition: i32) -> Vec<batch::Record> {
         let end = self.end(topic, partition);
-        let mut wire = self.leader(topic, partition).expect("a leader");
         let mut records: Vec<batch::Record> = Vec::new();
         let mut next = self.offset(topic, partition, -2).offset;
         let deadline = Instant::now() + Duration::from_secs(60);
@@ -326,7 +342,7 @@ impl Kafka {
                 Instant::now() < deadline,
                 "{topic} {partition}: stuck at offset {next} of {end}"
             );
-            let data = fetch(&mut wire, topic, partition, next, 8 << 20).expect("Fetch");
+            let data = self.fetch_from_leader(topic, partition, next, 8 << 20);
             assert_eq!(
                 data.error_code,
                 code::NONE,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Whether limits that depend on the speed of the machine are asserted.
 pub fn is_speed_checked() -> bool {
-    std::env::var_os("DRAVE_LONG_TESTS").is_some()
+    std::env::var_os("DRAVE_TEST_LONG").is_some()
 }
 
 /// Lets a load run for `time` if its latency is asserted, and otherwise returns at once.
@@ -14,7 +14,7 @@ pub fn extend_measurement(time: Duration) {
     }
 }
 
-/// Asserts `took <= limit` if `DRAVE_LONG_TESTS` is set, as in `make test-long`.
+/// Asserts `took <= limit` if `DRAVE_TEST_LONG` is set, as in `make test-long`.
 ///
 /// A limit that separates correct from incorrect behavior needs a plain `assert!` instead.
 #[track_caller]

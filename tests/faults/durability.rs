@@ -1,7 +1,7 @@
 //! Acknowledged records survive the death of their leaders, and of all brokers at once.
 //!
 //! Writers that speak the protocol themselves, one to a partition, write idempotently with acks=all as fast
-//! as they are answered, while the brokers are killed with `kill -9` one after another, `DRAVE_KILL_ROUNDS` times, and
+//! as they are answered, while the brokers are killed with `kill -9` one after another, `DRAVE_TEST_KILL_ROUNDS` times, and
 //! then all together. A real client, franz-go, with its several requests in flight, writes to another topic
 //! meanwhile. In the end every acknowledged record must be at the acknowledged offset, once, and nothing else
 //! but what was tried and not acknowledged.
@@ -20,7 +20,7 @@ use crate::cluster::{self, Cluster};
 const TOPIC: &str = "kept";
 const FRANZ_TOPIC: &str = "kept-by-franz";
 const PARTITIONS: i32 = 12;
-/// How often each broker is killed, unless `DRAVE_KILL_ROUNDS` says otherwise.
+/// How often each broker is killed, unless `DRAVE_TEST_KILL_ROUNDS` says otherwise.
 const ROUNDS: i32 = 2;
 /// Median time without writes after a kill.
 const MEDIAN_GAP_MAX: Duration = Duration::from_millis(1_500);
@@ -52,7 +52,7 @@ fn acknowledged_records_survive_every_kill_at_their_offsets() {
     writers.wait_acked(CALM_BATCHES);
     extend_measurement(CALM);
 
-    let rounds = std::env::var("DRAVE_KILL_ROUNDS").ok();
+    let rounds = std::env::var("DRAVE_TEST_KILL_ROUNDS").ok();
     let rounds = rounds.map_or(ROUNDS, |rounds| rounds.parse().expect("a number"));
     let mut kills = Vec::new();
     for round in 0..rounds {

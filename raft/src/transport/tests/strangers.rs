@@ -184,7 +184,7 @@ async fn silent_strangers_are_few_and_keep_no_peer_out() {
     }
     let took = began.elapsed();
     // Only eviction closes them before the handshake timeout, which a loaded machine can exceed.
-    if std::env::var_os("DRAVE_LONG_TESTS").is_some() {
+    if std::env::var_os("DRAVE_TEST_LONG").is_some() {
         let limit = super::super::handshake::HANDSHAKE_TIMEOUT;
         assert!(took < limit, "{took:?}");
     }
