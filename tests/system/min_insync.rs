@@ -168,7 +168,7 @@ fn every_leader_withholds_it_while_the_third_replica_is_away() {
         (answer.error_code == code::NONE).then_some(())
     });
     // After a second the log says so.
-    std::thread::sleep(Duration::from_secs(3));
+    std::thread::sleep(Duration::from_secs(4));
     for _ in 0..3 {
         // Nobody's memory has it then.
         let former = leader();

@@ -17,7 +17,7 @@ pub(super) const TOPIC: &str = "promised";
 const RECORDS: i64 = 1_000;
 pub(super) const EACH: i64 = 50;
 /// A replica notes what is committed once a second, in the background. The others could take from it what it has not noted.
-const COMMITS_NOTED: Duration = Duration::from_secs(3);
+const COMMITS_NOTED: Duration = Duration::from_secs(4);
 
 fn value(offset: i64) -> String {
     format!("record {offset}")

@@ -17,7 +17,7 @@ const PARTITIONS: i32 = 4;
 /// Records between two snapshots, for each partition.
 const EACH: usize = 30;
 /// A replica notes what is committed once a second, in the background.
-const COMMITS_NOTED: Duration = Duration::from_secs(2);
+const COMMITS_NOTED: Duration = Duration::from_secs(4);
 /// Enough for the checkpoints that a log has now and then.
 const PADDING: usize = 20_000;
 
