@@ -1,5 +1,5 @@
 //! Clusters under load while brokers are killed, stopped, paused and cut off: nothing that was acknowledged is lost.
-//! Each needs the whole machine, so only one of them runs at a time.
+//! Only one of them runs at a time.
 
 #[path = "../cluster/mod.rs"]
 mod cluster;

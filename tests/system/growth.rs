@@ -154,6 +154,7 @@ fn start(folder: &Path, file: &str) -> Broker {
         .env("DRAVE_DATA", format!("data{node}"))
         .env("DRAVE_HTTP_LISTEN", format!("127.0.0.2{node}:9644"))
         .stdin(Stdio::null())
+        .stdout(Stdio::null())
         .stderr(log)
         .spawn();
     Broker(process.expect("drave runs"))

@@ -301,6 +301,9 @@ async fn a_process_that_ends_is_down_at_once_and_restarted_it_is_up_again() {
     let took = started.elapsed();
     // Well before the heartbeat timeout.
     assert!(took < DEAD_AFTER * 3 / 5, "{took:?}");
+    if std::env::var_os("DRAVE_TEST_LONG").is_some() {
+        assert!(took < Duration::from_millis(600), "{took:?}");
+    }
     assert!(!one.transport.is_alive(2));
     timeout(SOON, watch.changed())
         .await
