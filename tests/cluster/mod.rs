@@ -286,7 +286,8 @@ fn show_log(path: &Path) {
     );
 }
 
-/// Sends a signal with the tool `kill`.
+/// Sends a signal with the tool `kill`. After `STOP`, waits until the process has stopped, because
+/// its threads continue until one of them is scheduled to handle the signal.
 pub fn signal(name: &str, pid: u32) {
     let sent = Command::new("kill")
         .arg(format!("-{name}"))
@@ -294,6 +295,19 @@ pub fn signal(name: &str, pid: u32) {
         .status()
         .expect("kill runs");
     assert!(sent.success(), "kill -{name} {pid}: {sent}");
+    if name == "STOP" {
+        kafka::eventually("all threads to stop", || is_stopped(pid).then_some(()));
+    }
+}
+
+/// Whether every thread of a process is stopped or has exited.
+fn is_stopped(pid: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process");
+    threads.flatten().all(|thread| {
+        let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
+        let state = stat.rsplit_once(") ").map(|(_, fields)| fields);
+        state.is_none_or(|state| state.starts_with(['T', 'Z', 'X']))
+    })
 }
 
 /// Reports that a test can't run on this machine; `scripts/test` counts it as skipped. Writes to
