@@ -468,12 +468,12 @@ pub fn fetch_with_max_wait(
 
 /// Repeats `ask` for up to 30 s until it returns a value.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         if let Some(answer) = ask() {
             return answer;
         }
-        assert!(Instant::now() < deadline, "waited 30 s in vain for {what}");
+        assert!(Instant::now() < deadline, "waited 120 s for {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

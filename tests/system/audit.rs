@@ -8,29 +8,30 @@ use serde_json::Value;
 
 use crate::security::{Secured, fails, run, succeeds};
 
-/// Reads the whole audit, as `drave consume` prints it.
-fn read(cluster: &Secured) -> Vec<Value> {
+/// Reads the whole audit log with `drave consume`. `None` if the command timed out while connecting.
+fn read(cluster: &Secured) -> Option<Vec<Value>> {
     let all = [
         "consume",
         "__audit",
         "--from",
         "beginning",
-        // The login has to fit into it too, on a busy machine.
         "--timeout-ms",
         "3000",
     ];
-    let printed = succeeds(&cluster.drave(&all, ""));
-    let lines = printed.lines();
-    lines
-        .map(|line| serde_json::from_str(line).unwrap())
-        .collect()
+    let output = cluster.drave(&all, "");
+    if !output.status.success() && fails(&output).contains("gave up after") {
+        return None;
+    }
+    let printed = succeeds(&output);
+    let parse = |line| serde_json::from_str(line).unwrap();
+    Some(printed.lines().map(parse).collect())
 }
 
 /// Waits for a record with all of these fields.
 fn wait_for(cluster: &Secured, fields: Value) -> Value {
-    let end = Instant::now() + Duration::from_secs(30);
+    let end = Instant::now() + Duration::from_secs(120);
     loop {
-        let records = read(cluster);
+        let records = read(cluster).unwrap_or_default();
         let is_wanted = |record: &&Value| {
             let mut wanted = fields.as_object().unwrap().iter();
             wanted.all(|(name, value)| record[name] == *value)

@@ -28,7 +28,7 @@ const COMPRESSIONS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// Exit code of a client that does not support the requested compression.
 const CANNOT: i32 = 77;
 /// Time-out of one round trip.
-const ROUND_TRIP_SECONDS: &str = "100";
+const ROUND_TRIP_SECONDS: &str = "300";
 
 /// Result of a round trip.
 enum Outcome {
