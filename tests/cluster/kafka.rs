@@ -466,7 +466,7 @@ pub fn fetch_with_max_wait(
     Ok(response.responses.remove(0).partitions.remove(0))
 }
 
-/// Repeats `ask` for up to 30 s until it returns a value.
+/// Repeats `ask` for up to 120 s until it returns a value.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
