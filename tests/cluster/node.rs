@@ -255,7 +255,7 @@ impl Node {
         self.process.is_some()
     }
 
-    /// The exit status, if the process has ended by itself.
+    /// The exit status, if the process has exited.
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.process
             .as_mut()?
