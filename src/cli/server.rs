@@ -86,9 +86,13 @@ fn serve(mut args: ServerArgs) -> anyhow::Result<()> {
         let settings = report.irrelevant.join(", ");
         tracing::info!(settings, "these Kafka settings have no effect in drave");
     }
-    // A broker that restarts itself leads its session already.
-    if args.new_session && rustix::process::getsid(None)? != rustix::process::getpid() {
-        rustix::process::setsid().context("cannot detach from the terminal's session")?;
+    if args.new_session {
+        // rustix's `getsid` is unsound in a container, where the session id can be 0.
+        match rustix::process::setsid() {
+            // A broker that restarts itself leads its session already.
+            Ok(_) | Err(rustix::io::Errno::PERM) => {}
+            Err(error) => return Err(error).context("cannot detach from the terminal's session"),
+        }
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

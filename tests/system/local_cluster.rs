@@ -403,3 +403,27 @@ fn a_cluster_in_the_background_runs_on_when_nobody_reads_that_it_is_up() {
     assert!(process.wait().unwrap().success());
     succeeds(&local.client(&["topic", "create", "orders"], ""));
 }
+
+/// In a container, the session leader can be outside the PID namespace. The session id is then 0.
+#[test]
+fn a_detached_cluster_starts_in_a_pid_namespace() {
+    let in_namespace = |script: &str, arguments: &[&str]| {
+        Command::new("unshare")
+            .args(["--map-root-user", "--pid", "--fork", "--mount-proc"])
+            .args(["sh", "-c", script])
+            .args(arguments)
+            .output()
+    };
+    if !in_namespace("true", &[]).is_ok_and(|output| output.status.success()) {
+        return cluster::skipped("a PID namespace", "unshare is missing or not permitted");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let arguments = [
+        cluster::drave().display().to_string(),
+        folder.path().display().to_string(),
+        free_ports_in_a_row(3).to_string(),
+    ];
+    let script = r#""$0" up --detach --data "$1" --base-port "$2" && "$0" down --data "$1""#;
+    let output = in_namespace(script, &arguments.each_ref().map(String::as_str)).unwrap();
+    assert!(succeeds(&output).contains("drave is up"));
+}
