@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::latency::assert_latency;
 use crate::cluster::moves::{held_bytes, partitions};
 use crate::cluster::{Cluster, drave};
 use crate::moves::{FILLED, fill};
@@ -71,9 +72,12 @@ fn health_in_sync_holds_up_the_next_restart_until_a_broker_has_caught_up() {
     cluster.node_mut(3).terminate();
     cluster.node_mut(3).set_flag("disk-reserve-bytes", "0");
     cluster.node_mut(3).start();
+    let started = Instant::now();
     eventually("a broker that is in sync", || {
         (status(&cluster, "/health?in-sync") == "200").then_some(())
     });
+    let limit = Duration::from_secs(30);
+    assert_latency("catching up", started.elapsed(), limit);
     let bytes: i64 = held_bytes(&cluster.address(3), FILLED).values().sum();
     assert!(bytes >= 10 * 500_000, "in sync with {bytes} bytes");
 }
