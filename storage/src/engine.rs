@@ -1,14 +1,17 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has three threads: the committer ([`crate::engine::committer`]), the housekeeper
-//! ([`crate::background::upkeep`]) and the reclaimer ([`crate::background::reclaim`]). Each runs
-//! step functions and sleeps while there is nothing to do. The simulation runs the same steps on
-//! one thread. Dropping the engine writes and syncs what is queued, then ends the threads.
+//! An engine has four threads: the committer ([`crate::engine::committer`]), the housekeeper
+//! ([`crate::background::upkeep`]), the reclaimer ([`crate::background::reclaim`]) and the
+//! read-ahead thread ([`crate::engine::read_ahead`]). The first three run step functions, which the
+//! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
+//! stops the threads.
 
 pub(crate) mod committer;
 pub(crate) mod evictor;
 pub(crate) mod group_log;
 mod log;
+mod preread;
+pub(crate) mod read_ahead;
 pub(crate) mod recovery;
 #[cfg(test)]
 mod runs_tests;
@@ -23,11 +26,13 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
 use crate::background::upkeep;
 use crate::engine::committer::Committer;
+use crate::engine::read_ahead::ReadAhead;
 use crate::engine::recovery::Refusal;
 use crate::engine::shared::Shared;
 use crate::engine::writer::Writer;
@@ -103,6 +108,7 @@ struct Threads {
     committer: JoinHandle<()>,
     housekeeper: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
+    read_ahead: JoinHandle<()>,
 }
 
 /// A recovered store, before anything drives its jobs.
@@ -171,7 +177,7 @@ impl Parts {
             Refusal::Newer(found) => refused(format!(
                 "has format version {found}, but this binary writes version {}; run the version of \
                  drave that wrote it",
-                keys::FORMAT_VERSION
+                keys::FORMAT_WITH_PACKS
             )),
             Refusal::Lost(reason) => lost(format!("is corrupt or incomplete: {reason}")),
             Refusal::Failed(error) => error,
@@ -190,6 +196,7 @@ impl Parts {
             drops: AtomicU64::new(0),
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
+            packed_bytes: AtomicU64::new(0),
             corrupt: Mutex::default(),
             sizes,
             device,
@@ -197,6 +204,7 @@ impl Parts {
             ledger: Ledger::new(options.reserve_bytes),
             writer: Writer::new(options.queue_bytes_max),
             housekeeper,
+            read_ahead: ReadAhead::default(),
         });
         shared.restore_ballast();
         shared.measure_space().map_err(io("measuring disk space"))?;
@@ -221,6 +229,7 @@ impl Parts {
             )?,
             housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
+            read_ahead: spawn("store-readahead", Box::new(read_ahead::run))?,
         })
     }
 }
@@ -293,6 +302,8 @@ impl Threads {
                 tracing::error!("a storage thread panicked");
             }
         };
+        shared.read_ahead.close();
+        join(self.read_ahead);
         // The housekeeper may be writing to the journal.
         shared.housekeeper.close();
         join(self.housekeeper);
@@ -357,6 +368,7 @@ impl LogStore for Engine {
             unflushed_bytes: Reader::new(&self.shared.index).unflushed_bytes(),
             journal_bytes: self.shared.index.segments.bytes(),
             gathered_bytes: self.shared.moved_bytes.load(Ordering::Relaxed),
+            packed_bytes: self.shared.packed_bytes.load(Ordering::Relaxed),
             ..self.shared.writer.activity()
         }
     }
@@ -367,6 +379,10 @@ impl LogStore for Engine {
 
     fn measure_space(&self) -> io::Result<()> {
         self.shared.measure_space().map(drop)
+    }
+
+    fn start_packing(&self, interval: Duration) {
+        self.shared.housekeeper.start_packing(interval);
     }
 
     fn take_corrupt_entries(&self) -> Vec<StorageError> {

@@ -7,11 +7,13 @@
 
 pub(crate) mod change;
 pub(crate) mod damage;
+pub(crate) mod entries;
 pub(crate) mod keys;
 pub(crate) mod log_ends;
 pub(crate) mod manifest;
 pub(crate) mod opening;
 pub(crate) mod options;
+pub(crate) mod piece;
 pub(crate) mod reader;
 pub(crate) mod run_reader;
 pub(crate) mod run_table;
@@ -190,6 +192,17 @@ impl Index {
         Ok(())
     }
 
+    /// Raises the format version, so that no release without packs opens the store any more.
+    pub(crate) fn require_format_with_packs(&self) -> Result<(), Error> {
+        let version = keys::FORMAT_WITH_PACKS.to_be_bytes();
+        if self.db.get(keys::FORMAT_KEY)?.as_deref() != Some(&version) {
+            let mut batch = WriteBatch::default();
+            batch.put(keys::FORMAT_KEY, version);
+            write(&self.db, batch)?;
+        }
+        self.flush()
+    }
+
     /// Writes all changes to tables.
     pub(crate) fn flush(&self) -> Result<(), Error> {
         let _one_at_a_time = self.flushing.lock().unpoisoned();
@@ -204,6 +217,9 @@ impl Index {
             }
             for (group, segment) in unstored.dropped {
                 batch.put(keys::dropped(group), segment.to_be_bytes());
+            }
+            if let Some(displaced) = unstored.displaced {
+                batch.put(keys::DISPLACED_KEY, displaced);
             }
             for group in occupancy.take_obsolete() {
                 batch.delete(keys::dropped(group));

@@ -24,6 +24,7 @@ mod group_state;
 mod index;
 mod journal;
 mod limits;
+mod pack;
 mod poison;
 mod scrub;
 #[cfg(test)]

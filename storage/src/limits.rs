@@ -35,6 +35,10 @@ pub(crate) const BALLAST_BYTES_MAX: u64 = 64 * MIB as u64;
 pub(crate) const ENTRY_DISK_OVERHEAD_BYTES: u64 = 96;
 /// Smaller payloads lie in the database, which reads many of them at once.
 pub(crate) const PLACED_BYTES_MIN: usize = 512;
+/// The weight at which a pack is full …
+pub(crate) const PACK_BYTES_MAX: u64 = 128 * KIB as u64;
+/// … and the least such weight on a small disk.
+pub(crate) const PACK_BYTES_MIN: u64 = 8 * KIB as u64;
 /// Bytes of the journal that the database need not have: a start replays them.
 pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Bytes that garbage collection moves at a time unless it is urgent: producers wait for them.
@@ -47,9 +51,11 @@ pub(crate) const BLOCK_CACHE_BYTES_DEFAULT: usize = 16 * MIB;
 pub(crate) const WRITE_BATCH_BYTES_MAX: usize = 4 * MIB;
 /// Read-ahead of sequential reads from disk.
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
-/// Bytes that are read from the disk at a time: a sync waits behind them …
-pub(crate) const DISK_READ_BYTES_MAX: usize = 256 * KIB;
-/// … and what a smaller read counts for.
+/// The limit on the bytes that are being read from the device adapts between this …
+pub(crate) const DISK_DEPTH_BYTES_MIN: usize = 256 * KIB;
+/// … and this.
+pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
+/// A smaller read counts for this many bytes against that limit.
 pub(crate) const DISK_READ_BYTES_MIN: usize = 64 * KIB;
 /// Most that is read from the disk without a pause after much was written.
 pub(crate) const DISK_READ_FREE_BYTES_MAX: usize = 16 * MIB;

@@ -47,6 +47,30 @@ pub(crate) const KEEP_BALLAST: PlantedBug = PlantedBug::named("keep-ballast");
 /// Garbage collection behaves on a full disk as it does on an empty one.
 pub(crate) const IGNORE_PRESSURE: PlantedBug = PlantedBug::named("ignore-pressure");
 
+/// A truncation deletes the whole pack in which it cuts the log.
+pub(crate) const TRUNCATION_DROPS_PACK: PlantedBug = PlantedBug::named("truncation-drops-pack");
+
+/// A repair deletes the entries of a pack that precede the repaired entry.
+pub(crate) const REPAIR_DROPS_PACK: PlantedBug = PlantedBug::named("repair-drops-pack");
+
+/// The index refers to a pack before the pack is synced.
+pub(crate) const SKIP_PACK_SYNC: PlantedBug = PlantedBug::named("skip-pack-sync");
+
+/// A background job writes entries although their log was rewritten since it read them.
+pub(crate) const IGNORE_REWRITES: PlantedBug = PlantedBug::named("ignore-rewrites");
+
+/// A truncation reads the index while a new pack is queued.
+pub(crate) const TRUNCATE_BEFORE_PACK: PlantedBug = PlantedBug::named("truncate-before-pack");
+
+/// A segment is recorded as holding only the last entry of each pack.
+pub(crate) const HOLD_ONLY_LAST_ENTRY: PlantedBug = PlantedBug::named("hold-only-last-entry");
+
+/// A recreated group gets packs in a segment that is older than its deletion.
+pub(crate) const PACK_INTO_OLD_SEGMENT: PlantedBug = PlantedBug::named("pack-into-old-segment");
+
+/// A flush forgets the groups of the pack segment that is still being written.
+pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-packs");
+
 /// Steps of the store. Each can be the last thing that a process does.
 pub mod last_step {
     use super::PlantedBug;
@@ -65,9 +89,13 @@ pub mod last_step {
     pub const FREED: PlantedBug = PlantedBug::named("end-after-free");
     /// Some payloads of a segment are written again.
     pub const MOVED: PlantedBug = PlantedBug::named("end-after-move");
+    /// Packs are synced, and the index does not refer to them yet.
+    pub const PACKED: PlantedBug = PlantedBug::named("end-after-pack");
 
     /// All of them.
-    pub const ALL: [PlantedBug; 7] = [WRITTEN, SYNCED, APPLIED, BEGUN, FLUSHED, FREED, MOVED];
+    pub const ALL: [PlantedBug; 8] = [
+        WRITTEN, SYNCED, APPLIED, BEGUN, FLUSHED, FREED, MOVED, PACKED,
+    ];
 }
 
 /// A bug that can be selected by name.

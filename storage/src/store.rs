@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::durations::DurationCounts;
 use crate::error::StorageError;
@@ -25,6 +26,8 @@ pub struct StoreActivity {
     pub journal_bytes: u64,
     /// Bytes that garbage collection has moved.
     pub gathered_bytes: u64,
+    /// Bytes that were written as packs.
+    pub packed_bytes: u64,
 }
 
 /// Storage for many logs.
@@ -51,7 +54,11 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Takes the corrupt entries that garbage collection has met. Each is a
+    /// Rewrites small entries as contiguous packs from now on, at most once per `interval`. The
+    /// first pack raises the format version, so that releases without packs refuse the store.
+    fn start_packing(&self, _interval: Duration) {}
+
+    /// Takes the corrupt entries that background jobs have met. Each is a
     /// [`StorageError::Corrupt`], and keeps its segment in use until [`crate::Write::Repair`].
     fn take_corrupt_entries(&self) -> Vec<StorageError> {
         Vec::new()

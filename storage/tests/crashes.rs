@@ -38,6 +38,7 @@ fn child() {
         return;
     };
     let engine = open(Path::new(&store));
+    engine.start_packing(Duration::from_millis(500));
     let say = |what: &str, group: GroupId, index: u64| {
         // In one piece: the process may end on another thread meanwhile.
         let line = format!("told {what} {} {index}\n", group.0);
@@ -142,9 +143,14 @@ fn a_process_that_ends_at_any_step_has_lost_nothing() {
         let mut told = Told::default();
         for round in 0..ROUNDS {
             // Some steps come once a second, some hundreds of times.
-            let is_rare = [last_step::FLUSHED, last_step::FREED, last_step::MOVED]
-                .iter()
-                .any(|rare| rare.name() == step.name());
+            let is_rare = [
+                last_step::FLUSHED,
+                last_step::FREED,
+                last_step::MOVED,
+                last_step::PACKED,
+            ]
+            .iter()
+            .any(|rare| rare.name() == step.name());
             let count = if is_rare { round % 3 } else { 1 + round * 97 };
             run(store.path(), step, count, Duration::from_secs(8), &mut told);
             judge(store.path(), &told).unwrap_or_else(|wrong| panic!("{}: {wrong}", step.name()));

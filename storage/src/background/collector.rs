@@ -16,25 +16,21 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::engine::group_log::GroupLog;
+use crate::background::rewrite::Rewrite;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
-use crate::group_state::Effects;
-use crate::index::change::{Change, Garbage};
+use crate::index::change::PackChange;
 use crate::index::damage::Repair;
-use crate::index::reader::{Reader, io_error};
+use crate::index::entries::Collected;
+use crate::index::piece::Piece;
+use crate::index::reader::{Reader, check, io_error};
 use crate::journal::{Place, Victim};
-use crate::limits::{
-    CORRUPT_ENTRIES_REPORTED_MAX, ENTRY_DISK_OVERHEAD_BYTES, MOVED_BYTES, RECORD_OVERHEAD_BYTES,
-    WRITE_BATCH_BYTES_MAX,
-};
-use crate::log::Write;
-use crate::planted_bugs::{MOVE_TRUNCATED, last_step};
-use crate::poison::Unpoisoned;
+use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, MOVED_BYTES, WRITE_BATCH_BYTES_MAX};
+use crate::pack::{Pack, extent};
+use crate::planted_bugs::last_step;
 use crate::space::ledger::Pressure;
 
 /// The collector is behind when one byte in this many of the journal is dead.
@@ -43,7 +39,7 @@ const DEAD_FRACTION_BEHIND: u64 = 3;
 /// The result of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// No segment is worth collecting.
+    /// The job has no work.
     Idle,
     /// Not even one payload fits on the disk.
     Blocked,
@@ -52,16 +48,27 @@ pub(crate) enum Progress {
     Waiting(u64),
 }
 
-/// A live payload.
+/// A live payload or pack.
 #[derive(Clone, Copy)]
 struct Live {
     group: GroupId,
-    index: u64,
+    first: u64,
+    last: u64,
     offset: u32,
     bytes: u32,
 }
 
 impl Live {
+    fn of(group: GroupId, piece: &Piece, place: Place) -> Live {
+        Live {
+            group,
+            first: piece.first(),
+            last: piece.last(),
+            offset: place.offset,
+            bytes: place.bytes,
+        }
+    }
+
     fn range(&self) -> Range<u64> {
         u64::from(self.offset)..u64::from(self.offset) + u64::from(self.bytes)
     }
@@ -73,11 +80,8 @@ impl Live {
 
 /// The part of a chunk that belongs to one group.
 struct Batch {
-    group: Arc<GroupLog>,
-    /// The group's count before the index was read.
-    truncations: u64,
+    rewrite: Rewrite,
     live: Vec<Live>,
-    moves: Vec<Repair>,
 }
 
 enum Phase {
@@ -148,7 +152,7 @@ impl Collector {
     fn choose(&mut self, shared: &Shared, pressure: Pressure) -> Result<Progress, StorageError> {
         let (index, flushed) = (&shared.index, shared.index.flushed_segment());
         let bytes_of = |number| index.bytes_of(number);
-        let (all, dead) = index.occupancy().dead(0..flushed, bytes_of);
+        let (all, dead) = index.occupancy().dead_in_flushed(flushed, bytes_of);
         self.is_behind = all > 0 && dead * DEAD_FRACTION_BEHIND >= all;
         let Some(victim) = index
             .occupancy()
@@ -183,13 +187,8 @@ fn list_live(shared: &Shared, segment: u32) -> Result<Vec<Live>, StorageError> {
     let held = held.map_err(|error| io_error(index.db.path(), "reading the index", error))?;
     let (reader, mut live) = (Reader::new(index), Vec::new());
     for (group, held) in held {
-        reader.visit_placed(segment, group, held.first..=held.last, |key, place| {
-            live.push(Live {
-                group,
-                index: key.index,
-                offset: place.offset,
-                bytes: place.bytes,
-            });
+        reader.visit_placed(segment, group, held.first..=held.last, |piece, place| {
+            live.push(Live::of(group, &piece, place));
         })?;
     }
     (index.occupancy()).examined(segment, live.iter().map(Live::cost).sum());
@@ -206,6 +205,24 @@ fn release(shared: &Shared, segment: u32, from: u64, live: &[Live]) -> Result<()
             segment.map_or(Ok(()), |it| it.release(from, live.iter().map(Live::range)))
         });
     released.map_err(freeing)
+}
+
+/// Adds the move of a pack, without its purged entries. The error names a corrupt entry.
+fn add_pack(reader: &Reader<'_>, rewrite: &mut Rewrite, pack: &Pack) -> Result<(), (u64, String)> {
+    let live = pack.first.max(rewrite.state.first_index())..pack.last + 1;
+    if live.is_empty() {
+        return Ok(());
+    }
+    let mut out = Collected::new(usize::MAX);
+    (reader.read_pieces(&[Piece::Pack(*pack)], live, &mut out))
+        .map_err(|failure| (failure.index, failure.reason))?;
+    let encoded = extent::encode(pack.group, &out.entries, pack.end);
+    assert_eq!(
+        encoded.pack.last, pack.last,
+        "a move keeps the key of a pack"
+    );
+    rewrite.packs.push(PackChange::Moved(encoded));
+    Ok(())
 }
 
 fn freeing(source: io::Error) -> StorageError {
@@ -273,21 +290,12 @@ impl Evacuation {
         }
         let mut batches = Vec::new();
         for (id, mut live) in by_group {
-            let group = shared.group(id)?;
-            let (truncations, ticket) = {
-                let inner = group.lock();
-                (inner.truncations, inner.truncation_ticket)
+            let rewrite = match Rewrite::begin(shared, shared.group(id)?) {
+                Ok(rewrite) => rewrite,
+                Err(ticket) => return Ok(Progress::Waiting(ticket)),
             };
-            if !shared.writer.is_written(ticket) && !MOVE_TRUNCATED.is_planted() {
-                return Ok(Progress::Waiting(ticket));
-            }
-            live.sort_unstable_by_key(|live| live.index);
-            batches.push(Batch {
-                group,
-                truncations,
-                live,
-                moves: Vec::new(),
-            });
+            live.sort_unstable_by_key(|live| live.last);
+            batches.push(Batch { rewrite, live });
         }
         self.live.truncate(start);
         self.read_payloads(shared, &mut batches)?;
@@ -302,35 +310,47 @@ impl Evacuation {
         batches: &mut [Batch],
     ) -> Result<(), StorageError> {
         let (reader, mut found) = (Reader::new(&shared.index), Vec::new());
-        for (at, Batch { group, live, .. }) in batches.iter_mut().enumerate() {
-            let listed = std::mem::take(live);
+        for (at, Batch { rewrite, live }) in batches.iter_mut().enumerate() {
+            let (group, listed) = (rewrite.group.id, std::mem::take(live));
             self.live_bytes -= listed.iter().map(Live::cost).sum::<u64>();
-            let indexes = listed[0].index..=listed[listed.len() - 1].index;
-            reader.visit_placed(self.segment, group.id, indexes, |key, place| {
-                let same_index = &listed[listed.partition_point(|live| live.index < key.index)..];
-                let mut same_index = same_index.iter().take_while(|live| live.index == key.index);
-                if let Some(live) = same_index.find(|live| live.offset == place.offset) {
-                    found.push((at, *live, key, place));
+            let first = listed.iter().map(|live| live.first).min().unwrap_or(0);
+            let indexes = first..=listed[listed.len() - 1].last;
+            // Slices may have replaced a listed pack.
+            reader.visit_placed(self.segment, group, indexes, |piece, place| {
+                let later = &listed[listed.partition_point(|live| live.last < piece.last())..];
+                let mut covering = later.iter().take_while(|live| live.first <= piece.last());
+                if covering.any(|live| live.offset == place.offset) {
+                    found.push((at, piece, place));
                 }
             })?;
         }
-        found.sort_unstable_by_key(|(_, live, ..)| live.offset);
-        let places: Vec<Place> = found.iter().map(|(.., place)| *place).collect();
-        let payloads = shared.index.segments.payloads(places);
-        for ((at, live, key, place), read) in found.into_iter().zip(payloads) {
-            match reader.verified(&key, place, read) {
-                Ok(payload) => {
-                    batches[at].live.push(live);
-                    batches[at].moves.push(Repair { key, payload });
+        found.sort_by_key(|(.., place)| place.offset);
+        let segments = &shared.index.segments;
+        segments.load(found.iter().map(|(.., place)| *place));
+        let singles = found
+            .iter()
+            .filter(|(_, it, _)| !matches!(it, Piece::Pack(_)));
+        let mut payloads = segments.payloads(singles.map(|(.., place)| *place).collect());
+        for (at, piece, place) in found {
+            let Batch { rewrite, live } = &mut batches[at];
+            let moved = match &piece {
+                Piece::Pack(pack) => add_pack(&reader, rewrite, pack),
+                Piece::Inline(key, _) | Piece::Placed(key, _) => {
+                    let read = payloads.next().expect("each place is read");
+                    (read.map_err(|error| error.to_string()))
+                        .and_then(|payload| check(key, &payload).map(|_| payload))
+                        .map(|payload| rewrite.moves.push(Repair { key: *key, payload }))
+                        .map_err(|reason| (key.index, reason))
                 }
+            };
+            let found = Live::of(rewrite.group.id, &piece, place);
+            match moved {
+                Ok(()) => live.push(found),
                 // Perhaps no other replica has the entry, so what is left of it stays.
-                Err(reason) => {
-                    self.live_bytes += live.cost();
-                    self.corrupt.push(live);
-                    let mut reports = shared.corrupt.lock().unpoisoned();
-                    if reports.len() < CORRUPT_ENTRIES_REPORTED_MAX {
-                        reports.push(reader.damaged(key.group, key.index, reason));
-                    }
+                Err((index, reason)) => {
+                    self.live_bytes += found.cost();
+                    self.corrupt.push(found);
+                    shared.report_corrupt(reader.damaged(found.group, index, reason));
                 }
             }
         }
@@ -340,43 +360,18 @@ impl Evacuation {
     /// Queues the moves. Those of a group whose entries may have been replaced are tried again.
     fn queue(&mut self, shared: &Shared, batches: Vec<Batch>) -> Progress {
         let (mut ticket, mut has_leftovers) = (0, false);
-        for Batch {
-            group,
-            truncations,
-            live,
-            mut moves,
-        } in batches
-        {
-            let weight = |entry: &Repair| RECORD_OVERHEAD_BYTES + entry.payload.len();
-            let bytes = moves.iter().map(weight).sum();
-            moves.sort_unstable_by_key(|entry| entry.key.index);
-            shared.writer.reserve(bytes);
-            let mut inner = group.lock();
-            if inner.truncations != truncations || inner.dropped {
-                ticket = shared.writer.push(None, None, bytes);
+        for Batch { mut rewrite, live } in batches {
+            rewrite.moves.sort_unstable_by_key(|entry| entry.key.index);
+            let bytes = rewrite.weight() as u64;
+            let is_queued;
+            (ticket, is_queued) = rewrite.queue(shared);
+            if is_queued {
+                shared.moved_bytes.fetch_add(bytes, Ordering::Relaxed);
+            } else {
                 self.live_bytes += live.iter().map(Live::cost).sum::<u64>();
                 self.live.extend(live);
                 has_leftovers = true;
-                continue;
             }
-            // A purged entry must not come back. Its purge is written before this ticket.
-            let first = inner.state.first_index();
-            moves.retain(|entry| entry.key.index >= first);
-            inner.submission += 1;
-            let change = Change {
-                group: group.clone(),
-                write: Write::Repair(Vec::new()),
-                effects: Effects::default(),
-                repairs: moves,
-                is_move: true,
-                empties_tables: false,
-                end: inner.end,
-                garbage: Garbage::default(),
-                submission: inner.submission,
-                table: None,
-            };
-            (shared.moved_bytes).fetch_add(bytes as u64, Ordering::Relaxed);
-            ticket = shared.writer.push(Some(change), None, bytes);
         }
         if has_leftovers && self.pressure > Pressure::None {
             self.live.sort_by_key(|live| live.offset);

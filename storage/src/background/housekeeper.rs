@@ -30,6 +30,8 @@ struct Mailbox {
     /// Deletions since the reclaimer last asked.
     garbage: Garbage,
     pressure: Pressure,
+    /// The time between two passes of the packer. `None`: it does not run.
+    pack_interval: Option<Duration>,
     is_upkeep_due: bool,
     /// The next round of upkeep begins without a pause.
     is_upkeep_urgent: bool,
@@ -123,6 +125,16 @@ impl Housekeeper {
             mailbox.is_upkeep_urgent |= before < pressure;
             self.wake.notify_all();
         }
+    }
+
+    pub(crate) fn start_packing(&self, interval: Duration) {
+        let mut mailbox = self.lock();
+        (mailbox.pack_interval, mailbox.is_upkeep_due) = (Some(interval), true);
+        self.wake.notify_all();
+    }
+
+    pub(crate) fn pack_interval(&self) -> Option<Duration> {
+        self.lock().pack_interval
     }
 
     pub(crate) fn close(&self) {

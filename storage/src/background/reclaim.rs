@@ -6,6 +6,8 @@
 //! justifies the bytes rewritten. It keeps no list of deletions, so a restart loses no work. A
 //! compaction never drops a live key, so a stale gap is harmless.
 //!
+//! The packed part of a log is treated as a gap too, with an allowance for the keys of its packs.
+//!
 //! The reclaimer also suspends RocksDB's own compactions while the disk has no space for them.
 
 use std::time::{Duration, Instant};
@@ -17,7 +19,8 @@ use crate::error::StorageError;
 use crate::fatal::AbortOnPanic;
 use crate::index::change::Garbage;
 use crate::index::keys;
-use crate::index::reader::io_error;
+use crate::index::piece::Piece;
+use crate::index::reader::{Reader, io_error};
 use crate::index::{TABLE_BYTES, families, property};
 use crate::legacy::blob_garbage::{self, blob_bytes};
 use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
@@ -29,15 +32,22 @@ const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::R
 const KEYS_END: [u8; 25] = [u8::MAX; 25];
 /// Deleted payloads wait until they may free this much in blob files, without pressure.
 const BLOB_BYTES_MIN: u64 = 16 << 20;
+/// The live records of a packed log take at most this many bytes per small piece's weight.
+const PACKED_KEY_BYTES_MAX: u64 = 1 << 10;
+/// RocksDB approximates the size of a range in whole blocks.
+const BLOCK_BYTES: u64 = 16 << 10;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The pause after a survey is at least this multiple of its duration.
 const SURVEY_PAUSE_RATIO: u32 = 10;
 
-/// A key range without live keys.
+/// A key range with few or no live keys.
 struct Gap {
     family: &'static str,
     from: Vec<u8>,
     to: Vec<u8>,
+    /// An upper bound for the bytes of its live keys.
+    live_bytes: u64,
+    /// Its dead bytes.
     bytes: u64,
 }
 
@@ -193,7 +203,7 @@ impl Reclaimer {
             let Some(family) = db.cf_handle(name) else {
                 continue;
             };
-            let mut gaps = gaps(db, &family, name, prefix_bytes)?;
+            let mut gaps = gaps(shared, &family, name, prefix_bytes)?;
             if !self.is_for_blobs || name != keys::LOG {
                 let family_bytes = property(db, &family, TABLE_BYTES);
                 retain_worthwhile(&mut gaps, family_bytes, table, pressure, &shared.ledger);
@@ -238,12 +248,12 @@ fn retain_worthwhile(
 
 /// The gaps before the first live key of each prefix, and after the last prefix.
 fn gaps(
-    db: &DB,
+    shared: &Shared,
     family: &ColumnFamilyRef<'_>,
     name: &'static str,
     prefix_bytes: usize,
 ) -> Result<Vec<Gap>, Error> {
-    let mut options = ReadOptions::default();
+    let (db, mut options) = (&shared.index.db, ReadOptions::default());
     options.fill_cache(false);
     let mut iterator = db.raw_iterator_cf_opt(family, options);
     let (mut gaps, mut from) = (Vec::new(), vec![0]);
@@ -255,8 +265,11 @@ fn gaps(
             family: name,
             from,
             to: key.unwrap_or(&KEYS_END).to_vec(),
+            live_bytes: 0,
             bytes: 0,
         });
+        let first_of_log = iterator.item().filter(|_| name == keys::LOG);
+        gaps.extend(first_of_log.and_then(|(key, value)| packed_part(shared, key, value)));
         let Some(prefix) = key.and_then(|key| key.get(..prefix_bytes)) else {
             break;
         };
@@ -268,12 +281,34 @@ fn gaps(
     Ok(gaps)
 }
 
+/// The part of a log that the packer has passed. `key` and `value` are the log's first record.
+fn packed_part(shared: &Shared, key: &[u8], value: &[u8]) -> Option<Gap> {
+    let group = keys::group_of(key)?;
+    let cursor = Reader::new(&shared.index).pack_cursor(group).ok()??;
+    let first = Piece::decode(group, key, value).ok()?;
+    let small_pieces =
+        cursor.position.saturating_sub(first.end()) / shared.sizes.small_piece_bytes() as u64;
+    Some(Gap {
+        family: keys::LOG,
+        from: key.to_vec(),
+        to: keys::entry_bound(group, cursor.index).to_vec(),
+        live_bytes: small_pieces * PACKED_KEY_BYTES_MAX
+            + BLOCK_BYTES.min(shared.sizes.table_bytes / 4),
+        bytes: 0,
+    })
+}
+
+/// The dead bytes of each gap.
 fn approximate_bytes(db: &DB, family: &ColumnFamilyRef<'_>, gaps: &[Gap]) -> Vec<u64> {
     let ranges: Vec<_> = gaps
         .iter()
         .map(|gap| Range::new(&gap.from, &gap.to))
         .collect();
-    db.get_approximate_sizes_cf(family, &ranges)
+    let bytes = db.get_approximate_sizes_cf(family, &ranges).into_iter();
+    (bytes
+        .zip(gaps)
+        .map(|(bytes, gap)| bytes.saturating_sub(gap.live_bytes)))
+    .collect()
 }
 
 #[cfg(test)]
@@ -301,6 +336,7 @@ mod tests {
             family: keys::LOG,
             from: Vec::new(),
             to: Vec::new(),
+            live_bytes: 0,
             bytes: 3 << 20,
         };
         let mut gaps: Vec<Gap> = (0..count).map(gap).collect();

@@ -1,5 +1,6 @@
 //! The housekeeping thread: writes the watermark, flushes the index, frees empty segments, and
-//! runs garbage collection ([`crate::background::collector`]).
+//! runs the packer ([`crate::background::packer`]) and garbage collection
+//! ([`crate::background::collector`]).
 //!
 //! Each job is a step function that does not read a clock. [`run`] schedules the steps and limits
 //! their time.
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::background::collector::{Collector, Progress};
 use crate::background::idle::Idle;
+use crate::background::packer::Packer;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
@@ -23,6 +25,8 @@ const PAUSE_PRESSED: Duration = Duration::from_millis(100);
 const ESTIMATING: Duration = Duration::from_millis(20);
 /// Time in each round for each of the other jobs.
 const SLICE: Duration = Duration::from_millis(200);
+/// The packer's time in each round while producers need the disk's whole throughput.
+const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
 /// Garbage collection tries pinned segments again after this time.
 const PINNED: Duration = Duration::from_secs(60);
 
@@ -33,8 +37,8 @@ impl Shared {
         let index = &self.index;
         let (complete, current) = {
             let occupancy = index.occupancy();
-            let unflushed = index.flushed_segment()..occupancy.position().segment;
-            let (_, complete) = occupancy.dead(unflushed, |number| index.bytes_of(number));
+            let bytes_of = |number| index.bytes_of(number);
+            let complete = occupancy.dead_in_unflushed(index.flushed_segment(), bytes_of);
             let is_pressed = pressure > Pressure::None;
             (
                 complete,
@@ -94,11 +98,69 @@ fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { doing, source }
 }
 
+/// The packer and its schedule.
+#[derive(Default)]
+struct Packing {
+    packer: Packer,
+    /// When the next pass begins. `None` while no log has changed.
+    due_at: Option<Instant>,
+    /// From this time on, the current pass is behind. `None` before the first pass.
+    behind_at: Option<Instant>,
+}
+
+impl Packing {
+    /// Begins a pass if one is due.
+    fn schedule(&mut self, shared: &Shared, now: Instant, has_writes: bool) {
+        let Some(interval) = shared.housekeeper.pack_interval() else {
+            return;
+        };
+        if self.due_at.take_if(|at| *at <= now).is_some() {
+            if !self.packer.is_in_pass() {
+                self.behind_at = Some(now + interval / 2);
+            }
+            self.packer.begin_pass(shared);
+        }
+        if has_writes
+            || self.behind_at.is_none()
+            || self.packer.is_in_pass()
+            || self.packer.needs_pass()
+        {
+            self.due_at.get_or_insert(now + interval);
+        }
+    }
+
+    /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
+    fn run(&mut self, shared: &Shared) -> Option<Duration> {
+        let is_write_bound = shared.index.segments.is_write_bound();
+        let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
+        let slice = if is_write_bound {
+            SLICE_WRITE_BOUND
+        } else {
+            SLICE
+        };
+        let has_work = repeat(slice, || {
+            let progress = self
+                .packer
+                .step(shared, shared.ledger.pressure(), is_urgent)?;
+            if let Progress::Waiting(ticket) = progress {
+                shared.writer.wait_written(ticket);
+            }
+            Ok(progress != Progress::Idle)
+        });
+        let has_work = has_work.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to pack small entries; they stay in the journal");
+            self.packer.is_in_pass()
+        });
+        has_work.then_some(if is_urgent { SLICE } else { PAUSE })
+    }
+}
+
 /// Body of the thread.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
     let (index, housekeeper) = (&shared.index, &shared.housekeeper);
     let mut collector = Collector::default();
+    let mut packing = Packing::default();
     let mut idle = Idle::new(Instant::now());
     let mut unpin_at = None;
     // The previous process may have left work.
@@ -120,6 +182,8 @@ pub(crate) fn run(shared: &Shared) {
                 "failed to flush the idle index; the next startup will replay more of the journal"
             );
         }
+        packing.schedule(shared, now, synced_bytes > 0);
+        let packs_after = packing.run(shared);
         let next = round(shared, &mut collector).unwrap_or_else(|error| {
             // The journal keeps all data. If the error matters, the committer will get it too.
             tracing::warn!(%error, "can't free disk space");
@@ -128,9 +192,15 @@ pub(crate) fn run(shared: &Shared) {
         if index.occupancy().has_pinned() {
             unpin_at.get_or_insert(now + PINNED);
         }
-        (deadline, pause) = match next {
-            Next::After(pause) => (Some(now), pause),
-            Next::OnWork(pause) => (idle.due_at().into_iter().chain(unpin_at).min(), pause),
+        (deadline, pause) = match (next, packs_after) {
+            (Next::After(pause) | Next::OnWork(pause), Some(after)) => {
+                (Some(now), pause.min(after))
+            }
+            (Next::After(pause), None) => (Some(now), pause),
+            (Next::OnWork(pause), None) => {
+                let deadlines = [idle.due_at(), unpin_at, packing.due_at];
+                (deadlines.into_iter().flatten().min(), pause)
+            }
         };
     }
 }

@@ -26,8 +26,11 @@ pub(crate) struct Inner {
     pub(crate) start: Option<u64>,
     /// Number of truncations, repairs and drops. A read that sees it change starts over.
     pub(crate) truncations: u64,
-    /// Ticket of the last of them. Until it is written, the index has entries that are replaced.
-    pub(crate) truncation_ticket: u64,
+    /// Counts the truncations, repairs, drops, moves and new packs. A change that is derived from
+    /// the index is valid only if this count is the same as before the index was read.
+    pub(crate) rewrites: u64,
+    /// Ticket of the last rewrite. Until it is written, the index has keys that are replaced.
+    pub(crate) rewrite_ticket: u64,
     /// Number of this group's last submission.
     pub(crate) submission: u64,
     /// Ticket of the last queued write that was not an append.

@@ -147,7 +147,8 @@ impl Log for EngineLog {
 
     fn file_of(&self, index: u64) -> Option<PathBuf> {
         let store = &self.engine.shared.index;
-        if let Some((_, place)) = Reader::new(store).placed(self.group.id, index) {
+        let piece = Reader::new(store).piece(self.group.id, index);
+        if let Some(place) = piece.ok().flatten().and_then(|piece| piece.place()) {
             return Some(store.segments.get(place.segment)?.path.clone());
         }
         // An earlier version wrote it.

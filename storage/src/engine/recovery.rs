@@ -9,11 +9,11 @@ use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 use crate::engine::watermark::Synced;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
-use crate::index::keys::{self, FORMAT_VERSION, FORMAT_WITHOUT_JOURNAL};
+use crate::index::keys::{self, FORMAT_VERSION, FORMAT_WITH_PACKS, FORMAT_WITHOUT_JOURNAL};
 use crate::index::reader::{Reader, io_error};
 use crate::index::{Index, flush_files, write};
 use crate::journal::{
-    Applier, Occupancy, Position, RECORDS_START, ReadRecord, Replayed, Segments, replay,
+    Applier, Content, Occupancy, Position, RECORDS_START, ReadRecord, Replayed, Segments, replay,
 };
 use crate::planted_bugs::{REUSE_UNRECOGNIZED_FILES, SKIP_RECORDS};
 
@@ -47,6 +47,7 @@ pub(crate) fn recover(
         db: &db,
         flushed,
         occupancy,
+        pack_segments: Vec::new(),
     };
     let synced = match synced {
         Some(Synced::Journal(synced)) => synced,
@@ -63,12 +64,16 @@ pub(crate) fn recover(
             end.offset, end.segment, synced.offset, synced.segment
         )));
     }
-    let mut occupancy = recovery.occupancy;
+    let Recovery {
+        mut occupancy,
+        pack_segments,
+        ..
+    } = recovery;
     // The last segment may have no record.
     occupancy.set_position(end);
     let index = Index::new(db, Arc::new(segments), occupancy, flushed);
     if !REUSE_UNRECOGNIZED_FILES.is_planted() {
-        check_segments(&index, flushed)?;
+        check_segments(&index, flushed, &pack_segments)?;
     }
     if end != flushed
         && let Err(error) = index.flush()
@@ -82,8 +87,9 @@ pub(crate) fn recover(
     Ok((index, end))
 }
 
-/// Refuses a journal that lacks a segment with live payloads, or the one where the replay began.
-fn check_segments(index: &Index, flushed: Position) -> Result<(), Refusal> {
+/// Refuses a journal that lacks a segment with live payloads, the segment where the replay began, or
+/// a pack segment that the replay referred to.
+fn check_segments(index: &Index, flushed: Position, pack_segments: &[u32]) -> Result<(), Refusal> {
     let failed = |error| io_error(index.db.path(), "checking the journal's segments", error);
     let missing = |number: u32| {
         let mut reason = format!("segment {number} of the journal is missing");
@@ -94,6 +100,9 @@ fn check_segments(index: &Index, flushed: Position) -> Result<(), Refusal> {
     };
     if flushed.offset > RECORDS_START && index.segments.get(flushed.segment).is_none() {
         return Err(missing(flushed.segment));
+    }
+    if let Some(number) = (pack_segments.iter()).find(|it| index.segments.get(**it).is_none()) {
+        return Err(missing(*number));
     }
     // A freed segment keeps its key until the next flush.
     let freed = keys_without_files(index, flushed.segment).map_err(failed)?;
@@ -147,7 +156,7 @@ fn take_over(db: &DB, synced: Option<Synced>) -> Result<(), Refusal> {
     let found = (db.get(keys::FORMAT_KEY)).map_err(failed("reading the format version"))?;
     let version = |bytes: Vec<u8>| bytes.as_slice().try_into().map(u32::from_be_bytes);
     match found.map(version) {
-        Some(Ok(FORMAT_VERSION)) => return Ok(()),
+        Some(Ok(FORMAT_VERSION | FORMAT_WITH_PACKS)) => return Ok(()),
         None | Some(Ok(FORMAT_WITHOUT_JOURNAL)) => {}
         Some(Ok(newer)) => return Err(Refusal::Newer(newer)),
         Some(Err(_)) => return Err(Refusal::Newer(u32::MAX)),
@@ -188,6 +197,11 @@ fn stored(db: &DB, segments: &Segments) -> Result<(Occupancy, Position), Storage
     }
     let stored = db.get(keys::segment(position.segment)).map_err(failed)?;
     occupancy.resume(position.segment, &stored.unwrap_or_default());
+    occupancy.add_displaced(
+        &db.get(keys::DISPLACED_KEY)
+            .map_err(failed)?
+            .unwrap_or_default(),
+    );
     let from = IteratorMode::From(keys::DROPPED_PREFIX, Direction::Forward);
     for item in db.iterator(from) {
         let (key, value) = item.map_err(failed)?;
@@ -210,6 +224,8 @@ struct Recovery<'a> {
     db: &'a DB,
     flushed: Position,
     occupancy: Occupancy,
+    /// The pack segments that the records refer to.
+    pack_segments: Vec<u32>,
 }
 
 impl Applier for Recovery<'_> {
@@ -217,6 +233,19 @@ impl Applier for Recovery<'_> {
         if SKIP_RECORDS.is_planted() && self.occupancy.position() == self.flushed {
             self.occupancy.set_position(end);
             return Ok(());
+        }
+        for content in &record.contents {
+            if let Content::Holds { segment, .. } = *content
+                && segment != end.segment
+                && !self.occupancy.is_resumed(segment)
+            {
+                let stored = self
+                    .db
+                    .get(keys::segment(segment))
+                    .map_err(io::Error::other)?;
+                self.occupancy.resume(segment, &stored.unwrap_or_default());
+                self.pack_segments.push(segment);
+            }
         }
         let changes = WriteBatch::from_data(&record.changes);
         write(self.db, changes).map_err(io::Error::other)?;

@@ -13,19 +13,22 @@ use rocksdb::Options;
 
 use crate::background::housekeeper::Housekeeper;
 use crate::engine::group_log::{GroupLog, Inner};
+use crate::engine::preread::Preread;
+use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::Index;
 use crate::index::change::{Change, Garbage};
 use crate::index::damage::Repair;
+use crate::index::entries::Collected;
 use crate::index::keys;
 use crate::index::log_ends::LogEnd;
 use crate::index::reader::{Reader, io_error};
 use crate::index::run_table::RunTable;
 use crate::journal::{Ballast, Device};
-use crate::limits::{PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
-use crate::log::{Completion, Entry, WouldBlock, Write};
+use crate::limits::{CORRUPT_ENTRIES_REPORTED_MAX, PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
+use crate::log::{Completion, Entry, GroupState, WouldBlock, Write};
 use crate::poison::Unpoisoned;
 use crate::space::ledger::Ledger;
 use crate::space::sizes::Sizes;
@@ -42,7 +45,9 @@ pub(crate) struct Shared {
     pub(crate) unloaded_ends: Mutex<HashMap<GroupId, LogEnd>>,
     /// Bytes that garbage collection has moved.
     pub(crate) moved_bytes: AtomicU64,
-    /// Corrupt entries that garbage collection has met, until the owner takes them.
+    /// Bytes that the packer has written.
+    pub(crate) packed_bytes: AtomicU64,
+    /// Corrupt entries that a background job has met, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,
     pub(crate) sizes: Sizes,
     pub(crate) device: Arc<dyn Device>,
@@ -50,6 +55,7 @@ pub(crate) struct Shared {
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) writer: Writer,
     pub(crate) housekeeper: Housekeeper,
+    pub(crate) read_ahead: ReadAhead,
 }
 
 impl Shared {
@@ -191,6 +197,9 @@ impl Shared {
         completion: Option<Completion>,
         bytes: usize,
     ) -> Result<(), StorageError> {
+        if let Write::Run { .. } = write {
+            self.create_runs()?;
+        }
         loop {
             let preread = self.preread(group, &write)?;
             let mut inner = group.lock();
@@ -216,55 +225,11 @@ impl Shared {
                 inner.state_ticket = ticket;
             }
             if inner.truncations != truncations {
-                inner.truncation_ticket = ticket;
+                inner.rewrites += 1;
+                inner.rewrite_ticket = ticket;
             }
             return Ok(());
         }
-    }
-
-    /// Reads what a write depends on. Without the group's lock, since async threads read its tail
-    /// cache and must not wait for the disk.
-    fn preread(&self, group: &GroupLog, write: &Write) -> Result<Option<Preread>, StorageError> {
-        if let Write::Run { .. } = write {
-            self.create_runs()?;
-        }
-        if !matches!(write, Write::Truncate { .. } | Write::Repair(_)) {
-            return Ok(None);
-        }
-        let (mut preread, mut state, cached) = {
-            let inner = group.lock();
-            let preread = Preread {
-                truncations: inner.truncations,
-                purged: inner.state.purged,
-                end: inner.end,
-                repairs: Vec::new(),
-            };
-            (preread, inner.state.clone(), inner.tail.first_submitted())
-        };
-        let reader = Reader::new(&self.index);
-        if let Write::Repair(entries) = write {
-            // Submitted entries may not be on disk yet.
-            let cached = cached.unwrap_or(u64::MAX);
-            let stored = entries.partition_point(|entry| entry.index < cached);
-            preread.repairs = reader.repairs(group.id, &state, preread.end, &entries[..stored]);
-            return Ok(Some(preread));
-        }
-        let first = state.first_index();
-        if let Some((next, _)) = state.apply(group.id, write).entries_removed
-            && next > first
-        {
-            preread.end = match self.position(group, next - 1) {
-                Err(StorageError::Corrupt { .. }) => {
-                    reader.estimated_end(group.id, next - 1, first)
-                }
-                // The entry was removed meanwhile: this result is discarded.
-                Err(StorageError::Format { .. }) if !preread.is_current(&group.lock()) => {
-                    preread.end
-                }
-                position => position?.1,
-            };
-        }
-        Ok(Some(preread))
     }
 
     /// Creates the column family of the runs, unless it exists.
@@ -352,13 +317,15 @@ impl Shared {
             }
             _ => {}
         }
+        let (repairs, packs) = preread.map(|it| (it.repairs, it.packs)).unwrap_or_default();
         Change {
             group: group.clone(),
             is_move: false,
             empties_tables: garbage.table_bytes >= self.sizes.table_bytes / 2,
             write,
             effects,
-            repairs: preread.map(|preread| preread.repairs).unwrap_or_default(),
+            repairs,
+            packs,
             end,
             garbage,
             submission: inner.submission,
@@ -367,7 +334,11 @@ impl Shared {
     }
 
     /// Byte positions where an entry of the log starts and ends.
-    fn position(&self, group: &GroupLog, index: u64) -> Result<(u64, u64), StorageError> {
+    pub(super) fn position(
+        &self,
+        group: &GroupLog,
+        index: u64,
+    ) -> Result<(u64, u64), StorageError> {
         if let Some(position) = group.lock().tail.position(index) {
             return Ok(position);
         }
@@ -415,8 +386,7 @@ impl Shared {
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
-        let mut out = Vec::new();
-        let mut bytes = 0;
+        let mut out = Collected::new(bytes_max);
         let mut truncations = group.lock().truncations;
         let mut next = from;
         loop {
@@ -425,57 +395,61 @@ impl Shared {
                 let inner = group.lock();
                 if inner.truncations != truncations {
                     // Entries may have been replaced meanwhile: start over.
-                    (truncations, next, bytes) = (inner.truncations, from, 0);
-                    out.clear();
+                    (truncations, next, out) = (inner.truncations, from, Collected::new(bytes_max));
                 }
                 let end = to.min(inner.state.next_index());
                 if next >= end || next < inner.state.first_index() {
-                    return Ok(out);
+                    return Ok(out.entries);
                 }
-                if inner.tail.read(next, end, bytes_max, &mut bytes, &mut out) {
-                    return Ok(out);
+                if (inner.tail).read(next, end, bytes_max, &mut out.bytes, &mut out.entries) {
+                    return Ok(out.entries);
                 }
                 disk_end = inner.tail.first_index().map_or(end, |first| first.min(end));
             }
             let reader = Reader::new(&self.index);
-            let before = out.len();
-            let read = reader.entries(group.id, next, disk_end, bytes_max, &mut bytes, &mut out);
-            let reached = out.last().map_or(from, |entry| entry.index + 1);
+            let before = out.entries.len();
+            let read = reader.entries(group.id, next..disk_end, &mut out);
+            let reached = out.entries.last().map_or(from, |entry| entry.index + 1);
             let inner = group.lock();
             if inner.truncations != truncations {
                 continue;
             }
-            let is_stale = |entry: &Entry| {
-                let expected = inner.state.term_at(entry.index);
-                expected.is_some_and(|term| term != entry.term)
-            };
-            if let Some(stale) = out[before..].iter().position(is_stale) {
-                let Entry { index, term, .. } = out[before + stale];
-                out.truncate(before + stale);
-                if !out.is_empty() {
-                    return Ok(out);
+            if let Some(stale) = first_stale(&inner.state, &out.entries[before..]) {
+                let Entry { index, term, .. } = out.entries[before + stale];
+                out.entries.truncate(before + stale);
+                if !out.entries.is_empty() {
+                    return Ok(out.entries);
                 }
                 let reason = format!("it is a truncated entry of term {term}");
                 return Err(reader.damaged(group.id, index, reason));
             }
-            if read.is_err() && next < inner.state.first_index() {
-                // It was purged meanwhile, and where it was is used again.
-                return Ok(out);
+            let is_purged = next < inner.state.first_index();
+            drop(inner);
+            if is_purged && (read.is_err() || reached == next) {
+                // The entry was purged meanwhile, and its place may be reused.
+                return Ok(out.entries);
             }
-            if read? {
-                return Ok(out);
+            read?;
+            if out.is_full {
+                self.read_ahead
+                    .request(group.id, reached..disk_end, bytes_max);
+                return Ok(out.entries);
             }
             if reached == next {
-                if next < inner.state.first_index() {
-                    // It was purged meanwhile.
-                    return Ok(out);
-                }
                 return Err(StorageError::Format {
                     group: group.id,
                     what: "log (an entry is missing)",
                 });
             }
             next = reached;
+        }
+    }
+
+    /// Queues a corrupt entry that a background job has met, for the owner to repair.
+    pub(crate) fn report_corrupt(&self, error: StorageError) {
+        let mut reports = self.corrupt.lock().unpoisoned();
+        if reports.len() < CORRUPT_ENTRIES_REPORTED_MAX {
+            reports.push(error);
         }
     }
 
@@ -486,20 +460,22 @@ impl Shared {
     }
 }
 
-/// What a write depends on, read from disk before it takes effect.
-struct Preread {
-    truncations: u64,
-    purged: Option<(u64, u64)>,
-    /// Byte position of the end of the log; for a truncation, the one after it.
-    end: u64,
-    repairs: Vec<Repair>,
-}
-
-impl Preread {
-    /// Whether no entry was truncated or purged since it was read.
-    fn is_current(&self, inner: &Inner) -> bool {
-        (self.truncations, self.purged) == (inner.truncations, inner.state.purged)
+/// The position of the first of consecutive entries whose term differs from the one in `state`.
+fn first_stale(state: &GroupState, entries: &[Entry]) -> Option<usize> {
+    let mut checked = 0;
+    for run in entries.chunk_by(|a, b| a.term == b.term) {
+        // Terms ascend, so the ends of a run decide for the entries between them.
+        let expected = |entry: &Entry| state.term_at(entry.index);
+        let term = Some(run[0].term);
+        if expected(&run[0]) != term || expected(&run[run.len() - 1]) != term {
+            let is_stale = |entry| expected(entry).is_some_and(|it| Some(it) != term);
+            if let Some(stale) = run.iter().position(is_stale) {
+                return Some(checked + stale);
+            }
+        }
+        checked += run.len();
     }
+    None
 }
 
 /// The garbage of `count` deleted entries of a log with `payload_bytes`, at most.

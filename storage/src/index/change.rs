@@ -9,14 +9,16 @@ use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
 use crate::engine::group_log::GroupLog;
 use crate::group_id::GroupId;
 use crate::group_state::Effects;
-use crate::index::damage::Repair;
+use crate::index::damage::{Repair, Split};
 use crate::index::keys::{self, EntryKey, Kind, RunRange};
 use crate::index::run_table::RunTable;
 use crate::journal::{Content, Record};
 use crate::legacy::blob_garbage::blob_bytes;
 use crate::limits::PLACED_BYTES_MIN;
 use crate::log::Write;
-use crate::planted_bugs::TRIM_INCLUDES_END;
+use crate::pack::extent::Encoded;
+use crate::pack::{Pack, PackCursor};
+use crate::planted_bugs::{HOLD_ONLY_LAST_ENTRY, TRIM_INCLUDES_END};
 
 /// An estimate of what deletions have left in the database's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +39,21 @@ impl Garbage {
     }
 }
 
+/// A change to the packs of a log.
+pub(crate) enum PackChange {
+    /// Replaces the keys of its entries with a pack that is durable in a pack segment.
+    New {
+        pack: Pack,
+        /// The bytes per segment that these keys referred to.
+        displaced: Vec<(u32, u64)>,
+    },
+    /// Writes a pack again, in the journal record.
+    Moved(Encoded),
+    Split(Split),
+    /// Sets or deletes the packer's progress.
+    Cursor(Option<PackCursor>),
+}
+
 /// A write that is applied in memory and queued for the database.
 pub(crate) struct Change {
     pub(crate) group: Arc<GroupLog>,
@@ -44,7 +61,8 @@ pub(crate) struct Change {
     pub(crate) effects: Effects,
     /// Entries that a repair writes again.
     pub(crate) repairs: Vec<Repair>,
-    /// The repairs only give existing keys another place, for garbage collection.
+    pub(crate) packs: Vec<PackChange>,
+    /// A background job only gives existing entries another place.
     pub(crate) is_move: bool,
     /// The deleted entries may fill whole tables.
     pub(crate) empties_tables: bool,
@@ -135,6 +153,9 @@ impl<'a> Families<'a> {
         change: &'b Change,
     ) {
         let group = change.group.id;
+        for pack_change in &change.packs {
+            self.add_pack_change(batch, record, group, pack_change);
+        }
         match &change.write {
             Write::Append(entries) => {
                 let mut end = change.end;
@@ -164,7 +185,7 @@ impl<'a> Families<'a> {
                 if change.effects.entries_removed.is_some() {
                     let value = keys::purged_value(*index, *term);
                     batch.put_cf(&self.state, keys::kind_start(group, Kind::Purged), value);
-                    record.add_deletion(Content::Purged(group, *index));
+                    record.add_content(Content::Purged(group, *index));
                 }
             }
             Write::Checkpoint {
@@ -193,7 +214,7 @@ impl<'a> Families<'a> {
                 batch.delete_range_cf(&self.log, from, to);
                 let (from, to) = (keys::state_start(group), keys::state_end(group));
                 batch.delete_range_cf(&self.state, from, to);
-                record.add_deletion(Content::Dropped(group));
+                record.add_content(Content::Dropped(group));
             }
             Write::TrimRun { .. } => {}
         }
@@ -213,8 +234,64 @@ impl<'a> Families<'a> {
         if payload.len() < PLACED_BYTES_MIN {
             return batch.put_cf(&self.log, key.encode(), payload);
         }
-        let place = record.add_payload(key, payload);
+        let place = record.add_payload(key.group, key.index, key.checksum, payload);
         batch.put_cf(&self.log, key.encode_placed(), place.encode());
+    }
+
+    fn add_pack_change<'b>(
+        &self,
+        batch: &mut WriteBatch,
+        record: &mut Record<'b>,
+        group: GroupId,
+        change: &'b PackChange,
+    ) {
+        // A later slice can have its key at any index of the pack.
+        let holds_first = |pack: &Pack| Content::Holds {
+            segment: pack.place.segment,
+            group,
+            index: if HOLD_ONLY_LAST_ENTRY.is_planted() {
+                pack.last
+            } else {
+                pack.first
+            },
+            bytes: 0,
+        };
+        match change {
+            PackChange::New { pack, displaced } => {
+                let [from, to] = [pack.first, pack.last + 1].map(|it| keys::entry_bound(group, it));
+                batch.delete_range_cf(&self.log, from, to);
+                batch.put_cf(&self.log, pack.key(), pack.value());
+                record.add_content(holds_first(pack));
+                record.add_content(Content::Holds {
+                    segment: pack.place.segment,
+                    group,
+                    index: pack.last,
+                    bytes: pack.place.bytes,
+                });
+                for &(segment, bytes) in displaced {
+                    record.add_content(Content::Displaced { segment, bytes });
+                }
+            }
+            PackChange::Moved(Encoded { pack, extent }) => {
+                let mut pack = *pack;
+                pack.place = record.add_payload(group, pack.last, pack.checksum, extent);
+                batch.put_cf(&self.log, pack.key(), pack.value());
+                record.add_content(holds_first(&pack));
+            }
+            PackChange::Split(Split { pack, slices }) => {
+                batch.delete_cf(&self.log, pack.key());
+                for slice in slices {
+                    batch.put_cf(&self.log, slice.key(), slice.value());
+                }
+            }
+            PackChange::Cursor(cursor) => {
+                let key = keys::kind_start(group, Kind::PackCursor);
+                match cursor {
+                    Some(cursor) => batch.put_cf(&self.state, key, cursor.encode()),
+                    None => batch.delete_cf(&self.state, key),
+                }
+            }
+        }
     }
 
     fn add_own(&self, batch: &mut WriteBatch, group: GroupId, pairs: &[(Bytes, Option<Bytes>)]) {

@@ -3,15 +3,20 @@
 //! An entry's header is part of its key, in a RocksDB table. Its payload is in the journal, or in a
 //! blob file that an earlier version wrote. RocksDB's iterator stops at an unreadable payload
 //! without returning the key. The key is then derived from the neighbouring entries and from
-//! another replica's copy of the entry.
+//! another replica's copy of the entry. The same applies to a pack with a corrupt table.
+//!
+//! A repaired entry gets a key of its own. If it was in a pack, slices replace that pack.
 
 use bytes::Bytes;
 
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::keys::{self, EntryKey};
+use crate::index::piece::Piece;
 use crate::index::reader::{Reader, StoredEntry};
 use crate::log::{Entry, GroupState};
+use crate::pack::Pack;
+use crate::planted_bugs::REPAIR_DROPS_PACK;
 
 /// An entry to write again.
 pub(crate) struct Repair {
@@ -19,7 +24,54 @@ pub(crate) struct Repair {
     pub(crate) payload: Bytes,
 }
 
+/// A pack and the slices that replace it.
+pub(crate) struct Split {
+    pub(crate) pack: Pack,
+    pub(crate) slices: Vec<Pack>,
+}
+
 impl Reader<'_> {
+    /// Returns the pack that holds `index`, if a pack does.
+    pub(crate) fn pack_of(&self, group: GroupId, index: u64) -> Result<Option<Pack>, StorageError> {
+        match self.piece(group, index) {
+            Ok(Some(Piece::Pack(pack))) => Ok(Some(pack)),
+            Ok(_) | Err(StorageError::Corrupt { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Splits the packs around the entries of `repairs`, which ascend.
+    pub(crate) fn splits(
+        &self,
+        state: &GroupState,
+        mut repairs: &[Repair],
+    ) -> Result<Vec<Split>, StorageError> {
+        let mut splits = Vec::new();
+        while let Some(Repair { key, .. }) = repairs.first() {
+            let Some(pack) = self.pack_of(key.group, key.index)? else {
+                repairs = &repairs[1..];
+                continue;
+            };
+            let within;
+            (within, repairs) =
+                repairs.split_at(repairs.partition_point(|it| it.key.index <= pack.last));
+            let (mut slices, mut first, mut start) = (Vec::new(), pack.first, pack.start());
+            for Repair { key, payload } in within {
+                // A purged entry must not get a key again.
+                if key.index > first.max(state.first_index()) && !REPAIR_DROPS_PACK.is_planted() {
+                    let end = key.end.saturating_sub(payload.len() as u64);
+                    slices.push(pack.slice(first..=key.index - 1, start..end));
+                }
+                (first, start) = (key.index + 1, key.end);
+            }
+            if first <= pack.last {
+                slices.push(pack.slice(first..=pack.last, start..pack.end));
+            }
+            splits.push(Split { pack, slices });
+        }
+        Ok(splits)
+    }
+
     /// Byte position where an entry ends. If the entry is damaged, the result may be too low by the
     /// size of the damaged entries before it.
     pub(crate) fn estimated_end(&self, group: GroupId, index: u64, first: u64) -> u64 {
@@ -32,7 +84,7 @@ impl Reader<'_> {
                 StoredEntry::Sound { header, .. } | StoredEntry::WrongChecksum { header, .. } => {
                     Some(header.end)
                 }
-                StoredEntry::Missing | StoredEntry::Unreadable { .. } => None,
+                StoredEntry::Missing | StoredEntry::Unreadable => None,
             });
         ends.unwrap_or(0)
     }
@@ -111,11 +163,14 @@ impl Reader<'_> {
                 // The key is unreadable, or belongs to a truncated entry of another term.
                 _ => {
                     let known = before.filter(|(index, _)| index + 1 == entry.index);
-                    let start = known
-                        .map(|(_, end)| end)
-                        .or_else(|| self.start_of(group, state, &entries[place..]))
-                        .unwrap_or(log_end);
-                    let end = start.saturating_add(entry.payload.len() as u64);
+                    let known = known.map(|(_, end)| end);
+                    let end = match self.pack_of(group, entry.index) {
+                        Ok(Some(pack)) => end_in(&pack, known, &entries[place..]),
+                        _ => known
+                            .or_else(|| self.start_of(group, state, &entries[place..]))
+                            .unwrap_or(log_end)
+                            .saturating_add(entry.payload.len() as u64),
+                    };
                     EntryKey::of(group, entry, end)
                 }
             };
@@ -152,5 +207,19 @@ impl Reader<'_> {
             }
         }
         None
+    }
+}
+
+/// Byte position where the first of `entries` ends, in a pack with a corrupt table. It is exact if
+/// `entries` reach the end of the pack, or if they continue from its start.
+fn end_in(pack: &Pack, start: Option<u64>, entries: &[Entry]) -> u64 {
+    let bytes = |entry: &Entry| entry.payload.len() as u64;
+    let rest = entries.get(..=(pack.last - entries[0].index) as usize);
+    match rest.filter(|rest| rest[rest.len() - 1].index == pack.last) {
+        Some(rest) => pack.end.saturating_sub(rest[1..].iter().map(bytes).sum()),
+        None => {
+            let start = start.unwrap_or_else(|| pack.estimated_start(entries[0].index));
+            pack.end.min(start + bytes(&entries[0]))
+        }
     }
 }

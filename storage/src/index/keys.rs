@@ -6,20 +6,25 @@
 //!
 //! The value is the payload itself if the payload is small, or if format version 1 wrote it.
 //! Otherwise the key has one more byte, and the value is the payload's location in the journal.
+//! [`crate::pack`] has the value of a pack.
 //!
-//! Golden-bytes tests fix the layouts. A change needs a new [`FORMAT_VERSION`].
+//! Golden-bytes tests fix the layouts. A change needs a new format version.
 
 use crate::group_id::GroupId;
 use crate::log::{Entry, TermStart};
 
-/// Version of all layouts in this file.
+/// The version of a new store.
 pub(crate) const FORMAT_VERSION: u32 = 2;
+/// The version of a store from the packer's first write on.
+pub(crate) const FORMAT_WITH_PACKS: u32 = 3;
 /// The version without a journal, whose stores are taken over.
 pub(crate) const FORMAT_WITHOUT_JOURNAL: u32 = 1;
 /// Key of the version, in the default column family.
 pub(crate) const FORMAT_KEY: &[u8] = b"format";
 /// Key of the position in the journal up to which the database has all changes.
 pub(crate) const JOURNAL_KEY: &[u8] = b"journal";
+/// Key of the bytes per segment that the packer has rewritten elsewhere.
+pub(crate) const DISPLACED_KEY: &[u8] = b"displaced";
 /// Before the number of a segment: who has payloads in it.
 pub(crate) const SEGMENT_PREFIX: &[u8] = b"segment";
 
@@ -47,6 +52,10 @@ pub(crate) type RunRange = ([u8; RUN_KEY_BYTES], [u8; RUN_KEY_BYTES]);
 pub(crate) const ENTRY_KEY_BYTES: usize = 8 + 8 + 8 + 1 + 8 + 4 + 8;
 /// Last byte of the key of an entry whose payload lies in the journal.
 const PLACED: u8 = 1;
+/// Group, last index, [`PACK`].
+pub(crate) const PACK_KEY_BYTES: usize = 8 + 8 + 1;
+/// Last byte of the key of a pack.
+const PACK: u8 = 2;
 
 /// Kinds of records in the state column family. Persisted: never reuse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +71,8 @@ pub(crate) enum Kind {
     Checkpoint = 4,
     /// Key-value pairs of the group's owner.
     Own = 5,
+    /// The packer's progress.
+    PackCursor = 6,
 }
 
 /// Decoded key of an entry.
@@ -131,6 +142,19 @@ impl EntryKey {
 /// Whether the value of this entry says where its payload lies.
 pub(crate) fn has_place(key: &[u8]) -> bool {
     key.len() == ENTRY_KEY_BYTES + 1 && key.ends_with(&[PLACED])
+}
+
+/// Key of the pack that ends with the entry at `last`.
+pub(crate) fn pack(group: GroupId, last: u64) -> [u8; PACK_KEY_BYTES] {
+    let mut key = [PACK; PACK_KEY_BYTES];
+    key[..16].copy_from_slice(&entry_bound(group, last));
+    key
+}
+
+/// Returns the group and the last index in the key of a pack.
+pub(crate) fn decode_pack(key: &[u8]) -> Option<(GroupId, u64)> {
+    (key.len() == PACK_KEY_BYTES && key.ends_with(&[PACK])).then_some(())?;
+    Some((group_of(key)?, u64_at(key, 8)?))
 }
 
 /// Key of what is stored about a segment of the journal, in the default column family.
@@ -337,7 +361,9 @@ mod tests {
         );
         assert_eq!(placed[ENTRY_KEY_BYTES..], [1]);
         assert_eq!(hex(&segment(0x77)), "7365676d656e7400000077");
-        assert_eq!(FORMAT_VERSION, 2, "a new layout needs new golden bytes");
+        assert_eq!(hex(&pack(G, 5)), "0102030405060708000000000000000502");
+        assert_eq!(hex(&kind_start(G, Kind::PackCursor)), "010203040506070806");
+        assert_eq!(FORMAT_WITH_PACKS, 3, "a new layout needs new golden bytes");
     }
 
     #[test]
@@ -348,6 +374,7 @@ mod tests {
             Kind::TermStart,
             Kind::Checkpoint,
             Kind::Own,
+            Kind::PackCursor,
         ] {
             let key = numbered(G, kind, u64::MAX);
             assert!(key[..] >= state_start(G)[..] && key[..] < state_end(G)[..]);

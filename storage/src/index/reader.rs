@@ -1,23 +1,23 @@
 //! Reads the database: entries, state records, and whole groups when they are opened.
 
-use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::path::Path;
 
 use bytes::Bytes;
-use rocksdb::{ColumnFamilyRef, DB, DBRawIterator, Error, ErrorKind, ReadOptions};
+use rocksdb::{ColumnFamilyRef, DB, DBRawIterator, ErrorKind, ReadOptions};
 
 use crate::error::{StorageError, proves_damage, wrong_checksum};
 use crate::group_id::GroupId;
+use crate::index::entries::Collected;
 use crate::index::keys::{self, EntryKey, Kind};
 use crate::index::log_ends::LogEnd;
+use crate::index::piece::Piece;
 use crate::index::{Index, family};
 use crate::journal::{Place, Segments};
-use crate::limits::{
-    READ_AHEAD_BYTES, RECORD_OVERHEAD_BYTES, SMALL_LOG_BYTES_MAX, SMALL_LOG_ENTRIES_MAX,
-};
+use crate::limits::{SMALL_LOG_BYTES_MAX, SMALL_LOG_ENTRIES_MAX};
 use crate::log::{Entry, GroupState};
-use crate::planted_bugs::READ_STALE_PLACE;
+use crate::pack::extent::Table;
+use crate::pack::{Pack, PackCursor};
 
 /// What is on disk at an index of a log.
 #[derive(Debug)]
@@ -31,12 +31,9 @@ pub(crate) enum StoredEntry {
     /// An entry whose payload differs from what was written.
     WrongChecksum {
         header: EntryKey,
-        reason: String,
     },
-    /// An entry whose payload can't be read. Its key can't be read either.
-    Unreadable {
-        reason: String,
-    },
+    /// An entry whose header cannot be read.
+    Unreadable,
 }
 
 /// Whether an error is about a table, which has the keys of many entries. A blob file has only payloads.
@@ -96,90 +93,101 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the entry at `index`.
-    pub(crate) fn entry(&self, group: GroupId, index: u64) -> StoredEntry {
+    /// An iterator at the piece that holds `index`, or else at the next piece of the group.
+    pub(crate) fn pieces_from(&self, group: GroupId, index: u64) -> DBRawIterator<'a> {
         let lower = keys::entry_bound(group, index);
-        let upper = keys::entry_bound(group, index + 1);
-        let mut iterator = self.iterate(&self.log, &lower, &upper, 0);
+        let mut iterator = self.iterate(&self.log, &lower, &keys::entries_end(group), 0);
         iterator.seek_to_first();
-        let Some((key, value)) = iterator.item() else {
-            return match iterator.status() {
-                Ok(()) => StoredEntry::Missing,
-                Err(error) => StoredEntry::Unreadable {
-                    reason: error.into_string(),
-                },
-            };
-        };
-        let Some(header) = EntryKey::decode(key) else {
-            return StoredEntry::Unreadable {
-                reason: "its key can't be decoded".to_owned(),
-            };
-        };
-        let checked = match place_of(key, value) {
-            Some(place) => (self.verified(&header, place, self.segments.payload(place)))
-                .map(|payload| payload.len() as u64),
-            None => check(&header, value),
-        };
-        match checked {
-            Ok(bytes) => StoredEntry::Sound { header, bytes },
-            Err(reason) => StoredEntry::WrongChecksum { header, reason },
-        }
+        iterator
     }
 
-    /// Verifies a payload that was `read` at `place`. Garbage collection may have moved the payload
-    /// and freed that place since the index was read, so a failure counts only at the current place.
-    pub(crate) fn verified(
+    /// Returns the piece that holds `index`. [`StorageError::Corrupt`] means that it is a single
+    /// entry with an unreadable payload in a blob file.
+    pub(crate) fn piece(&self, group: GroupId, index: u64) -> Result<Option<Piece>, StorageError> {
+        let iterator = self.pieces_from(group, index);
+        (iterator.status()).map_err(|error| self.damaged(group, index, error.into_string()))?;
+        let piece = (iterator.item()).map(|(key, value)| Piece::decode(group, key, value));
+        Ok(piece.transpose()?.filter(|piece| piece.first() <= index))
+    }
+
+    /// Returns the table of the pack that holds `index`, and follows the pack if it is moved
+    /// meanwhile. The inner error is for a corrupt table. `None` if no pack holds `index`.
+    fn current_table(
         &self,
-        header: &EntryKey,
-        mut place: Place,
-        mut read: io::Result<Bytes>,
-    ) -> Result<Bytes, String> {
+        mut pack: Pack,
+        index: u64,
+    ) -> Result<Option<(Pack, Result<Table, String>)>, StorageError> {
         loop {
-            let reason = match read.map(|payload| check(header, &payload).map(|_| payload)) {
-                Ok(Ok(payload)) => return Ok(payload),
-                Ok(Err(reason)) => reason,
-                Err(error) => error.to_string(),
-            };
-            match self.placed(header.group, header.index) {
-                _ if READ_STALE_PLACE.is_planted() => return Err(reason),
-                Some((now, moved)) if now == *header && moved != place => place = moved,
-                _ => return Err(reason),
+            let table = self.table(&pack);
+            if table.is_ok() {
+                return Ok(Some((pack, table)));
             }
-            read = self.segments.payload(place);
+            match self.piece(pack.group, index)? {
+                Some(Piece::Pack(current)) if current == pack => return Ok(Some((pack, table))),
+                Some(Piece::Pack(current)) => pack = current,
+                _ => return Ok(None),
+            }
         }
     }
 
-    /// Calls `visit` for each entry of `indexes` whose payload is in `segment`, in index order.
+    /// Reads the entry at `index`. An entry that is moved meanwhile can appear to be corrupt.
+    pub(crate) fn entry(&self, group: GroupId, index: u64) -> StoredEntry {
+        let (header, payload) = match self.piece(group, index) {
+            Ok(None) => return StoredEntry::Missing,
+            Err(_) => return StoredEntry::Unreadable,
+            Ok(Some(Piece::Inline(header, payload))) => (header, Some(payload)),
+            Ok(Some(Piece::Placed(header, place))) => (header, self.segments.payload(place).ok()),
+            Ok(Some(Piece::Pack(pack))) => {
+                let Ok(table) = self.table(&pack) else {
+                    return StoredEntry::Unreadable;
+                };
+                let row = table.rows_from(index)[0];
+                let header = EntryKey {
+                    group,
+                    index,
+                    term: pack.term,
+                    tag: row.tag,
+                    stamp: row.stamp,
+                    checksum: row.checksum,
+                    end: table.positions(index).end,
+                };
+                (header, self.payload_of(&pack, &row).ok())
+            }
+        };
+        match payload.map(|payload| check(&header, &payload)) {
+            Some(Ok(bytes)) => StoredEntry::Sound { header, bytes },
+            _ => StoredEntry::WrongChecksum { header },
+        }
+    }
+
+    /// Calls `visit` for each piece in `segment` whose last entry is in `indexes`, in index order.
     pub(crate) fn visit_placed(
         &self,
         segment: u32,
         group: GroupId,
         indexes: RangeInclusive<u64>,
-        mut visit: impl FnMut(EntryKey, Place),
+        mut visit: impl FnMut(Piece, Place),
     ) -> Result<(), StorageError> {
         let lower = keys::entry_bound(group, *indexes.start());
         let upper = keys::entry_bound(group, indexes.end().saturating_add(1));
-        let is_few = indexes.end() - indexes.start() < SMALL_LOG_ENTRIES_MAX;
-        let read_ahead = if is_few { 0 } else { READ_AHEAD_BYTES };
-        let mut iterator = self.iterate(&self.log, &lower, &upper, read_ahead);
+        let mut iterator = self.iterate(&self.log, &lower, &upper, 0);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
-            if let Some(place) = place_of(key, value).filter(|place| place.segment == segment) {
-                visit(entry_key(group, key)?, place);
+            if key.len() != keys::ENTRY_KEY_BYTES {
+                let piece = Piece::decode(group, key, value)?;
+                if let Some(place) = piece.place().filter(|place| place.segment == segment) {
+                    visit(piece, place);
+                }
             }
             iterator.next();
         }
         (iterator.status()).map_err(|error| self.failed("listing a segment's payloads", error))
     }
 
-    /// Header of the entry at `index`, and where its payload lies if that is in the journal.
-    pub(crate) fn placed(&self, group: GroupId, index: u64) -> Option<(EntryKey, Place)> {
-        let lower = keys::entry_bound(group, index);
-        let upper = keys::entry_bound(group, index + 1);
-        let mut iterator = self.iterate(&self.log, &lower, &upper, 0);
-        iterator.seek_to_first();
-        let (key, value) = iterator.item()?;
-        Some((EntryKey::decode(key)?, place_of(key, value)?))
+    /// Returns the packer's progress in a log.
+    pub(crate) fn pack_cursor(&self, group: GroupId) -> Result<Option<PackCursor>, StorageError> {
+        let value = self.state(&keys::kind_start(group, Kind::PackCursor))?;
+        Ok(value.and_then(|value| PackCursor::decode(&value)))
     }
 
     pub(crate) fn iterate(
@@ -203,115 +211,57 @@ impl<'a> Reader<'a> {
         io_error(self.db.path(), doing, error)
     }
 
-    /// Appends entries of `from..to` to `out` until it weighs `bytes_max`, but at least one if
-    /// `out` is empty. Stops before a missing index, and before a damaged entry, which is an error
-    /// only if `out` is empty. Returns whether the read is complete: there is no point in going on.
-    pub(crate) fn entries(
-        &self,
-        group: GroupId,
-        from: u64,
-        to: u64,
-        bytes_max: usize,
-        bytes: &mut usize,
-        out: &mut Vec<Entry>,
-    ) -> Result<bool, StorageError> {
-        let (lower, upper) = (keys::entry_bound(group, from), keys::entry_bound(group, to));
-        // Few entries lie in one block, which the neighbours need too.
-        let is_few = to - from <= SMALL_LOG_ENTRIES_MAX;
-        let read_ahead = if is_few { 0 } else { READ_AHEAD_BYTES };
-        let mut iterator = self.iterate(&self.log, &lower, &upper, read_ahead);
-        iterator.seek_to_first();
-        let mut found = Vec::new();
-        let (mut next, mut is_full) = (from, false);
-        while let Some((key, value)) = iterator.item() {
-            let header = entry_key(group, key)?;
-            if header.index != next {
-                break;
-            }
-            let payload = match place_of(key, value) {
-                Some(place) => Stored::Journal(place),
-                None => Stored::Database(Bytes::copy_from_slice(value)),
-            };
-            let weight = RECORD_OVERHEAD_BYTES + payload.len();
-            is_full = !(out.is_empty() && found.is_empty()) && *bytes + weight > bytes_max;
-            if is_full {
-                break;
-            }
-            *bytes += weight;
-            found.push((header, payload));
-            next += 1;
-            iterator.next();
-        }
-        // An iterator ends at an unreadable payload of a blob file.
-        let unreadable = iterator.status().err().map(Error::into_string);
-        let places = found.iter().filter_map(|(_, payload)| payload.place());
-        let mut payloads = self.segments.payloads(places.collect());
-        for (header, payload) in found {
-            let checked = match payload {
-                Stored::Database(payload) => check(&header, &payload).map(|_| payload),
-                Stored::Journal(place) => {
-                    let read = payloads
-                        .next()
-                        .expect("one payload was read for each journal location");
-                    self.verified(&header, place, read)
-                }
-            };
-            match checked {
-                Ok(payload) => out.push(Entry {
-                    index: header.index,
-                    term: header.term,
-                    tag: header.tag,
-                    stamp: header.stamp,
-                    checksum: header.checksum,
-                    payload,
-                }),
-                Err(_) if !out.is_empty() => return Ok(true),
-                Err(reason) => return Err(self.damaged(group, header.index, reason)),
-            }
-        }
-        match unreadable {
-            None => Ok(is_full),
-            Some(_) if !out.is_empty() => Ok(true),
-            Some(reason) => Err(self.damaged(group, next, reason)),
-        }
-    }
-
-    /// Returns the indexes of a range's entries that have this tag. Reads only the keys.
+    /// Returns the indexes of a range's entries that have this tag. Reads no payload.
     pub(crate) fn tagged(
         &self,
         group: GroupId,
         range: Range<u64>,
         tag: u8,
     ) -> Result<Vec<u64>, StorageError> {
-        let mut tagged = Vec::new();
-        if range.is_empty() {
-            return Ok(tagged);
-        }
-        let lower = keys::entry_bound(group, range.start);
-        let upper = keys::entry_bound(group, range.end);
-        let mut iterator = self.iterate(&self.log, &lower, &upper, 0);
-        iterator.seek_to_first();
-        while let Some(key) = iterator.key() {
-            let header = entry_key(group, key)?;
-            if header.tag == tag {
-                tagged.push(header.index);
+        let (mut tagged, mut next) = (Vec::new(), range.start);
+        let mut iterator = self.pieces_from(group, next);
+        while next < range.end
+            && let Some((key, value)) = iterator.item()
+        {
+            match Piece::decode(group, key, value)? {
+                Piece::Inline(header, _) | Piece::Placed(header, _) => {
+                    tagged.extend((header.tag == tag).then_some(header.index));
+                    next = header.index + 1;
+                }
+                Piece::Pack(pack) if pack.may_have_tag(tag) => {
+                    let from = next.max(pack.first);
+                    if let Some((pack, table)) = self.current_table(pack, from)? {
+                        let table = table.map_err(|reason| self.damaged(group, from, reason))?;
+                        let rows = (from..).zip(table.rows_from(from));
+                        tagged.extend(rows.filter(|(_, it)| it.tag == tag).map(|(at, _)| at));
+                        next = pack.last + 1;
+                    }
+                    // The pieces that follow may have changed too.
+                    iterator = self.pieces_from(group, next);
+                    continue;
+                }
+                Piece::Pack(pack) => next = pack.last + 1,
             }
-            iterator.next();
+            if next < range.end {
+                iterator.next();
+            }
         }
-        iterator
-            .status()
-            .map_err(|error| self.failed("reading the headers of entries", error))?;
+        if next < range.end {
+            (iterator.status()).map_err(|it| self.failed("reading the headers of entries", it))?;
+        }
+        tagged.retain(|index| range.contains(index));
         Ok(tagged)
     }
 
     /// Returns the whole log of a group if it is small and sound, else no entries.
     pub(crate) fn small_log(&self, group: GroupId, state: &GroupState, end: u64) -> Vec<Entry> {
         let (from, to) = (state.first_index(), state.next_index());
-        if to - from > SMALL_LOG_ENTRIES_MAX || end > SMALL_LOG_BYTES_MAX {
+        if from == to || to - from > SMALL_LOG_ENTRIES_MAX || end > SMALL_LOG_BYTES_MAX {
             return Vec::new();
         }
-        let (mut bytes, mut entries) = (0, Vec::new());
-        let read = self.entries(group, from, to, usize::MAX, &mut bytes, &mut entries);
+        let mut out = Collected::new(usize::MAX);
+        let read = self.entries(group, from..to, &mut out);
+        let entries = out.entries;
         let payload_bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
         // The end is an estimate, perhaps too low, if the last entry was damaged when it was read.
         let is_whole =
@@ -324,25 +274,32 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Byte positions where the payload of an entry starts and ends.
+    /// Byte positions where the payload of an entry starts and ends. They are estimates if the
+    /// entry is in a pack with a corrupt table.
     pub(crate) fn position(
         &self,
         group: GroupId,
         index: u64,
     ) -> Result<Option<(u64, u64)>, StorageError> {
-        if let Some((header, place)) = self.placed(group, index) {
-            let start = header.end.saturating_sub(u64::from(place.bytes));
-            return Ok(Some((start, header.end)));
-        }
-        match self.entry(group, index) {
-            StoredEntry::Missing => Ok(None),
-            StoredEntry::Sound { header, bytes } => {
-                Ok(Some((header.end.saturating_sub(bytes), header.end)))
+        let (header, bytes) = match self.piece(group, index)? {
+            None => return Ok(None),
+            Some(Piece::Placed(header, place)) => (header, u64::from(place.bytes)),
+            Some(Piece::Inline(header, payload)) => {
+                let bytes = check(&header, &payload);
+                (header, bytes.map_err(|it| self.damaged(group, index, it))?)
             }
-            StoredEntry::WrongChecksum { reason, .. } | StoredEntry::Unreadable { reason } => {
-                Err(self.damaged(group, index, reason))
+            Some(Piece::Pack(pack)) => {
+                let positions = match self.current_table(pack, index)? {
+                    None => return self.position(group, index),
+                    Some((_, Ok(table))) => table.positions(index),
+                    Some((pack, Err(_))) => {
+                        pack.estimated_start(index)..pack.estimated_start(index + 1)
+                    }
+                };
+                return Ok(Some((positions.start, positions.end)));
             }
-        }
+        };
+        Ok(Some((header.end.saturating_sub(bytes), header.end)))
     }
 
     /// Loads a group. Returns its state and the byte position of its end, which is read from disk
@@ -405,11 +362,10 @@ impl<'a> Reader<'a> {
         let lower = keys::entry_bound(group, state.first_index());
         let mut iterator = self.iterate(&self.log, &lower, &keys::entries_end(group), 0);
         iterator.seek_to_last();
-        match (iterator.key(), iterator.status()) {
-            (Some(key), _) => {
-                let EntryKey {
-                    index, term, end, ..
-                } = entry_key(group, key)?;
+        match (iterator.item(), iterator.status()) {
+            (Some((key, value)), _) => {
+                let piece = Piece::decode(group, key, value)?;
+                let (index, term, end) = (piece.last(), piece.term(), piece.end());
                 Ok(Some(LogEnd { index, term, end }))
             }
             (None, Ok(())) => Ok(None),
@@ -511,33 +467,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The payload of an entry, or where it is.
-enum Stored {
-    Database(Bytes),
-    Journal(Place),
-}
-
-impl Stored {
-    fn len(&self) -> usize {
-        match self {
-            Stored::Database(payload) => payload.len(),
-            Stored::Journal(place) => place.bytes as usize,
-        }
-    }
-
-    fn place(&self) -> Option<Place> {
-        match self {
-            Stored::Database(_) => None,
-            Stored::Journal(place) => Some(*place),
-        }
-    }
-}
-
-/// Where the payload of an entry lies, if it is in the journal.
-pub(crate) fn place_of(key: &[u8], value: &[u8]) -> Option<Place> {
-    keys::has_place(key).then(|| Place::decode(value)).flatten()
-}
-
 /// Returns how long a payload is, or why it is not the one that was written.
 pub(crate) fn check(header: &EntryKey, payload: &[u8]) -> Result<u64, String> {
     match crc32c::crc32c(payload) {
@@ -551,11 +480,4 @@ fn own_pair((key, value): (&[u8], &[u8])) -> (Bytes, Bytes) {
         Bytes::copy_from_slice(key.get(9..).unwrap_or_default()),
         Bytes::copy_from_slice(value),
     )
-}
-
-pub(crate) fn entry_key(group: GroupId, key: &[u8]) -> Result<EntryKey, StorageError> {
-    EntryKey::decode(key).ok_or(StorageError::Format {
-        group,
-        what: "entry key",
-    })
 }

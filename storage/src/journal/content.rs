@@ -1,5 +1,5 @@
-//! The contents section of a journal record, which lists the record's payloads and the deletions of
-//! entries.
+//! The contents section of a journal record, which lists how the record changes the use of the
+//! segments.
 
 use super::Place;
 use crate::group_id::GroupId;
@@ -21,6 +21,15 @@ pub(crate) enum Content {
     Purged(GroupId, u64),
     /// All entries of a group are deleted.
     Dropped(GroupId),
+    /// A pack in `segment` holds this entry. `bytes` is the pack's size at its last entry, else 0.
+    Holds {
+        segment: u32,
+        group: GroupId,
+        index: u64,
+        bytes: u32,
+    },
+    /// A new pack replaces this many bytes of `segment`, including their overhead.
+    Displaced { segment: u32, bytes: u64 },
 }
 
 /// Payloads lie one behind the other, in this order.
@@ -36,6 +45,13 @@ pub(super) fn encode(contents: &[Content]) -> Vec<u8> {
             } => (1, group, index, place.bytes, checksum),
             Content::Purged(group, index) => (2, group, index, 0, 0),
             Content::Dropped(group) => (3, group, 0, 0, 0),
+            Content::Holds {
+                segment,
+                group,
+                index,
+                bytes,
+            } => (4, group, index, bytes, segment),
+            Content::Displaced { segment, bytes } => (5, GroupId(0), bytes, 0, segment),
         };
         bytes.push(kind);
         bytes.extend(group.0.to_be_bytes());
@@ -72,6 +88,16 @@ pub(super) fn decode(bytes: &[u8], segment: u32, mut offset: u32) -> Option<Vec<
             }
             2 => Some(Content::Purged(group, index)),
             3 => Some(Content::Dropped(group)),
+            4 => Some(Content::Holds {
+                segment: short(21)?,
+                group,
+                index,
+                bytes,
+            }),
+            5 => Some(Content::Displaced {
+                segment: short(21)?,
+                bytes: index,
+            }),
             _ => None,
         }
     };

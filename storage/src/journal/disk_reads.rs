@@ -1,26 +1,28 @@
 //! Throttles disk reads, because they delay every write that is queued behind them.
 //!
-//! The bytes being read at any time are bounded. While the journal is being written, each read is
-//! followed by a pause, so that most syncs do not wait for a read. Up to twice as many bytes as are
-//! written can be read without pauses, so that a lagging reader catches up at any produce rate.
-//! Data in the page cache is read without throttling.
+//! The bytes being read at any time are bounded, and reads may pause while the journal is being
+//! written ([`super::read_depth`]). Up to twice as many bytes as are written can be read without
+//! pauses, so that a lagging reader catches up at any produce rate. Data in the page cache is read
+//! without throttling.
 
 use std::fs::File;
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
-use std::sync::{Condvar, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
 use rustix::fs::Advice;
 use rustix::io::{Errno, ReadWriteFlags};
 
-use crate::limits::{DISK_READ_BYTES_MAX, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
+use super::device::DeviceFile;
+use super::read_depth::ReadDepth;
+use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
 use crate::poison::Unpoisoned;
 
 /// There are writes if the last one was so short a time ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
-/// A pause takes so many times as long as the reads before it.
-const PAUSE_RATIO: f64 = 3.0;
+/// Records grow beyond this size on average only if writes queue up behind the device.
+const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// However slow the disk is, reads go on after so long.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
@@ -35,7 +37,13 @@ pub(super) struct DiskReads {
 
 #[derive(Debug, Default)]
 struct State {
+    /// Bytes that are being read.
     bytes: usize,
+    /// Turns since the start.
+    turns: u64,
+    depth: ReadDepth,
+    /// Moving average of the size of a journal record.
+    record_bytes: usize,
     /// When something was last written.
     written: Option<Instant>,
     /// Bytes written since the start.
@@ -50,50 +58,105 @@ impl State {
     fn has_writes(&self, now: Instant) -> bool {
         (self.written).is_some_and(|written| now - written < WRITES_PRESENT)
     }
+
+    /// The bytes of a request that may be read now. A request is not split into small pieces.
+    fn grant(&self, wanted: usize) -> Option<usize> {
+        let depth = self.depth.bytes(self.has_writes(Instant::now()));
+        let (wanted, room) = (
+            wanted.max(DISK_READ_BYTES_MIN),
+            depth.saturating_sub(self.bytes),
+        );
+        (room >= wanted.min(DISK_DEPTH_BYTES_MIN)).then_some(wanted.min(room))
+    }
 }
 
 /// Until it is dropped, so much less is read by others.
-pub(super) struct Turn<'a> {
+struct Turn<'a> {
     reads: &'a DiskReads,
     bytes: usize,
     began: Instant,
 }
 
-impl DiskReads {
-    /// Has the system read these bytes of a file into its memory, if they are not there.
-    pub(super) fn load(&self, file: &File, offset: u64, bytes: usize) {
-        let end = offset + bytes as u64;
-        if bytes == 0 || is_in_memory(file, offset) && is_in_memory(file, end - 1) {
+/// Loads ranges of files into the page cache. The requests of one turn are in flight together.
+/// Dropping the loader waits for them.
+pub(super) struct Loader<'a> {
+    reads: &'a DiskReads,
+    turn: Option<Turn<'a>>,
+    /// The file and the last byte of each request of the turn.
+    requests: Vec<(Arc<dyn DeviceFile>, u64)>,
+}
+
+impl Loader<'_> {
+    /// Requests a range unless it is in the page cache.
+    pub(super) fn load(&mut self, device_file: Arc<dyn DeviceFile>, mut from: u64, bytes: usize) {
+        let (Some(file), end) = (device_file.os_file(), from + bytes as u64) else {
+            return;
+        };
+        if bytes == 0 || is_in_memory(file, from) && is_in_memory(file, end - 1) {
             return;
         }
-        for from in (offset..end).step_by(DISK_READ_BYTES_MAX) {
-            let piece = (end - from).min(DISK_READ_BYTES_MAX as u64);
-            let _turn = self.take(piece as usize);
-            // Just these bytes, and all of them at once: the system reads megabytes ahead where a disk is set up for it, and else
-            // small pieces one after the other. Not every file system can.
+        while from < end {
+            let wanted = (end - from) as usize;
+            let extended = self.turn.as_mut().and_then(|turn| turn.extend(wanted));
+            let granted = extended.unwrap_or_else(|| {
+                self.wait();
+                self.turn.insert(self.reads.take(wanted)).bytes
+            });
+            let piece = granted.min(wanted) as u64;
+            // Without `Random`, the kernel reads ahead into the data of other logs.
             let advised = rustix::fs::fadvise(file, 0, None, Advice::Random).and_then(|()| {
                 rustix::fs::fadvise(file, from, NonZeroU64::new(piece), Advice::WillNeed)
             });
-            // Waits for the last of them. Whoever reads them all learns of an error.
-            let loaded = rustix::io::pread(file, &mut [0], from + piece - 1);
-            if let Err(error) = advised.and(loaded) {
+            if let Err(error) = advised {
                 tracing::trace!(%error, "failed to prefetch a file range");
             }
+            from += piece;
+            self.requests.push((device_file.clone(), from - 1));
         }
     }
 
-    fn take(&self, bytes: usize) -> Turn<'_> {
-        let bytes = bytes.clamp(DISK_READ_BYTES_MIN, DISK_READ_BYTES_MAX);
+    /// Waits for the requests, and ends the turn.
+    fn wait(&mut self) {
+        for (file, last_byte) in self.requests.drain(..) {
+            if let Err(error) = file.read(last_byte, 1) {
+                tracing::trace!(%error, "failed to prefetch a file range");
+            }
+        }
+        self.turn = None;
+    }
+}
+
+impl Drop for Loader<'_> {
+    fn drop(&mut self) {
+        self.wait();
+    }
+}
+
+impl DiskReads {
+    pub(super) fn loader(&self) -> Loader<'_> {
+        Loader {
+            reads: self,
+            turn: None,
+            requests: Vec::new(),
+        }
+    }
+
+    /// Waits for a turn. It may be for fewer bytes than are `wanted`.
+    fn take(&self, wanted: usize) -> Turn<'_> {
         let _next = self.next.lock().unpoisoned();
         let mut state = self.state.lock().unpoisoned();
-        while state.bytes + bytes > DISK_READ_BYTES_MAX {
-            state = self.ended.wait(state).unpoisoned();
-        }
+        let bytes = loop {
+            match state.grant(wanted) {
+                Some(bytes) => break bytes,
+                None => state = self.ended.wait(state).unpoisoned(),
+            }
+        };
         // Nobody else gets a turn meanwhile.
         let pause = (state.pause_end).map(|end| end.saturating_duration_since(Instant::now()));
         drop(state);
         std::thread::sleep(pause.unwrap_or_default());
-        self.state.lock().unpoisoned().bytes += bytes;
+        let mut state = self.state.lock().unpoisoned();
+        (state.bytes, state.turns) = (state.bytes + bytes, state.turns + 1);
         Turn {
             reads: self,
             bytes,
@@ -106,7 +169,29 @@ impl DiskReads {
         let mut state = self.state.lock().unpoisoned();
         state.written = Some(Instant::now());
         state.written_bytes += bytes as u64;
+        state.record_bytes = (15 * state.record_bytes + bytes) / 16;
         state.free_bytes = (state.free_bytes + 2 * bytes).min(DISK_READ_FREE_BYTES_MAX);
+    }
+
+    /// Runs a sync of the journal, and adapts the limits to its duration.
+    pub(super) fn observe_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let (bytes, turns) = {
+            let state = self.state.lock().unpoisoned();
+            (state.bytes, state.turns)
+        };
+        let began = Instant::now();
+        sync()?;
+        let took = began.elapsed();
+        let mut state = self.state.lock().unpoisoned();
+        let was_beside_reads = bytes > 0 || state.turns != turns;
+        state.depth.synced(took, was_beside_reads);
+        Ok(())
+    }
+
+    /// Whether the device's throughput limits the journal at present.
+    pub(super) fn is_write_bound(&self) -> bool {
+        let state = self.state.lock().unpoisoned();
+        state.has_writes(Instant::now()) && state.record_bytes > WRITE_BOUND_RECORD_BYTES
     }
 
     /// Bytes written since the start.
@@ -120,16 +205,30 @@ impl DiskReads {
     }
 }
 
+impl Turn<'_> {
+    /// Adds a request if there is room for it and nobody waits. Returns the granted bytes.
+    fn extend(&mut self, wanted: usize) -> Option<usize> {
+        let _next = self.reads.next.try_lock().ok()?;
+        let mut state = self.reads.state.lock().unpoisoned();
+        let bytes = state.grant(wanted)?;
+        state.bytes += bytes;
+        self.bytes += bytes;
+        Some(bytes)
+    }
+}
+
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut state = self.reads.state.lock().unpoisoned();
+        let in_flight = state.bytes;
+        state.depth.read(in_flight, now - self.began);
         state.bytes -= self.bytes;
         if state.has_writes(now) {
             let free = self.bytes.min(state.free_bytes);
             state.free_bytes -= free;
-            let share = (self.bytes - free) as f64 / DISK_READ_BYTES_MAX as f64;
-            let pause = (now - self.began).mul_f64(PAUSE_RATIO * share);
+            let share = (self.bytes - free) as f64 / state.depth.bytes(true) as f64;
+            let pause = (now - self.began).mul_f64(state.depth.pause_ratio() * share);
             let from = state.pause_end.map_or(now, |end| end.max(now));
             state.pause_end = Some(from + pause.min(PAUSE_MAX));
         }
@@ -157,18 +256,19 @@ mod tests {
     #[test]
     fn no_more_than_the_limit_is_read_at_a_time_and_everybody_gets_a_turn() {
         let (reads, reading) = (DiskReads::default(), AtomicUsize::new(0));
+        reads.state.lock().unpoisoned().written = Some(Instant::now() + Duration::from_secs(3600));
         std::thread::scope(|scope| {
             for bytes in [
-                DISK_READ_BYTES_MAX / 4,
-                DISK_READ_BYTES_MAX,
-                3 * DISK_READ_BYTES_MAX,
+                DISK_DEPTH_BYTES_MIN / 4,
+                DISK_DEPTH_BYTES_MIN,
+                3 * DISK_DEPTH_BYTES_MIN,
             ] {
                 let (reads, reading) = (&reads, &reading);
                 scope.spawn(move || {
                     for _ in 0..50 {
                         let turn = reads.take(bytes);
                         let all = reading.fetch_add(turn.bytes, Ordering::SeqCst) + turn.bytes;
-                        assert!(all <= DISK_READ_BYTES_MAX, "{all} bytes");
+                        assert!(all <= DISK_DEPTH_BYTES_MIN, "{all} bytes");
                         std::thread::sleep(Duration::from_micros(50));
                         reading.fetch_sub(turn.bytes, Ordering::SeqCst);
                     }
@@ -184,7 +284,7 @@ mod tests {
         let read = || {
             let began = Instant::now();
             for _ in 0..4 {
-                let turn = reads.take(DISK_READ_BYTES_MAX);
+                let turn = reads.take(DISK_DEPTH_BYTES_MIN);
                 std::thread::sleep(Duration::from_millis(5));
                 drop(turn);
             }
@@ -202,7 +302,7 @@ mod tests {
             None,
             "nobody writes"
         );
-        write(2 * DISK_READ_BYTES_MAX);
+        write(2 * DISK_DEPTH_BYTES_MIN);
         read();
         assert_eq!(reads.state.lock().unpoisoned().free_bytes, 0);
         assert!(reads.state.lock().unpoisoned().pause_end <= Some(Instant::now()));

@@ -5,6 +5,8 @@
 //! which stores the location of each payload. Only the committer thread calls [`Journal::write`]
 //! and [`Journal::sync`]. Any thread can read payloads through [`Segments`].
 //!
+//! Pack segments ([`pack_writer`]) share the files and the numbering, but hold no records.
+//!
 //! # Crash recovery
 //!
 //! No record is written before the previous one is synced, so only the last record can be torn. The
@@ -42,7 +44,9 @@ mod disk_reads;
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod fuzz_tests;
 mod occupancy;
+mod pack_writer;
 mod payloads;
+mod read_depth;
 mod record;
 mod replay;
 mod segment;
@@ -64,6 +68,7 @@ pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use occupancy::{Held, Occupancy, Victim};
+pub(crate) use pack_writer::PackWriter;
 pub(crate) use record::{Place, ReadRecord, Record};
 pub(crate) use replay::{Applier, Replayed, replay};
 pub(crate) use segment::RECORDS_START;
@@ -185,7 +190,7 @@ impl Journal {
     /// Waits until all that was written is on the disk.
     pub(crate) fn sync(&self) -> io::Result<()> {
         match &self.current {
-            Some(segment) => segment.sync(),
+            Some(segment) => self.segments.reads.observe_sync(|| segment.sync()),
             None => Ok(()),
         }
     }

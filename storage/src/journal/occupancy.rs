@@ -5,23 +5,29 @@
 //! segments are kept in memory. The database stores the other pairs as they were when the segment
 //! was sealed. Later deletions are tracked per group. After a deletion, the live bytes of the
 //! segments are estimated again, one segment at a time.
+//!
+//! A pack segment can be written while later journal segments are flushed. It is neither collected
+//! nor freed until it is sealed and every record that refers to it is flushed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::ops::Range;
 
 use super::{Content, Position, RECORDS_START};
 use crate::group_id::GroupId;
 use crate::limits::ENTRY_DISK_OVERHEAD_BYTES;
-use crate::planted_bugs::REUSE_SEGMENTS_EARLY;
+use crate::planted_bugs::{FORGET_OPEN_PACKS, REUSE_SEGMENTS_EARLY};
 use crate::space::ledger::Pressure;
 
 /// Group, first and last index, bytes.
 const HELD_BYTES: usize = 4 * 8;
+/// Segment, bytes.
+const DISPLACED_BYTES: usize = 4 + 8;
 /// The payloads of a segment are moved if at least one byte in this many of its file is dead …
 const DEAD_FRACTION_MIN: u64 = 4;
 /// … and, while the disk has space, at least one byte in this many of all segments.
 const ALL_DEAD_FRACTION_MIN: u64 = 6;
+/// A segment that the packer has left with at most one live byte in this many is always collected.
+const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
 /// Under pressure, a segment is examined again when one more byte in this many may be dead. Under
 /// critical pressure, that is enough to move its payloads, and any deletion to examine it.
 const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
@@ -75,6 +81,8 @@ struct Known {
     live: Option<u64>,
     /// Number of deletions at the time of the estimate.
     deletions: u64,
+    /// Bytes that the packer has rewritten elsewhere. `live` still includes them.
+    displaced: u64,
     examined: Option<Examined>,
     /// Garbage collection has met corruption in it and leaves it alone for now.
     is_pinned: bool,
@@ -88,6 +96,8 @@ struct Examined {
     live: u64,
     /// The estimate at that time.
     estimate: u64,
+    /// The displaced bytes at that time.
+    displaced: u64,
 }
 
 impl Known {
@@ -95,16 +105,17 @@ impl Known {
         self.live == Some(0) || self.examined.is_some_and(|it| it.live == 0)
     }
 
-    /// Estimated bytes that were deleted since the segment was examined.
+    /// Estimated bytes that were deleted or displaced since the segment was examined.
     fn unexamined(&self) -> Option<u64> {
-        Some(self.examined?.estimate.saturating_sub(self.live?))
+        let examined = self.examined?;
+        Some(examined.estimate.saturating_sub(self.live?) + (self.displaced - examined.displaced))
     }
 
     /// How many of the `bytes` of its file are dead.
     fn dead(&self, bytes: u64) -> u64 {
         let live = match (self.examined, self.live) {
             (Some(examined), _) => examined.live.saturating_sub(self.unexamined().unwrap_or(0)),
-            (None, live) => live.unwrap_or(bytes),
+            (None, live) => live.unwrap_or(bytes).saturating_sub(self.displaced),
         };
         Victim::gain(bytes, live)
     }
@@ -145,6 +156,8 @@ pub(crate) struct Unstored {
     pub(crate) segments: Vec<(u32, Vec<u8>)>,
     /// With the segment that was written when they were dropped.
     pub(crate) dropped: Vec<(GroupId, u32)>,
+    /// The displaced bytes of all segments, if they have changed.
+    pub(crate) displaced: Option<Vec<u8>>,
 }
 
 /// The payloads in all segments.
@@ -159,6 +172,12 @@ pub(crate) struct Occupancy {
     deletions: u64,
     /// Groups that were dropped since this was last stored.
     dropped: Vec<GroupId>,
+    /// The pack segment that is being written.
+    open_packs: Option<u32>,
+    /// The open pack segment, and those that an unflushed record refers to, with the end of the
+    /// last such record.
+    unflushed_packs: BTreeMap<u32, Position>,
+    has_new_displaced: bool,
     /// It counts all records up to here, and the database has them.
     position: Position,
 }
@@ -194,6 +213,38 @@ impl Occupancy {
         self.written.insert(segment, decode(stored).collect());
     }
 
+    /// Whether the groups of a segment are in memory.
+    pub(crate) fn is_resumed(&self, segment: u32) -> bool {
+        self.written.contains_key(&segment)
+    }
+
+    /// Adds the stored displaced bytes, after the segments.
+    pub(crate) fn add_displaced(&mut self, stored: &[u8]) {
+        for [a, b, c, d, bytes @ ..] in stored.as_chunks::<DISPLACED_BYTES>().0 {
+            if let Some(known) = self.segments.get_mut(&u32::from_be_bytes([*a, *b, *c, *d])) {
+                known.displaced = u64::from_be_bytes(*bytes);
+            }
+        }
+    }
+
+    /// Adds the pack segment that is written from now on.
+    pub(crate) fn open_packs(&mut self, segment: u32) {
+        self.segments.entry(segment).or_default().live = Some(0);
+        self.unflushed_packs.insert(segment, self.position);
+        self.open_packs = Some(segment);
+    }
+
+    /// Notes that every record that refers to the open pack segment is applied.
+    pub(crate) fn seal_packs(&mut self) {
+        self.open_packs = None;
+    }
+
+    /// Whether payloads of a group in a segment count as deleted, because the group was dropped
+    /// after the segment began.
+    pub(crate) fn ignores(&self, group: GroupId, segment: u32) -> bool {
+        (self.deleted.get(&group)).is_some_and(|deleted| segment < deleted.segment)
+    }
+
     /// Adds what was stored of a group that was dropped: what it has in segments before this one is deleted.
     pub(crate) fn add_dropped(&mut self, group: GroupId, segment: u32) {
         self.deleted.entry(group).or_default().segment = segment;
@@ -212,11 +263,11 @@ impl Occupancy {
         self.position = position;
         let segment = position.segment;
         // One that a start goes on to replay has payloads from before.
-        let known = self.segments.entry(segment).or_insert(Known {
+        self.segments.entry(segment).or_insert(Known {
             live: Some(0),
             ..Known::default()
         });
-        let groups = self.written.entry(segment).or_default();
+        self.written.entry(segment).or_default();
         for content in content {
             match *content {
                 Content::Payload {
@@ -224,17 +275,32 @@ impl Occupancy {
                     index,
                     place,
                     ..
+                } => self.hold(
+                    segment,
+                    group,
+                    index,
+                    u64::from(place.bytes) + ENTRY_DISK_OVERHEAD_BYTES,
+                ),
+                Content::Holds {
+                    segment: holder,
+                    group,
+                    index,
+                    bytes,
                 } => {
-                    let held = groups.entry(group).or_insert(Held {
-                        first: index,
-                        ..Held::default()
-                    });
-                    held.first = held.first.min(index);
-                    held.last = held.last.max(index);
-                    let bytes = u64::from(place.bytes) + ENTRY_DISK_OVERHEAD_BYTES;
-                    held.bytes += bytes;
-                    if let Some(live) = &mut known.live {
-                        *live += bytes;
+                    let overhead = if bytes == 0 {
+                        0
+                    } else {
+                        ENTRY_DISK_OVERHEAD_BYTES
+                    };
+                    self.hold(holder, group, index, u64::from(bytes) + overhead);
+                    if holder != segment {
+                        self.unflushed_packs.insert(holder, position);
+                    }
+                }
+                Content::Displaced { segment, bytes } => {
+                    if let Some(known) = self.segments.get_mut(&segment) {
+                        known.displaced += bytes;
+                        self.has_new_displaced = true;
                     }
                 }
                 Content::Purged(group, index) => {
@@ -243,7 +309,7 @@ impl Occupancy {
                     self.deletions += 1;
                 }
                 Content::Dropped(group) => {
-                    groups.remove(&group);
+                    self.written.entry(segment).or_default().remove(&group);
                     let before = Some(0);
                     self.deleted.insert(group, Deleted { before, segment });
                     self.dropped.push(group);
@@ -253,10 +319,35 @@ impl Occupancy {
         }
     }
 
+    fn hold(&mut self, segment: u32, group: GroupId, index: u64, bytes: u64) {
+        let groups = self.written.entry(segment).or_default();
+        let held = groups.entry(group).or_insert(Held {
+            first: index,
+            ..Held::default()
+        });
+        held.first = held.first.min(index);
+        held.last = held.last.max(index);
+        held.bytes += bytes;
+        if let Some(live) = &mut self.segments.entry(segment).or_default().live {
+            *live += bytes;
+        }
+    }
+
+    /// The segments that are no longer written.
+    fn complete(&self) -> impl Iterator<Item = (&u32, &Known)> {
+        let segments = self.segments.range(..self.position.segment);
+        segments.filter(|(number, _)| Some(**number) != self.open_packs)
+    }
+
+    /// The segments that no startup reads or refers to, if the replay starts in segment `flushed`.
+    fn flushed(&self, flushed: u32) -> impl Iterator<Item = (&u32, &Known)> {
+        let segments = self.segments.range(..flushed);
+        segments.filter(|(number, _)| !self.unflushed_packs.contains_key(number))
+    }
+
     /// The complete segment at which nobody has looked for the most deletions.
     pub(crate) fn to_look_at(&self) -> Option<u32> {
-        let complete = self.segments.range(..self.position.segment);
-        let unseen = complete.filter(|(_, known)| {
+        let unseen = self.complete().filter(|(_, known)| {
             let is_seen = known.live.is_some() && known.deletions == self.deletions;
             !is_seen && !known.is_empty()
         });
@@ -314,8 +405,7 @@ impl Occupancy {
 
     /// Segments before `number` in which nobody has anything.
     pub(crate) fn empty_before(&self, number: u32) -> Vec<u32> {
-        let segments = self.segments.range(..number);
-        let empty = segments.filter(|(_, known)| known.is_empty());
+        let empty = self.flushed(number).filter(|(_, known)| known.is_empty());
         empty.map(|(number, _)| *number).collect()
     }
 
@@ -325,14 +415,24 @@ impl Occupancy {
         self.written.remove(&segment);
     }
 
-    /// Bytes of the segments in a range, and how many of them are dead. `bytes_of` returns the
-    /// size of a segment's file.
-    pub(crate) fn dead(&self, numbers: Range<u32>, bytes_of: impl Fn(u32) -> u64) -> (u64, u64) {
-        let segments = self.segments.range(numbers);
-        segments.fold((0, 0), |(all, all_dead), (number, known)| {
+    /// Bytes of the flushed segments, and how many of them are dead. `bytes_of` returns the size
+    /// of a segment's file.
+    pub(crate) fn dead_in_flushed(
+        &self,
+        flushed: u32,
+        bytes_of: impl Fn(u32) -> u64,
+    ) -> (u64, u64) {
+        (self.flushed(flushed)).fold((0, 0), |(all, all_dead), (number, known)| {
             let bytes = bytes_of(*number);
             (all + bytes, all_dead + known.dead(bytes))
         })
+    }
+
+    /// Dead bytes in the complete segments that wait for a flush.
+    pub(crate) fn dead_in_unflushed(&self, flushed: u32, bytes_of: impl Fn(u32) -> u64) -> u64 {
+        let is_unflushed = |it: &u32| *it >= flushed || self.unflushed_packs.contains_key(it);
+        let unflushed = self.complete().filter(|(number, _)| is_unflushed(number));
+        (unflushed.map(|(number, known)| known.dead(bytes_of(*number)))).sum()
     }
 
     /// Dead bytes in the segment that is being written.
@@ -356,13 +456,16 @@ impl Occupancy {
             let may_move = true;
             return Some(Victim { segment, may_move });
         }
-        let (all, all_dead) = self.dead(0..number, &bytes_of);
-        if pressure == Pressure::None && all_dead * ALL_DEAD_FRACTION_MIN < all {
-            return None;
-        }
-        let ranked = self.segments.range(..number).filter_map(|(number, known)| {
+        let (all, all_dead) = self.dead_in_flushed(number, &bytes_of);
+        let is_due = pressure > Pressure::None || all_dead * ALL_DEAD_FRACTION_MIN >= all;
+        let segments = self.flushed(number);
+        let segments = segments.filter(|(_, known)| is_due || known.displaced > 0);
+        let ranked = segments.filter_map(|(number, known)| {
             let bytes = bytes_of(*number);
             let dead = known.dead(bytes);
+            if !is_due && (bytes - dead) * LIVE_FRACTION_AFTER_PACKING > bytes {
+                return None;
+            }
             let is_small = |part: u64| part * DEAD_FRACTION_MIN_PRESSED < bytes;
             let is_movable = can_move && Victim::is_worth_moving(dead, bytes, pressure);
             // On a large disk, a small part of every segment can be many times the reserve.
@@ -392,8 +495,13 @@ impl Occupancy {
     /// Notes the exact live bytes of a complete segment.
     pub(crate) fn examined(&mut self, segment: u32, live: u64) {
         if let Some(known) = self.segments.get_mut(&segment) {
-            let estimate = known.live.unwrap_or(live);
-            (known.examined, known.is_unpinned) = (Some(Examined { live, estimate }), false);
+            let (estimate, displaced) = (known.live.unwrap_or(live), known.displaced);
+            known.examined = Some(Examined {
+                live,
+                estimate,
+                displaced,
+            });
+            known.is_unpinned = false;
         }
     }
 
@@ -420,16 +528,29 @@ impl Occupancy {
         let written = written.map(|(number, groups)| (*number, encode(groups)));
         let dropped = std::mem::take(&mut self.dropped).into_iter();
         let dropped = dropped.map(|group| (group, self.deleted[&group].segment));
+        let displaced = self
+            .segments
+            .iter()
+            .filter(|(_, known)| known.displaced > 0);
+        let displaced = displaced.flat_map(|(number, known)| {
+            (number.to_be_bytes().into_iter()).chain(known.displaced.to_be_bytes())
+        });
         Unstored {
             segments: written.collect(),
             dropped: dropped.collect(),
+            displaced: std::mem::take(&mut self.has_new_displaced).then(|| displaced.collect()),
         }
     }
 
     /// Notes that what was taken at `position` is stored.
     pub(crate) fn stored(&mut self, position: Position) {
-        // More may come into the newest.
-        self.written = self.written.split_off(&position.segment);
+        let is_open = |number: u32| Some(number) == self.open_packs;
+        (self.unflushed_packs).retain(|number, last| *last > position || is_open(*number));
+        // The newest journal segment and the unflushed pack segments can still change.
+        self.written.retain(|number, _| {
+            *number >= position.segment
+                || self.unflushed_packs.contains_key(number) && !FORGET_OPEN_PACKS.is_planted()
+        });
     }
 
     /// Groups that were dropped before the first segment that is still in use, and have nothing in any.
@@ -446,147 +567,4 @@ impl Occupancy {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::journal::Place;
-
-    const GROUP: GroupId = GroupId(7);
-
-    fn payload(index: u64) -> Content {
-        let place = Place {
-            segment: 0,
-            offset: 0,
-            bytes: 100,
-        };
-        Content::Payload {
-            group: GROUP,
-            index,
-            checksum: 0,
-            place,
-        }
-    }
-
-    /// Applies one record in a segment.
-    fn apply(occupancy: &mut Occupancy, segment: u32, contents: &[Content]) {
-        let position = Position { segment, offset: 1 };
-        occupancy.apply(contents, position);
-    }
-
-    /// Whether the group has something in a segment.
-    fn is_live(occupancy: &mut Occupancy, segment: u32, stored: &[u8]) -> bool {
-        let live = occupancy.live_in(segment, stored);
-        let deletions = occupancy.deletions();
-        occupancy.looked_at(segment, &live, deletions);
-        !live.is_empty()
-    }
-
-    #[test]
-    fn a_segment_is_empty_when_its_last_entry_is_purged() {
-        let mut occupancy = Occupancy::default();
-        apply(&mut occupancy, 1, &[payload(4), payload(5)]);
-        apply(&mut occupancy, 2, &[payload(6)]);
-        let stored = occupancy.unstored(1).expect("it was written");
-        assert_eq!(occupancy.to_look_at(), None, "nothing was deleted");
-        apply(&mut occupancy, 2, &[Content::Purged(GROUP, 4)]);
-        assert_eq!(occupancy.to_look_at(), Some(1));
-        assert!(is_live(&mut occupancy, 1, &stored));
-        apply(&mut occupancy, 3, &[Content::Purged(GROUP, 5)]);
-        assert!(!is_live(&mut occupancy, 1, &stored));
-        assert_eq!(occupancy.empty_before(3), [1]);
-        occupancy.forget(1);
-        assert_eq!(occupancy.to_look_at(), Some(2));
-    }
-
-    #[test]
-    fn a_full_disk_examines_a_segment_again_after_a_small_deletion() {
-        const ENTRY_BYTES: u64 = 100 + ENTRY_DISK_OVERHEAD_BYTES;
-        let victim = |occupancy: &Occupancy, pressure| {
-            occupancy.victim(2, pressure, true, |_| 200 * ENTRY_BYTES)
-        };
-        let mut occupancy = Occupancy::default();
-        let payloads: Vec<Content> = (0..200).map(payload).collect();
-        apply(&mut occupancy, 1, &payloads);
-        let stored = occupancy.unstored(1).expect("it was written");
-        occupancy.examined(1, 200 * ENTRY_BYTES);
-        assert_eq!(victim(&occupancy, Pressure::Critical), None);
-
-        // 1% of every segment of a 1 TiB disk is ten times its reserve.
-        apply(&mut occupancy, 2, &[Content::Purged(GROUP, 1)]);
-        assert!(is_live(&mut occupancy, 1, &stored));
-        assert_eq!(victim(&occupancy, Pressure::Tight), None);
-        let for_holes = Victim {
-            segment: 1,
-            may_move: false,
-        };
-        assert_eq!(victim(&occupancy, Pressure::Critical), Some(for_holes));
-        occupancy.examined(1, 198 * ENTRY_BYTES);
-        assert_eq!(victim(&occupancy, Pressure::Critical), None);
-    }
-
-    #[test]
-    fn what_a_process_before_this_one_has_purged_is_asked_of_the_database() {
-        let mut written = Occupancy::default();
-        apply(&mut written, 1, &[payload(4), payload(5)]);
-        let stored = written.unstored(1).expect("it was written");
-        let mut occupancy = Occupancy::default();
-        occupancy.add(1);
-        occupancy.set_position(Position {
-            segment: 2,
-            offset: 1,
-        });
-        assert_eq!(occupancy.unknown(&stored), [GROUP]);
-        assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
-        occupancy.know(GROUP, 6);
-        assert!(occupancy.unknown(&stored).is_empty());
-        assert!(!is_live(&mut occupancy, 1, &stored));
-    }
-
-    #[test]
-    fn a_segment_that_is_replayed_from_its_middle_keeps_what_came_before() {
-        let mut written = Occupancy::default();
-        apply(&mut written, 1, &[payload(4)]);
-        let stored = written.unstored(1).expect("it was written");
-        let mut occupancy = Occupancy::default();
-        occupancy.add(1);
-        occupancy.resume(1, &stored);
-        apply(&mut occupancy, 1, &[]);
-        apply(&mut occupancy, 2, &[]);
-        assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
-        assert_eq!(occupancy.to_look_at(), Some(1));
-        let stored = occupancy.unstored(1).expect("it was written");
-        assert!(is_live(&mut occupancy, 1, &stored));
-        assert!(occupancy.empty_before(2).is_empty());
-    }
-
-    #[test]
-    fn a_group_that_began_anew_keeps_what_it_has_written_since() {
-        let mut occupancy = Occupancy::default();
-        apply(&mut occupancy, 1, &[payload(1_000)]);
-        let former = occupancy.unstored(1).expect("it was written");
-        apply(
-            &mut occupancy,
-            2,
-            &[payload(1_001), Content::Dropped(GROUP), payload(1)],
-        );
-        let both = occupancy.unstored(2).expect("it was written");
-        // Somebody had read this before the group was dropped.
-        occupancy.know(GROUP, 1_002);
-        apply(&mut occupancy, 3, &[]);
-        assert!(!is_live(&mut occupancy, 1, &former));
-        assert!(is_live(&mut occupancy, 2, &both));
-        assert_eq!(occupancy.take_written().dropped, [(GROUP, 2)]);
-
-        // The next process knows of it too.
-        let mut occupancy = Occupancy::default();
-        occupancy.add_dropped(GROUP, 2);
-        occupancy.add(1);
-        occupancy.add(2);
-        assert_eq!(occupancy.unknown(&former), [GROUP]);
-        occupancy.know(GROUP, 0);
-        assert!(!is_live(&mut occupancy, 1, &former));
-        assert!(is_live(&mut occupancy, 2, &both));
-        assert!(occupancy.take_obsolete().is_empty(), "segment 1 is in use");
-        occupancy.forget(1);
-        assert_eq!(occupancy.take_obsolete(), [GROUP]);
-    }
-}
+mod tests;

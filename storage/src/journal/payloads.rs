@@ -1,5 +1,5 @@
 //! Reads payloads from the journal. Payloads that are close together in a segment are read with one
-//! system call.
+//! system call. A reader of many bytes calls [`Segments::load`] first.
 
 use std::io;
 
@@ -9,13 +9,29 @@ use super::{Place, Segments};
 use crate::limits::{READ_AHEAD_BYTES, READ_GAP_BYTES_MAX};
 
 impl Segments {
+    /// Brings places into the page cache, within the limits on device reads. A read that follows
+    /// reports any error.
+    pub(crate) fn load(&self, places: impl Iterator<Item = Place>) {
+        let mut loader = self.reads.loader();
+        let mut places = places.peekable();
+        while let Some(mut all) = places.next() {
+            while let Some(joined) = places.peek().and_then(|next| join(all, *next)) {
+                all = joined;
+                places.next();
+            }
+            if let Some(Ok(file)) = self.get(all.segment).map(|segment| segment.file()) {
+                loader.load(file, all.offset.into(), all.bytes as usize);
+            }
+        }
+    }
+
     /// Reads one payload.
     pub(crate) fn payload(&self, place: Place) -> io::Result<Bytes> {
         let Some(segment) = self.get(place.segment) else {
             let missing = format!("segment {} of the journal is missing", place.segment);
             return Err(io::Error::new(io::ErrorKind::NotFound, missing));
         };
-        match segment.read_in_turn(place.offset, place.bytes as usize, &self.reads)? {
+        match segment.read(place.offset, place.bytes as usize)? {
             Some(payload) => Ok(Bytes::from(payload)),
             None => Err(io::Error::new(
                 io::ErrorKind::UnexpectedEof,
@@ -77,18 +93,20 @@ impl Payloads<'_> {
     fn neighbours(&self) -> Place {
         let mut all = self.places[self.next];
         for place in &self.places[self.next + 1..] {
-            let end = all.offset + all.bytes;
-            let is_near = place.segment == all.segment
-                && place.offset >= end
-                && place.offset - end <= READ_GAP_BYTES_MAX;
-            let bytes = place.offset.saturating_sub(all.offset) + place.bytes;
-            if !is_near || bytes as usize > READ_AHEAD_BYTES {
-                break;
+            match join(all, *place) {
+                Some(joined) if joined.bytes as usize <= READ_AHEAD_BYTES => all = joined,
+                _ => break,
             }
-            all.bytes = bytes;
         }
         all
     }
+}
+
+/// The range that covers both places, if `next` follows `place` closely.
+fn join(place: Place, next: Place) -> Option<Place> {
+    let gap = (next.offset).checked_sub(place.offset.checked_add(place.bytes)?)?;
+    let bytes = (next.offset - place.offset).checked_add(next.bytes)?;
+    (next.segment == place.segment && gap <= READ_GAP_BYTES_MAX).then_some(Place { bytes, ..place })
 }
 
 fn includes(read: &Place, place: &Place) -> bool {

@@ -5,7 +5,7 @@ use std::io;
 
 use super::segment::Segment;
 use super::{Content, Position, content};
-use crate::index::keys::EntryKey;
+use crate::group_id::GroupId;
 use crate::limits::{READ_AHEAD_BYTES, RECORD_SEARCH_BYTES};
 
 /// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.
@@ -60,8 +60,14 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Adds the payload of an entry. Returns where it will lie.
-    pub(crate) fn add_payload(&mut self, key: &EntryKey, payload: &'a [u8]) -> Place {
+    /// Adds the payload of an entry, or the extent of a pack that ends at `index`. Returns its place.
+    pub(crate) fn add_payload(
+        &mut self,
+        group: GroupId,
+        index: u64,
+        checksum: u32,
+        payload: &'a [u8],
+    ) -> Place {
         let offset = self.start.offset as usize + HEADER_BYTES + self.payload_bytes;
         self.payloads.push(payload);
         self.payload_bytes += payload.len();
@@ -72,16 +78,16 @@ impl<'a> Record<'a> {
             bytes: payload.len() as u32,
         };
         self.contents.push(Content::Payload {
-            group: key.group,
-            index: key.index,
-            checksum: key.checksum,
+            group,
+            index,
+            checksum,
             place,
         });
         place
     }
 
-    /// Notes that payloads are needed no more.
-    pub(crate) fn add_deletion(&mut self, content: Content) {
+    /// Adds a content that has no payload in this record.
+    pub(crate) fn add_content(&mut self, content: Content) {
         self.contents.push(content);
     }
 

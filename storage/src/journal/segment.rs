@@ -9,7 +9,6 @@ use std::sync::{Arc, RwLock};
 use uuid::Uuid;
 
 use super::device::{Device, DeviceFile, FileSize, is_out_of_space};
-use super::disk_reads::DiskReads;
 use super::{PAGE_BYTES, Position};
 use crate::limits::SEGMENT_ALLOCATION_BYTES;
 use crate::planted_bugs::REUSE_UNRECOGNIZED_FILES;
@@ -17,6 +16,8 @@ use crate::poison::Unpoisoned;
 
 /// Includes the version.
 const MAGIC: [u8; 8] = *b"DRAVEJR1";
+/// The magic of a pack segment.
+const PACKS_MAGIC: [u8; 8] = *b"DRAVEPK1";
 /// Magic, number, number and end of the segment before, random bytes, checksum of all that.
 const HEADER_BYTES: usize = 8 + 4 + 4 + 4 + 16 + 4;
 /// Where the first record begins: no later write touches the page with the header.
@@ -30,6 +31,8 @@ pub(crate) struct Segment {
     pub(crate) number: u32,
     /// Where the journal ended when this segment began.
     pub(crate) previous: Position,
+    /// A pack segment has no records, and no `previous`.
+    pub(crate) is_for_packs: bool,
     /// What the checksums of its records begin with.
     pub(crate) seed: u32,
     pub(crate) path: PathBuf,
@@ -56,7 +59,8 @@ fn number_at(header: &Header, at: usize) -> u32 {
 
 fn is_valid(header: &Header) -> bool {
     let checksum = crc32c::crc32c(&header[..HEADER_BYTES - 4]);
-    header[..8] == MAGIC && checksum == number_at(header, HEADER_BYTES - 4)
+    (header[..8] == MAGIC || header[..8] == PACKS_MAGIC)
+        && checksum == number_at(header, HEADER_BYTES - 4)
 }
 
 /// Corrects one flipped bit. At this length, valid CRC-32C words differ in at least six bits.
@@ -95,6 +99,7 @@ impl Segment {
                 segment: number_at(header, 12),
                 offset: number_at(header, 16),
             },
+            is_for_packs: header[..8] == PACKS_MAGIC,
             seed: number_at(header, HEADER_BYTES - 4),
             path,
             device: device.clone(),
@@ -129,16 +134,18 @@ impl Segment {
         Segment::new(device, file, path.to_owned(), &header).map(Found::Segment)
     }
 
-    /// Begins a new use of a file. The caller syncs the header before it writes a record.
+    /// Begins a new use of a file. The caller syncs the header before it writes more. Without
+    /// `previous`, it is a pack segment.
     pub(super) fn begin(
         device: &Arc<dyn Device>,
         file: Arc<dyn DeviceFile>,
         path: PathBuf,
         number: u32,
-        previous: Position,
+        previous: Option<Position>,
     ) -> io::Result<Segment> {
         let mut header = [0; HEADER_BYTES];
-        header[..8].copy_from_slice(&MAGIC);
+        header[..8].copy_from_slice(&previous.map_or(PACKS_MAGIC, |_| MAGIC));
+        let previous = previous.unwrap_or_default();
         header[8..12].copy_from_slice(&number.to_be_bytes());
         header[12..16].copy_from_slice(&previous.segment.to_be_bytes());
         header[16..20].copy_from_slice(&previous.offset.to_be_bytes());
@@ -247,19 +254,5 @@ impl Segment {
     /// Reads so many bytes; `None` if the file ends before.
     pub(super) fn read(&self, offset: u32, bytes: usize) -> io::Result<Option<Vec<u8>>> {
         self.file()?.read(u64::from(offset), bytes)
-    }
-
-    /// The same, after others if it takes the disk.
-    pub(super) fn read_in_turn(
-        &self,
-        offset: u32,
-        bytes: usize,
-        reads: &DiskReads,
-    ) -> io::Result<Option<Vec<u8>>> {
-        let file = self.file()?;
-        if let Some(file) = file.os_file() {
-            reads.load(file, u64::from(offset), bytes);
-        }
-        file.read(u64::from(offset), bytes)
     }
 }

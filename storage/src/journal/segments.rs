@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 use std::time::Duration;
@@ -36,6 +37,8 @@ pub(crate) struct Segments {
     /// The newest so many are kept open.
     open_max: usize,
     in_use: RwLock<BTreeMap<u32, Arc<Segment>>>,
+    /// The highest number that a segment has got. The committer and the packer both take numbers.
+    last_number: AtomicU32,
     spare: Mutex<Spare>,
     /// Files without a valid header, or with the number of another one. They are never modified.
     pub(crate) unrecognized: Vec<PathBuf>,
@@ -90,6 +93,7 @@ impl Segments {
             folder: folder.to_owned(),
             segment_bytes,
             open_max,
+            last_number: AtomicU32::new(in_use.keys().next_back().copied().unwrap_or(0)),
             in_use: RwLock::new(in_use),
             spare: Mutex::new(spare),
             unrecognized,
@@ -101,20 +105,31 @@ impl Segments {
         self.in_use.read().unpoisoned().get(&number).cloned()
     }
 
-    /// The first segment from a number on.
+    /// The first segment with records from a number on.
     pub(super) fn from(&self, number: u32) -> Option<Arc<Segment>> {
         let in_use = self.in_use.read().unpoisoned();
-        in_use.range(number..).next().map(|(_, it)| it.clone())
+        let mut segments = in_use.range(number..).map(|(_, segment)| segment);
+        segments.find(|segment| !segment.is_for_packs).cloned()
     }
 
     pub(crate) fn numbers(&self) -> Vec<u32> {
         self.in_use.read().unpoisoned().keys().copied().collect()
     }
 
-    /// Begins the next segment, in a spare file if there is one.
+    /// Begins the next segment of the journal.
     pub(super) fn begin(&self, previous: Position) -> io::Result<Arc<Segment>> {
-        let last = (self.in_use.read().unpoisoned().keys().next_back()).copied();
-        let number = last.unwrap_or(0).max(previous.segment) + 1;
+        self.begin_after(previous.segment, Some(previous))
+    }
+
+    /// Begins a pack segment with a number above `after`.
+    pub(super) fn begin_for_packs(&self, after: u32) -> io::Result<Arc<Segment>> {
+        self.begin_after(after, None)
+    }
+
+    /// Begins a segment, in a spare file if there is one.
+    fn begin_after(&self, after: u32, previous: Option<Position>) -> io::Result<Arc<Segment>> {
+        self.last_number.fetch_max(after, Ordering::SeqCst);
+        let number = self.last_number.fetch_add(1, Ordering::SeqCst) + 1;
         let (file, path) = match self.take_spare() {
             Some(path) => (self.device.open(&path)?, path),
             None => self.create()?,
@@ -123,8 +138,8 @@ impl Segments {
         last_step::BEGUN.end_here();
         let mut in_use = self.in_use.write().unpoisoned();
         in_use.insert(number, segment.clone());
-        // The last one is complete: only this one is written.
-        if let Some((_, old)) = in_use.iter().rev().nth(self.open_max.max(1)) {
+        // The segment that the journal writes is always among the two newest.
+        if let Some((_, old)) = in_use.iter().rev().nth(self.open_max.max(2)) {
             old.close();
         }
         Ok(segment)
@@ -149,6 +164,11 @@ impl Segments {
         spare.collect();
         let at = (spare.files.iter()).rposition(|(_, size)| self.is_reusable(*size))?;
         Some(spare.files.remove(at).0)
+    }
+
+    /// Whether the device's throughput limits the journal at present.
+    pub(crate) fn is_write_bound(&self) -> bool {
+        self.reads.is_write_bound()
     }
 
     /// Bytes of all files, including the spare ones.

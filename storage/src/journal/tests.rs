@@ -57,8 +57,8 @@ pub(super) fn write(journal: &mut Journal, numbers: std::ops::Range<u64>) {
             end: 0,
         };
         let mut record = journal.record(2 * payload.len()).unwrap();
-        record.add_payload(&key, &payload);
-        record.add_payload(&key, &payload);
+        record.add_payload(key.group, key.index, key.checksum, &payload);
+        record.add_payload(key.group, key.index, key.checksum, &payload);
         journal.write(&record, &number.to_be_bytes()).unwrap();
         journal.sync().unwrap();
     }
@@ -101,9 +101,9 @@ fn the_layout_is_golden() {
         end: 0,
     };
     let mut record = journal.record(100).unwrap();
-    let place = record.add_payload(&key, b"payload");
-    record.add_deletion(Content::Purged(GroupId(0x33), 0x44));
-    record.add_deletion(Content::Dropped(GroupId(0x55)));
+    let place = record.add_payload(key.group, key.index, key.checksum, b"payload");
+    record.add_content(Content::Purged(GroupId(0x33), 0x44));
+    record.add_content(Content::Dropped(GroupId(0x55)));
     journal.write(&record, b"changes").unwrap();
     assert_eq!(
         place.encode(),

@@ -8,13 +8,21 @@ use std::path::Path;
 use rustix::fs::{Advice, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::error::StorageError;
-use crate::index::keys::EntryKey;
+use crate::error::{StorageError, wrong_checksum};
+use crate::index::piece::Piece;
 use crate::index::reader::check;
 use crate::journal::{Place, Segments};
+use crate::pack::Pack;
+use crate::pack::extent::Table;
 
 /// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
 const ALIGNMENT: usize = 4096;
+
+/// The first entry of a piece that is corrupt on the device.
+pub(super) struct Fault {
+    pub(super) index: u64,
+    pub(super) reason: String,
+}
 
 /// Verifies payloads in the journal. It keeps one file open, and lives for one step.
 pub(super) struct DeviceReader<'a> {
@@ -40,17 +48,25 @@ impl<'a> DeviceReader<'a> {
         self.reads
     }
 
-    /// Describes what is wrong with the payload at `place`; `None` if it is intact. Fails on errors
-    /// that say nothing about the data, such as a lack of file descriptors.
+    /// Verifies the entries of a piece from the index `first` on. Fails on errors that say nothing
+    /// about the data, such as a lack of file descriptors.
     pub(super) fn fault(
         &mut self,
-        header: &EntryKey,
+        piece: &Piece,
         place: Place,
-    ) -> Result<Option<String>, StorageError> {
+        first: u64,
+    ) -> Result<Option<Fault>, StorageError> {
         self.reads += 1;
+        let fault = |reason| Fault {
+            index: first,
+            reason,
+        };
         match self.read(place) {
-            Ok(payload) => Ok(check(header, payload).err()),
-            Err(error) if is_data_loss(&error) => Ok(Some(error.to_string())),
+            Ok(bytes) => Ok(match piece {
+                Piece::Inline(key, _) | Piece::Placed(key, _) => check(key, bytes).err().map(fault),
+                Piece::Pack(pack) => fault_in_pack(pack, bytes, first),
+            }),
+            Err(error) if is_data_loss(&error) => Ok(Some(fault(error.to_string()))),
             Err(source) => Err(StorageError::Io {
                 doing: "scrubbing the journal",
                 source,
@@ -94,6 +110,29 @@ impl<'a> DeviceReader<'a> {
         }
         Ok(&blocks[skipped..needed])
     }
+}
+
+fn fault_in_pack(pack: &Pack, extent: &[u8], first: u64) -> Option<Fault> {
+    if crc32c::crc32c(extent) == pack.checksum {
+        return None;
+    }
+    // The corrupt bytes may belong to an entry that was purged, truncated or repaired.
+    let table = match Table::decode(pack, extent) {
+        Ok(table) => table,
+        Err(reason) => {
+            return Some(Fault {
+                index: first,
+                reason,
+            });
+        }
+    };
+    (first..)
+        .zip(table.rows_from(first))
+        .find_map(|(index, row)| {
+            let found = crc32c::crc32c(&extent[row.offset as usize..][..row.bytes as usize]);
+            let reason = (found != row.checksum).then(|| wrong_checksum(found, row.checksum))?;
+            Some(Fault { index, reason })
+        })
 }
 
 /// Whether a failed read means that the data is gone. File systems with checksums of their own

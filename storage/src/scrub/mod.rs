@@ -13,20 +13,22 @@ pub(crate) mod cursor;
 mod device;
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use rocksdb::{ColumnFamilyRef, LiveFile};
 
+use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
-use crate::index::family;
-use crate::index::keys::{self, EntryKey};
-use crate::index::reader::{Reader, check, entry_key, place_of};
+use crate::index::piece::Piece;
+use crate::index::reader::{Reader, check};
+use crate::index::{family, keys};
 use crate::journal::Place;
 use crate::limits::{SCRUB_READ_AHEAD_BYTES, SCRUB_STEP_BYTES_MAX, SCRUB_STEP_READS_MAX};
 use crate::log::Write;
 use cursor::{Family, ScrubCursor, ScrubStep};
-use device::DeviceReader;
+use device::{DeviceReader, Fault};
 
 /// A half-open range of keys of one group.
 type Keys = Range<Vec<u8>>;
@@ -129,19 +131,27 @@ impl Shared {
             if step.bytes >= SCRUB_STEP_BYTES_MAX || device.reads() >= SCRUB_STEP_READS_MAX {
                 return Ok(key.to_vec());
             }
-            let (header, place) = (entry_key(group, key)?, place_of(key, value));
+            let piece = Piece::decode(group, key, value)?;
             step.bytes += (key.len() + value.len()) as u64;
-            step.bytes += place.map_or(0, |place| u64::from(place.bytes));
-            next = header.index + 1;
-            let is_of_its_term = state.term_at(header.index) == Some(header.term);
-            let corrupt = match place {
-                Some(place) if is_of_its_term => match device.fault(&header, place)? {
-                    Some(reason) => self.expose(reader, &header, place, reason)?,
-                    None => None,
-                },
-                None if is_of_its_term && check(&header, value).is_ok() => None,
+            step.bytes += piece.place().map_or(0, |place| u64::from(place.bytes));
+            let live = piece.first().max(state.first_index())..piece.last() + 1;
+            next = live.end;
+            let is_of_its_term = state.term_at(piece.last()) == Some(piece.term());
+            let corrupt = match (&piece, piece.place()) {
+                _ if live.is_empty() => None,
+                (_, Some(place)) if is_of_its_term => {
+                    match device.fault(&piece, place, live.start)? {
+                        Some(fault) => self.expose(reader, &log, &piece, place, fault)?,
+                        None => None,
+                    }
+                }
+                (Piece::Inline(header, payload), _)
+                    if is_of_its_term && check(header, payload).is_ok() =>
+                {
+                    None
+                }
                 // An ordinary read tells corruption from a concurrent truncation or purge.
-                _ => match self.read(&log, header.index, next, 1) {
+                _ => match self.read(&log, live.start, next, 1) {
                     Ok(_) => None,
                     Err(corrupt @ StorageError::Corrupt { .. }) => Some(corrupt),
                     Err(error) => return Err(error),
@@ -168,32 +178,34 @@ impl Shared {
     fn expose(
         &self,
         reader: &Reader<'_>,
-        header: &EntryKey,
+        log: &Arc<GroupLog>,
+        piece: &Piece,
         place: Place,
-        reason: String,
+        Fault { index, reason }: Fault,
     ) -> Result<Option<StorageError>, StorageError> {
-        let (group, index) = (header.group, header.index);
-        let log = self.group(group)?;
-        let cached = self.read(&log, index, index + 1, 1).unwrap_or_default();
-        if reader.placed(group, index) != Some((*header, place)) {
+        let (group, last) = (log.id, piece.last());
+        let cached = self
+            .read(log, index, last + 1, usize::MAX)
+            .unwrap_or_default();
+        if reader.piece(group, index).ok().flatten().as_ref() != Some(piece) {
             return Ok(None);
         }
         {
             let mut inner = log.lock();
-            let is_live = index >= inner.state.first_index()
-                && inner.state.term_at(index) == Some(header.term);
+            let is_live = last >= inner.state.first_index()
+                && inner.state.term_at(last) == Some(piece.term());
             if !is_live {
                 return Ok(None);
             }
-            // The database has this entry, and therefore all entries before it.
-            inner.tail.purge(index);
+            // The database has this piece, and therefore all entries before it.
+            inner.tail.purge(last);
         }
         let path = reader.segments.get(place.segment).map(|it| it.path.clone());
         if let Some(path) = &path {
             device::evict(path);
         }
         if !cached.is_empty() {
-            self.submit(&log, Write::Repair(cached), None)?;
+            self.submit(log, Write::Repair(cached), None)?;
         }
         let file = path.as_deref().unwrap_or(reader.db.path());
         Ok(Some(StorageError::Corrupt {

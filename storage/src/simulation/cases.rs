@@ -9,6 +9,7 @@ use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::keys::{self, EntryKey};
+use crate::index::piece::Piece;
 use crate::index::reader::Reader;
 use crate::index::{self, family};
 use crate::log::{Entry, Write};
@@ -18,7 +19,7 @@ use crate::store::LogStore;
 const KEPT: GroupId = GROUPS[0];
 const DROPPED: GroupId = GROUPS[1];
 
-fn entry(index: u64, term: u64, bytes: usize) -> Entry {
+pub(super) fn entry(index: u64, term: u64, bytes: usize) -> Entry {
     let payload = Bytes::from(vec![(1 + index + term) as u8; bytes]);
     Entry {
         index,
@@ -48,7 +49,10 @@ fn garbage_collection_reports_a_corrupt_payload_and_frees_its_segment_after_the_
     let mut world = shared_segments();
     let process = world.process();
     let segments = &process.shared.index.segments;
-    let (key, place) = Reader::new(&process.shared.index).placed(KEPT, 2).unwrap();
+    let Ok(Some(Piece::Placed(key, place))) = Reader::new(&process.shared.index).piece(KEPT, 2)
+    else {
+        panic!("the entry is in the journal")
+    };
     let path = segments.get(place.segment).unwrap().path.clone();
     (world.device.state().files.get_mut(&path).unwrap()).flip(place.offset as usize, 1);
     world.oracle.flipped.insert((KEPT, 2, key.checksum));
@@ -109,7 +113,8 @@ fn a_truncated_entry_that_an_earlier_version_wrote_back_is_corrupt_and_is_repair
 fn a_startup_refuses_a_journal_without_a_segment_that_has_live_payloads() {
     let mut world = shared_segments();
     let process = world.process();
-    let (_, place) = Reader::new(&process.shared.index).placed(KEPT, 2).unwrap();
+    let piece = Reader::new(&process.shared.index).piece(KEPT, 2);
+    let place = piece.unwrap().unwrap().place().unwrap();
     let path = process
         .shared
         .index

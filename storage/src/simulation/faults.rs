@@ -7,7 +7,9 @@ use super::process::Job;
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::index::piece::Piece;
 use crate::index::reader::Reader;
+use crate::journal::Place;
 use crate::log::Write;
 use crate::store::LogStore;
 
@@ -17,6 +19,9 @@ impl World {
         let (process, rounds) = (self.process(), 1 + self.random.below(20));
         // Loading a group holds no place of a payload that could become stale.
         process.engine.log(group)?;
+        if self.packs {
+            process.begin_pass();
+        }
         let jobs = process.clone();
         let run_jobs = move || {
             for _ in 0..rounds {
@@ -42,30 +47,111 @@ impl World {
     /// Flips a bit in a payload. It is under the watermark: in the last record beyond the
     /// watermark, nothing can tell a flipped bit from a torn write.
     pub(super) fn flip_payload(&mut self, group: GroupId) -> Result<(), Violation> {
-        let (process, state) = (self.process(), self.oracle.log(group).state());
-        let index = state.first_index()
-            + self
-                .random
-                .below(state.next_index() - state.first_index() + 1);
-        process.step(Job::Watermark)?;
-        if let Some((key, place)) = Reader::new(&process.shared.index).placed(group, index) {
-            let path = &process
-                .shared
-                .index
-                .segments
-                .get(place.segment)
-                .unwrap()
-                .path;
-            let offset = u64::from(place.offset) + self.random.below(place.bytes.into());
-            self.device
-                .state()
-                .files
-                .get_mut(path)
-                .unwrap()
-                .flip(offset as usize, 4);
-            self.oracle.flipped.insert((group, index, key.checksum));
+        if let Some(Piece::Placed(key, place)) = self.pick_piece(group)? {
+            let offset = self.random.below(place.bytes.into());
+            self.flip(place, offset);
+            self.oracle.flipped.insert((group, key.index, key.checksum));
         }
         Ok(())
+    }
+
+    /// Flips a bit in a payload or in the table of a pack, and may repair it at once.
+    pub(super) fn flip_pack(&mut self, group: GroupId) -> Result<(), Violation> {
+        let Some(Piece::Pack(pack)) = self.pick_piece(group)? else {
+            return Ok(());
+        };
+        let process = self.process();
+        let reader = Reader::new(&process.shared.index);
+        let Ok(table) = reader.table(&pack) else {
+            return Ok(());
+        };
+        if self.random.one_in(4) {
+            // Other slices of the extent share the table.
+            let entries = self.oracle.log(group);
+            let entries = entries.read(entries.state().first_index(), u64::MAX, usize::MAX)?;
+            let mut corrupt: Vec<_> = entries.iter().map(|it| (it.index, it.checksum)).collect();
+            reader.visit_placed(pack.place.segment, group, 0..=u64::MAX - 2, |piece, _| {
+                if let Piece::Pack(slice) = piece
+                    && slice.place == pack.place
+                {
+                    let table = reader.table(&slice).unwrap();
+                    let rows = table.rows_from(slice.first).iter();
+                    corrupt.extend((slice.first..).zip(rows.map(|row| row.checksum)));
+                }
+            })?;
+            (self.oracle.flipped).extend(corrupt.into_iter().map(|(at, sum)| (group, at, sum)));
+            self.oracle.estimated.insert(group);
+            let offset = self.random.below(20);
+            self.flip(pack.place, offset);
+        } else {
+            let index = pack.first + self.random.below(pack.last - pack.first + 1);
+            let row = table.rows_from(index)[0];
+            let offset = u64::from(row.offset) + self.random.below(row.bytes.into());
+            self.flip(pack.place, offset);
+            self.oracle.flipped.insert((group, index, row.checksum));
+        }
+        if self.random.one_in(2) {
+            self.repair(group)?;
+        }
+        Ok(())
+    }
+
+    /// A random piece of a group. Its record is under the watermark.
+    fn pick_piece(&mut self, group: GroupId) -> Result<Option<Piece>, Violation> {
+        let (process, state) = (self.process(), self.oracle.log(group).state());
+        let count = state.next_index() - state.first_index();
+        let index = state.first_index() + self.random.below(count + 1);
+        process.step(Job::Watermark)?;
+        Ok(Reader::new(&process.shared.index).piece(group, index)?)
+    }
+
+    /// Flips a bit at an offset within a place.
+    pub(super) fn flip(&self, place: Place, offset: u64) {
+        let segment = self.process().shared.index.segments.get(place.segment);
+        let mut state = self.device.state();
+        let file = state.files.get_mut(&segment.unwrap().path).unwrap();
+        file.flip(place.offset as usize + offset as usize, 4);
+    }
+
+    /// Submits writes between the steps of the packer, ahead of the committer.
+    pub(super) fn write_beside_packing(&mut self, group: GroupId) -> Result<(), Violation> {
+        let process = self.process();
+        self.append(group)?;
+        process.drain()?;
+        process.begin_pass();
+        for _ in 0..1 + self.random.below(3) {
+            process.step(Job::Pack)?;
+        }
+        let state = self.oracle.log(group).state();
+        let last = state.next_index().checked_sub(2 + self.random.below(12));
+        if let Some(last) = last.filter(|last| *last >= state.first_index())
+            && self.random.one_in(2)
+        {
+            self.submit(group, Write::Truncate { last: Some(last) })?;
+        }
+        self.write(group)?;
+        process.step(Job::Pack)?;
+        Ok(())
+    }
+
+    /// Fails a write or a sync of the packer, which continues. Then cuts the power.
+    pub(super) fn fail_in_pack(&mut self, group: GroupId) -> Result<(), Violation> {
+        self.append(group)?;
+        let process = self.process();
+        process.drain()?;
+        process.begin_pass();
+        process.step(Job::Pack)?;
+        process.drain()?;
+        self.device.state().fails_after = Some(self.random.below(3));
+        match process.step(Job::Pack) {
+            Ok(_) | Err(StorageError::Io { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.device.state().fails_after = None;
+        process.pack()?;
+        drop(process);
+        self.crash(true);
+        self.start()
     }
 
     /// Repairs a group from the model, as another replica would.

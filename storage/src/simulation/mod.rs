@@ -13,6 +13,7 @@
 mod cases;
 mod faults;
 mod oracle;
+mod pack_cases;
 mod process;
 mod workload;
 mod world;
@@ -91,4 +92,12 @@ planted! {
     finds_a_replay_that_skips_a_record: SKIP_RECORDS,
     finds_a_replay_that_stops_early: STOP_REPLAY_EARLY,
     finds_an_acknowledgement_before_the_sync: ACKNOWLEDGE_BEFORE_SYNC,
+    finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
+    finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
+    finds_an_unsynced_pack: SKIP_PACK_SYNC,
+    finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,
+    finds_a_truncation_that_overlooks_a_queued_pack: TRUNCATE_BEFORE_PACK,
+    finds_a_segment_that_forgets_its_slices: HOLD_ONLY_LAST_ENTRY,
+    finds_packs_in_a_segment_from_before_a_drop: PACK_INTO_OLD_SEGMENT,
+    finds_a_flush_that_forgets_the_open_pack_segment: FORGET_OPEN_PACKS,
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::process::Process;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::journal::simulated_device::Random;
 use crate::log::{Completion, SharedLog, Write};
 use crate::memory::{MemoryDisk, Sync};
 use crate::store::LogStore;
@@ -36,6 +37,8 @@ pub(super) struct Oracle {
     durable: Arc<AtomicUsize>,
     /// Entries that may be corrupt, by group, index and checksum.
     pub(super) flipped: BTreeSet<(GroupId, u64, u32)>,
+    /// Groups that have had a corrupt pack table. Their byte positions may be estimates.
+    pub(super) estimated: BTreeSet<GroupId>,
 }
 
 impl Oracle {
@@ -45,6 +48,7 @@ impl Oracle {
             history: Vec::new(),
             durable: Arc::default(),
             flipped: BTreeSet::new(),
+            estimated: BTreeSet::new(),
         }
     }
 
@@ -131,6 +135,30 @@ impl Oracle {
         Ok(())
     }
 
+    /// Compares a random range of an intact group with the model.
+    pub(super) fn check_range(
+        &self,
+        process: &Process,
+        group: GroupId,
+        random: &mut Random,
+    ) -> Result<(), Violation> {
+        let model = self.log(group);
+        let (first, next) = (model.state().first_index(), model.state().next_index());
+        let is_flipped = self.flipped.iter().any(|(flipped, ..)| *flipped == group);
+        if first == next || is_flipped || self.estimated.contains(&group) {
+            return Ok(());
+        }
+        let log = process.engine.log(group)?;
+        let from = first + random.below(next - first);
+        let (to, bytes_max) = (from + 1 + random.below(60), random.below(20_000) as usize);
+        let is_equal = log.read(from, to, bytes_max)? == model.read(from, to, bytes_max)?
+            && log.bytes_from(from)? == model.bytes_from(from)?
+            && log.tagged(from, 4)? == model.tagged(from, 4)?;
+        ensure(is_equal, || {
+            format!("{group} differs in {from}..{to}, up to {bytes_max} bytes")
+        })
+    }
+
     fn check_entries(&self, log: &SharedLog, group: GroupId) -> Result<(), Violation> {
         let model = self.log(group);
         let expected = model.read(model.state().first_index(), u64::MAX, ALL)?;
@@ -154,7 +182,7 @@ impl Oracle {
             rest = &rest[count..];
         }
         let (found, bytes) = (log.bytes_from(0)?, model.bytes_from(0)?);
-        ensure(found == bytes, || {
+        ensure(found == bytes || self.estimated.contains(&group), || {
             format!("{group} counts {found} bytes, not {bytes}")
         })
     }

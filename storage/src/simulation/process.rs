@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use crate::background::collector::{Collector, Progress};
+use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
 use crate::engine::committer::Committer;
 use crate::engine::shared::Shared;
@@ -25,11 +26,12 @@ pub(super) enum Job {
     FreeEmpty,
     DeleteSurplus,
     Collect,
+    Pack,
     Reclaim,
 }
 
 impl Job {
-    pub(super) const ALL: [Job; 8] = [
+    pub(super) const ALL: [Job; 9] = [
         Job::Commit,
         Job::Watermark,
         Job::Estimate,
@@ -37,6 +39,7 @@ impl Job {
         Job::FreeEmpty,
         Job::DeleteSurplus,
         Job::Collect,
+        Job::Pack,
         Job::Reclaim,
     ];
 }
@@ -48,6 +51,7 @@ pub(super) struct Process {
     device: SimulatedDevice,
     committer: Arc<Mutex<Committer>>,
     collector: Mutex<Collector>,
+    packer: Mutex<Packer>,
     reclaimer: Mutex<Reclaimer>,
     /// The error of a commit that a waiting caller ran.
     failure: Arc<Mutex<Option<StorageError>>>,
@@ -74,6 +78,7 @@ impl Process {
             device: device.clone(),
             committer: Arc::new(Mutex::new(parts.committer)),
             collector: Mutex::default(),
+            packer: Mutex::default(),
             reclaimer: Mutex::new(parts.reclaimer),
             failure: Arc::default(),
         };
@@ -137,11 +142,31 @@ impl Process {
                     .step(shared, self.pressure())?;
                 matches!(progress, Progress::Worked | Progress::Waiting(_))
             }
+            Job::Pack => {
+                let progress =
+                    (self.packer.lock().unpoisoned()).step(shared, self.pressure(), false)?;
+                progress != Progress::Idle
+            }
             Job::Reclaim => {
                 self.count_tables();
                 self.reclaimer.lock().unpoisoned().step(shared)?
             }
         })
+    }
+
+    /// Gives the packer work. It has none otherwise.
+    pub(super) fn begin_pass(&self) {
+        self.packer.lock().unpoisoned().begin_pass(&self.shared);
+    }
+
+    /// Runs a whole pass of the packer.
+    pub(super) fn pack(&self) -> Result<(), StorageError> {
+        self.drain()?;
+        self.begin_pass();
+        while self.step(Job::Pack)? {
+            self.drain()?;
+        }
+        Ok(())
     }
 
     /// Runs every job once. Returns whether any had work.

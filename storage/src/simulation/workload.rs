@@ -44,8 +44,8 @@ impl Workload {
             Entry {
                 index,
                 term: self.term,
-                tag: 3,
-                stamp: 0,
+                tag: random.pick(&[3, 3, 3, 4, 68]),
+                stamp: random.below(1_000) as i64 - 500,
                 checksum: crc32c::crc32c(&payload),
                 payload,
             }

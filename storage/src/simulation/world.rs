@@ -28,6 +28,8 @@ pub(super) struct World {
     pub(super) oracle: Oracle,
     /// `None` between a crash and the next startup. Dropped before the directory.
     pub(super) process: Option<Arc<Process>>,
+    /// Whether the packer gets work.
+    pub(super) packs: bool,
     workload: Workload,
     sizes: Sizes,
     directory: TempDir,
@@ -44,6 +46,7 @@ impl World {
             random,
             oracle: Oracle::new(),
             process: None,
+            packs: false,
             sizes: Sizes {
                 is_stepped: true,
                 ..Sizes::of(DISK_BYTES, usize::MAX)
@@ -65,10 +68,14 @@ impl World {
         let mut world = World::new(seed, capacity)?;
         world.device.state().foreign_bytes = foreign_bytes;
         world.device.state().punches_holes = !world.random.one_in(4);
+        // A quarter of the seeds never pack. A quarter convert the data of their first half.
+        let packs_from = [0, 0, STEPS / 2, u64::MAX][(seed / 5 % 4) as usize];
         for step in 0..if fills { STEPS / 3 } else { STEPS } {
+            world.packs = step >= packs_from;
             let stepped = world.step().and_then(|()| world.check_space());
             stepped.map_err(|violation| Violation(format!("step {step}: {violation}")))?;
         }
+        world.packs = packs_from != u64::MAX;
         world.repair_all()?;
         if fills {
             world.recover_from_a_full_disk()?;
@@ -109,13 +116,8 @@ impl World {
 
     fn step(&mut self) -> Result<(), Violation> {
         let group = self.random.pick(&GROUPS);
-        match self.random.below(200) {
-            0..80 => {
-                let write = self
-                    .workload
-                    .write(&mut self.random, &self.oracle.log(group));
-                return write.map_or(Ok(()), |write| self.submit(group, write).map(drop));
-            }
+        match self.random.below(if self.packs { 250 } else { 200 }) {
+            0..80 => return self.write(group),
             80..110 => drop(self.process().step(Job::Commit)?),
             110..135 => drop(self.process().step(Job::Collect)?),
             135..155 => drop(self.process().step(self.random.pick(&Job::ALL))?),
@@ -130,9 +132,16 @@ impl World {
             195 => self.repair(group)?,
             196 | 197 => return self.fail_in_commit(group),
             198 => return self.restart(),
-            _ => return self.restart_with_corruption(),
+            199 => return self.restart_with_corruption(),
+            200..208 => self.process().begin_pass(),
+            208..230 => drop(self.process().step(Job::Pack)?),
+            230..238 => self.process().pack()?,
+            238..246 => self.write_beside_packing(group)?,
+            246..249 => self.flip_pack(group)?,
+            _ => return self.fail_in_pack(group),
         }
-        self.oracle.check(&self.process(), group)
+        self.oracle.check(&self.process(), group)?;
+        (self.oracle).check_range(&self.process(), group, &mut self.random)
     }
 
     /// Submits a write if the ledger has space for it, as a broker does. Returns whether it did.
@@ -158,6 +167,11 @@ impl World {
             log.submit(write, Some(completion));
         }
         Ok(is_granted)
+    }
+
+    pub(super) fn write(&mut self, group: GroupId) -> Result<(), Violation> {
+        let write = (self.workload).write(&mut self.random, &self.oracle.log(group));
+        write.map_or(Ok(()), |write| self.submit(group, write).map(drop))
     }
 
     pub(super) fn append(&mut self, group: GroupId) -> Result<bool, Violation> {
@@ -238,6 +252,9 @@ impl World {
         while refusals < 2 {
             let size = |group: &&GroupId| self.oracle.log(**group).size_on_disk();
             if self.append(*GROUPS.iter().min_by_key(size).unwrap())? {
+                if self.packs && self.random.one_in(8) {
+                    self.process().pack()?;
+                }
                 self.process().round()?;
                 refusals = 0;
             } else {

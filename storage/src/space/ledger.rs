@@ -207,8 +207,13 @@ impl Ledger {
     }
 
     pub(crate) fn pressure(&self) -> Pressure {
+        self.pressure_after(0)
+    }
+
+    /// The pressure after `bytes` more are written.
+    pub(crate) fn pressure_after(&self, bytes: u64) -> Pressure {
         let (free, reserve) = (
-            self.space().free,
+            self.space().free.saturating_sub(bytes),
             self.reserve().max(self.default_reserve()),
         );
         if free < reserve.saturating_add(reserve / 2) {

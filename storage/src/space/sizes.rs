@@ -3,14 +3,16 @@
 //! They bound the temporary space of every background job to a small fraction of any disk.
 
 use crate::limits::{
-    BALLAST_BYTES_MAX, RUN_TABLE_BYTES_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
-    SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
+    BALLAST_BYTES_MAX, PACK_BYTES_MAX, PACK_BYTES_MIN, RUN_TABLE_BYTES_MIN, SEGMENT_BYTES_MAX,
+    SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
 };
 
 /// A disk has room for at least this many segments …
 const SEGMENTS_MIN: u64 = 64;
 /// … and this many tables.
 const TABLES_MIN: u64 = 256;
+/// A pack takes this share of a small disk, because a purge frees only whole packs.
+const PACK_FRACTION: u64 = 2_048;
 const BALLAST_FRACTION: u64 = 50;
 /// A compaction of RocksDB reads and writes at most about this many tables.
 const TABLES_OF_A_COMPACTION: u64 = 24;
@@ -28,6 +30,8 @@ pub(crate) struct Sizes {
     pub(crate) run_table_bytes_min: usize,
     /// Bytes of the journal after which the index is flushed.
     pub(crate) unflushed_bytes_max: u64,
+    /// The weight at which a pack is full.
+    pub(crate) pack_bytes: usize,
     pub(crate) ballast_bytes: u64,
     /// RocksDB flushes and compacts only on request, and not at shutdown. For the simulation.
     pub(crate) is_stepped: bool,
@@ -45,9 +49,15 @@ impl Sizes {
             memtable_bytes: table_bytes.min(memtable_bytes_max as u64),
             run_table_bytes_min: RUN_TABLE_BYTES_MIN.min(table_bytes as usize),
             unflushed_bytes_max: UNFLUSHED_BYTES_MAX.min(disk_bytes / 8),
+            pack_bytes: (disk_bytes / PACK_FRACTION).clamp(PACK_BYTES_MIN, PACK_BYTES_MAX) as usize,
             ballast_bytes: (disk_bytes / BALLAST_FRACTION).min(BALLAST_BYTES_MAX),
             is_stepped: false,
         }
+    }
+
+    /// The packer rewrites entries and packs below this weight.
+    pub(crate) fn small_piece_bytes(&self) -> usize {
+        self.pack_bytes / 2
     }
 
     /// The space that a compaction needs beside `table_bytes` of existing tables.

@@ -1,0 +1,149 @@
+//! The packer's visit of one log: lists its pieces from the cursor on, and encodes the new packs.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::background::rewrite::Rewrite;
+use crate::engine::shared::Shared;
+use crate::error::StorageError;
+use crate::index::change::PackChange;
+use crate::index::entries::Collected;
+use crate::index::piece::Piece;
+use crate::index::reader::Reader;
+use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, RECORD_OVERHEAD_BYTES};
+use crate::pack::plan::Plan;
+use crate::pack::{PackCursor, extent};
+
+/// The part of a chunk that belongs to one log.
+pub(super) struct Batch {
+    pub(super) rewrite: Rewrite,
+    /// The extents of the new packs in `rewrite`, in the same order.
+    pub(super) extents: Vec<Bytes>,
+}
+
+/// Why the visit of a log ended.
+pub(super) enum Stop {
+    EndOfLog,
+    /// The newest entries are not in the index yet.
+    EndOfIndex,
+    /// The visit has made progress, and the log has more work.
+    Limit,
+}
+
+pub(super) struct Visit {
+    pub(super) stop: Stop,
+    pub(super) work: usize,
+}
+
+/// Plans and encodes the next packs of a log, up to about `limit` bytes of work.
+pub(super) fn read_log(
+    shared: &Shared,
+    rewrite: Rewrite,
+    limit: usize,
+) -> Result<(Batch, Visit), StorageError> {
+    let (reader, group) = (Reader::new(&shared.index), rewrite.group.id);
+    let (first, end) = (rewrite.state.first_index(), rewrite.state.next_index());
+    let from = reader
+        .pack_cursor(group)?
+        .map_or(first, |it| it.index.max(first));
+    let (mut plan, mut next, mut stop) = (Plan::new(shared.sizes), from, Stop::EndOfLog);
+    // The piece after which the next visit continues, if a corrupt entry ends this one.
+    let mut skipped = None;
+    let mut iterator = reader.pieces_from(group, from);
+    while next < end {
+        if plan.is_complete(limit) {
+            stop = Stop::Limit;
+            break;
+        }
+        let Some((key, value)) = iterator.item() else {
+            stop = Stop::EndOfIndex;
+            if let Err(error) = iterator.status() {
+                match reader.damaged(group, next, error.into_string()) {
+                    corrupt @ StorageError::Corrupt { .. } => shared.report_corrupt(corrupt),
+                    error => return Err(error),
+                }
+                plan.close_run();
+                let position = plan.pieces.last().map_or(0, Piece::end);
+                (stop, skipped) = (Stop::Limit, Some((next, position)));
+            }
+            break;
+        };
+        let piece = Piece::decode(group, key, value)?;
+        next = piece.last() + 1;
+        // An earlier release could leave the key of a truncated entry.
+        let is_valid = rewrite.state.term_at(piece.last()) == Some(piece.term());
+        plan.push(piece, is_valid);
+        iterator.next();
+    }
+    if !matches!(stop, Stop::Limit) {
+        plan.end_of_log();
+    }
+    let mut batch = Batch {
+        rewrite,
+        extents: Vec::new(),
+    };
+    for run in &plan.packs {
+        if let Some(corrupt) = batch.add_pack(shared, &plan.pieces[run.clone()]) {
+            (stop, skipped) = (Stop::Limit, Some((corrupt.last(), corrupt.end())));
+            break;
+        }
+    }
+    let settled = plan.pieces[..plan.settled].last();
+    if let Some((last, position)) = skipped.or(settled.map(|it| (it.last(), it.end()))) {
+        let cursor = PackCursor {
+            index: last + 1,
+            position,
+        };
+        batch.rewrite.packs.push(PackChange::Cursor(Some(cursor)));
+    }
+    Ok((
+        batch,
+        Visit {
+            stop,
+            work: plan.work,
+        },
+    ))
+}
+
+impl Batch {
+    /// Adds a pack with the live entries of consecutive pieces. If a piece is corrupt, the pack
+    /// ends before it, and the piece is returned.
+    fn add_pack<'a>(&mut self, shared: &Shared, mut pieces: &'a [Piece]) -> Option<&'a Piece> {
+        let (reader, group) = (Reader::new(&shared.index), self.rewrite.group.id);
+        let first = pieces[0].first().max(self.rewrite.state.first_index());
+        let (mut out, mut corrupt) = (Collected::new(usize::MAX), None);
+        if let Err(failure) = reader.read_pieces(pieces, first..u64::MAX, &mut out) {
+            shared.report_corrupt(reader.damaged(group, failure.index, failure.reason));
+            (corrupt, pieces) = (Some(&pieces[failure.at]), &pieces[..failure.at]);
+        }
+        let [_, .., last] = pieces else {
+            return corrupt;
+        };
+        let entries = &out.entries[..=(last.last() - first) as usize];
+        let encoded = extent::encode(group, entries, last.end());
+        assert_eq!(
+            encoded.pack.last,
+            last.last(),
+            "a pack replaces whole pieces"
+        );
+        let mut displaced = BTreeMap::<u32, u64>::new();
+        for piece in pieces {
+            let mut table_bytes = RECORD_OVERHEAD_BYTES;
+            match piece.place() {
+                Some(place) => {
+                    *displaced.entry(place.segment).or_default() +=
+                        u64::from(place.bytes) + ENTRY_DISK_OVERHEAD_BYTES;
+                }
+                None => table_bytes = piece.weight(),
+            }
+            self.rewrite.garbage.table_bytes += table_bytes as u64;
+        }
+        self.rewrite.packs.push(PackChange::New {
+            pack: encoded.pack,
+            displaced: displaced.into_iter().collect(),
+        });
+        self.extents.push(encoded.extent);
+        corrupt
+    }
+}

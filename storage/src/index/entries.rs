@@ -1,0 +1,297 @@
+//! Reads and verifies a range of entries, wherever their payloads are stored.
+//!
+//! A read first lists the pieces of the range in the index. It then loads all their extents into
+//! the page cache, so that the device gets several requests at once. Finally it copies and verifies
+//! the payloads.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::error::{StorageError, wrong_checksum};
+use crate::group_id::GroupId;
+use crate::index::keys::EntryKey;
+use crate::index::piece::Piece;
+use crate::index::reader::{Reader, check};
+use crate::journal::Place;
+use crate::limits::RECORD_OVERHEAD_BYTES;
+use crate::log::Entry;
+use crate::pack::Pack;
+use crate::pack::extent::{Row, Table};
+use crate::planted_bugs::READ_STALE_PLACE;
+
+/// The first read of a table, whose length is not known before.
+const TABLE_READ_BYTES: u32 = 8 << 10;
+
+/// The entries that a read has collected: at most `bytes_max` of weight, but at least one.
+pub(crate) struct Collected {
+    pub(crate) entries: Vec<Entry>,
+    /// Weight of the entries.
+    pub(crate) bytes: usize,
+    pub(crate) bytes_max: usize,
+    /// Whether the next entry is known not to fit.
+    pub(crate) is_full: bool,
+}
+
+impl Collected {
+    pub(crate) fn new(bytes_max: usize) -> Collected {
+        Collected {
+            entries: Vec::new(),
+            bytes: 0,
+            bytes_max,
+            is_full: false,
+        }
+    }
+
+    /// How many of the entries with these weights fit. Sets `is_full` if not all of them do.
+    fn fitting(&mut self, weights: impl Iterator<Item = usize>) -> usize {
+        let (mut bytes, mut count) = (self.bytes, 0);
+        for weight in weights {
+            bytes += weight;
+            if bytes > self.bytes_max && (count > 0 || !self.entries.is_empty()) {
+                self.is_full = true;
+                break;
+            }
+            count += 1;
+        }
+        count
+    }
+
+    fn push(&mut self, entry: Entry) {
+        self.bytes += entry.weight();
+        self.entries.push(entry);
+    }
+
+    fn push_verified(&mut self, key: &EntryKey, payload: Bytes) -> Result<(), String> {
+        check(key, &payload)?;
+        self.push(Entry {
+            index: key.index,
+            term: key.term,
+            tag: key.tag,
+            stamp: key.stamp,
+            checksum: key.checksum,
+            payload,
+        });
+        Ok(())
+    }
+}
+
+/// An entry that cannot be read or verified.
+pub(crate) struct Failure {
+    /// Position of its piece in the list.
+    pub(crate) at: usize,
+    pub(crate) index: u64,
+    pub(crate) reason: String,
+}
+
+/// Consecutive pieces of a log.
+#[derive(Default)]
+pub(crate) struct Listing {
+    pub(crate) pieces: Vec<Piece>,
+    /// The list ends before a single entry that does not fit.
+    is_full: bool,
+    /// Why the record after the last piece cannot be read.
+    unreadable: Option<String>,
+}
+
+impl Reader<'_> {
+    /// Lists the pieces that hold the entries of `range`, up to a missing index, and until they
+    /// fill `out`. Lists at most `count_max`.
+    pub(crate) fn list(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+        out: &Collected,
+        count_max: usize,
+    ) -> Result<Listing, StorageError> {
+        let mut listing = Listing::default();
+        let (mut next, mut bytes) = (range.start, out.bytes);
+        let mut iterator = self.pieces_from(group, next);
+        while let Some((key, value)) = iterator.item() {
+            let piece = Piece::decode(group, key, value)?;
+            if !(piece.first()..=piece.last()).contains(&next) {
+                break;
+            }
+            if let Piece::Pack(pack) = &piece {
+                bytes += pack.estimated_weight(next);
+            } else {
+                bytes += piece.weight();
+                let has_entry = !out.entries.is_empty() || !listing.pieces.is_empty();
+                if bytes > out.bytes_max && has_entry {
+                    // The weight of a part of a pack is only an estimate.
+                    listing.is_full = !matches!(listing.pieces.first(), Some(Piece::Pack(_)));
+                    break;
+                }
+            }
+            next = piece.last() + 1;
+            listing.pieces.push(piece);
+            if next >= range.end || bytes > out.bytes_max || listing.pieces.len() >= count_max {
+                break;
+            }
+            iterator.next();
+        }
+        // An iterator ends at an unreadable payload of a blob file.
+        listing.unreadable = iterator.status().err().map(rocksdb::Error::into_string);
+        Ok(listing)
+    }
+
+    /// Appends entries from the start of `range` to `out`. Stops before a missing index, and may
+    /// stop earlier. A corrupt entry is an error if `out` is empty, and otherwise makes `out` full.
+    pub(crate) fn entries(
+        &self,
+        group: GroupId,
+        mut range: Range<u64>,
+        out: &mut Collected,
+    ) -> Result<(), StorageError> {
+        let (index, reason) = loop {
+            let listing = self.list(group, range.clone(), out, usize::MAX)?;
+            let Err(failure) = self.read_pieces(&listing.pieces, range.clone(), out) else {
+                out.is_full |= listing.is_full;
+                let next = (listing.pieces.last()).map_or(range.start, |piece| piece.last() + 1);
+                match listing.unreadable {
+                    Some(reason) => break (next, reason),
+                    None => return Ok(()),
+                }
+            };
+            // A background job may have moved the entry and freed its place since it was listed.
+            let current = self.piece(group, failure.index).ok().flatten();
+            let has_moved = current.is_some_and(|piece| piece != listing.pieces[failure.at]);
+            if !has_moved || READ_STALE_PLACE.is_planted() {
+                break (failure.index, failure.reason);
+            }
+            (range.start, out.is_full) = (failure.index, false);
+        };
+        if out.entries.is_empty() {
+            return Err(self.damaged(group, index, reason));
+        }
+        out.is_full = true;
+        Ok(())
+    }
+
+    /// Appends the entries of `range` from consecutive pieces to `out`, until it is full.
+    pub(crate) fn read_pieces(
+        &self,
+        pieces: &[Piece],
+        range: Range<u64>,
+        out: &mut Collected,
+    ) -> Result<(), Failure> {
+        self.segments.load(pieces.iter().filter_map(Piece::place));
+        // Of a pack at either end, only the entries that are needed are copied.
+        let mut bytes = out.bytes;
+        let is_whole = pieces.iter().map(|piece| {
+            let Piece::Pack(pack) = piece else {
+                bytes += piece.weight();
+                return true;
+            };
+            bytes += pack.estimated_weight(pack.first.max(range.start));
+            range.start <= pack.first && pack.last < range.end && bytes <= out.bytes_max
+        });
+        let places: Vec<Option<Place>> = (pieces.iter().zip(is_whole))
+            .map(|(piece, is_whole)| piece.place().filter(|_| is_whole))
+            .collect();
+        let mut extents = (self.segments).payloads(places.iter().flatten().copied().collect());
+        let mut next = range.start;
+        for (at, (piece, place)) in pieces.iter().zip(&places).enumerate() {
+            if !matches!(piece, Piece::Pack(_)) && out.fitting([piece.weight()].into_iter()) == 0 {
+                break;
+            }
+            let before = out.entries.len();
+            let extent = place.and_then(|_| extents.next());
+            let read = match piece {
+                Piece::Inline(key, payload) => out.push_verified(key, payload.clone()),
+                Piece::Placed(key, _) => (extent.expect("each place is read"))
+                    .map_err(|error| error.to_string())
+                    .and_then(|payload| out.push_verified(key, payload)),
+                Piece::Pack(pack) => {
+                    self.read_pack(pack, extent.and_then(Result::ok), next..range.end, out)
+                }
+            };
+            next += (out.entries.len() - before) as u64;
+            read.map_err(|reason| Failure {
+                at,
+                index: next,
+                reason,
+            })?;
+            if out.is_full {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the entries of `range` from a pack. Without its whole `extent`, reads them.
+    fn read_pack(
+        &self,
+        pack: &Pack,
+        extent: Option<Bytes>,
+        range: Range<u64>,
+        out: &mut Collected,
+    ) -> Result<(), String> {
+        let table = match &extent {
+            Some(extent) => Table::decode(pack, extent)?,
+            None => self.table(pack)?,
+        };
+        let rows = table.rows_from(range.start);
+        let weights = (rows.iter().zip(range.clone()))
+            .map(|(row, _)| RECORD_OVERHEAD_BYTES + row.bytes as usize);
+        let rows = &rows[..out.fitting(weights)];
+        let (Some(first), Some(last)) = (rows.first(), rows.last()) else {
+            return Ok(());
+        };
+        let span = first.offset..last.offset + last.bytes;
+        let is_verified = (extent.as_ref()).is_some_and(|it| crc32c::crc32c(it) == pack.checksum);
+        let payloads = match extent {
+            Some(extent) => Some(extent.slice(span.start as usize..span.end as usize)),
+            None => self.part_of(pack, span.clone()).ok(),
+        };
+        out.entries.reserve(rows.len());
+        for (index, row) in range.zip(rows) {
+            let start = (row.offset - span.start) as usize;
+            let payload = match &payloads {
+                Some(payloads) => payloads.slice(start..start + row.bytes as usize),
+                // An unreadable sector must not affect the other entries.
+                None => self.payload_of(pack, row)?,
+            };
+            if !is_verified {
+                let found = crc32c::crc32c(&payload);
+                if found != row.checksum {
+                    return Err(wrong_checksum(found, row.checksum));
+                }
+            }
+            out.push(Entry {
+                index,
+                term: pack.term,
+                tag: row.tag,
+                stamp: row.stamp,
+                checksum: row.checksum,
+                payload,
+            });
+        }
+        Ok(())
+    }
+
+    /// Reads and verifies the table of a pack.
+    pub(crate) fn table(&self, pack: &Pack) -> Result<Table, String> {
+        let read = |bytes| self.part_of(pack, 0..bytes).map_err(|it| it.to_string());
+        let start = read(pack.place.bytes.min(TABLE_READ_BYTES))?;
+        match Table::bytes(pack, &start) {
+            Some(bytes) if bytes as usize > start.len() => Table::decode(pack, &read(bytes)?),
+            _ => Table::decode(pack, &start),
+        }
+    }
+
+    /// Reads a payload of a pack, without verifying it.
+    pub(crate) fn payload_of(&self, pack: &Pack, row: &Row) -> Result<Bytes, String> {
+        let payload = self.part_of(pack, row.offset..row.offset + row.bytes);
+        payload.map_err(|error| error.to_string())
+    }
+
+    fn part_of(&self, pack: &Pack, bytes: Range<u32>) -> io::Result<Bytes> {
+        self.segments.payload(Place {
+            segment: pack.place.segment,
+            offset: pack.place.offset.saturating_add(bytes.start),
+            bytes: bytes.end - bytes.start,
+        })
+    }
+}

@@ -1,0 +1,144 @@
+//! Tests of the accounting of segments.
+
+use super::*;
+use crate::journal::Place;
+
+const GROUP: GroupId = GroupId(7);
+
+fn payload(index: u64) -> Content {
+    let place = Place {
+        segment: 0,
+        offset: 0,
+        bytes: 100,
+    };
+    Content::Payload {
+        group: GROUP,
+        index,
+        checksum: 0,
+        place,
+    }
+}
+
+/// Applies one record in a segment.
+fn apply(occupancy: &mut Occupancy, segment: u32, contents: &[Content]) {
+    let position = Position { segment, offset: 1 };
+    occupancy.apply(contents, position);
+}
+
+/// Whether the group has something in a segment.
+fn is_live(occupancy: &mut Occupancy, segment: u32, stored: &[u8]) -> bool {
+    let live = occupancy.live_in(segment, stored);
+    let deletions = occupancy.deletions();
+    occupancy.looked_at(segment, &live, deletions);
+    !live.is_empty()
+}
+
+#[test]
+fn a_segment_is_empty_when_its_last_entry_is_purged() {
+    let mut occupancy = Occupancy::default();
+    apply(&mut occupancy, 1, &[payload(4), payload(5)]);
+    apply(&mut occupancy, 2, &[payload(6)]);
+    let stored = occupancy.unstored(1).expect("it was written");
+    assert_eq!(occupancy.to_look_at(), None, "nothing was deleted");
+    apply(&mut occupancy, 2, &[Content::Purged(GROUP, 4)]);
+    assert_eq!(occupancy.to_look_at(), Some(1));
+    assert!(is_live(&mut occupancy, 1, &stored));
+    apply(&mut occupancy, 3, &[Content::Purged(GROUP, 5)]);
+    assert!(!is_live(&mut occupancy, 1, &stored));
+    assert_eq!(occupancy.empty_before(3), [1]);
+    occupancy.forget(1);
+    assert_eq!(occupancy.to_look_at(), Some(2));
+}
+
+#[test]
+fn a_full_disk_examines_a_segment_again_after_a_small_deletion() {
+    const ENTRY_BYTES: u64 = 100 + ENTRY_DISK_OVERHEAD_BYTES;
+    let victim = |occupancy: &Occupancy, pressure| {
+        occupancy.victim(2, pressure, true, |_| 200 * ENTRY_BYTES)
+    };
+    let mut occupancy = Occupancy::default();
+    let payloads: Vec<Content> = (0..200).map(payload).collect();
+    apply(&mut occupancy, 1, &payloads);
+    let stored = occupancy.unstored(1).expect("it was written");
+    occupancy.examined(1, 200 * ENTRY_BYTES);
+    assert_eq!(victim(&occupancy, Pressure::Critical), None);
+
+    // 1% of every segment of a 1 TiB disk is ten times its reserve.
+    apply(&mut occupancy, 2, &[Content::Purged(GROUP, 1)]);
+    assert!(is_live(&mut occupancy, 1, &stored));
+    assert_eq!(victim(&occupancy, Pressure::Tight), None);
+    let for_holes = Victim {
+        segment: 1,
+        may_move: false,
+    };
+    assert_eq!(victim(&occupancy, Pressure::Critical), Some(for_holes));
+    occupancy.examined(1, 198 * ENTRY_BYTES);
+    assert_eq!(victim(&occupancy, Pressure::Critical), None);
+}
+
+#[test]
+fn what_a_process_before_this_one_has_purged_is_asked_of_the_database() {
+    let mut written = Occupancy::default();
+    apply(&mut written, 1, &[payload(4), payload(5)]);
+    let stored = written.unstored(1).expect("it was written");
+    let mut occupancy = Occupancy::default();
+    occupancy.add(1);
+    occupancy.set_position(Position {
+        segment: 2,
+        offset: 1,
+    });
+    assert_eq!(occupancy.unknown(&stored), [GROUP]);
+    assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
+    occupancy.know(GROUP, 6);
+    assert!(occupancy.unknown(&stored).is_empty());
+    assert!(!is_live(&mut occupancy, 1, &stored));
+}
+
+#[test]
+fn a_segment_that_is_replayed_from_its_middle_keeps_what_came_before() {
+    let mut written = Occupancy::default();
+    apply(&mut written, 1, &[payload(4)]);
+    let stored = written.unstored(1).expect("it was written");
+    let mut occupancy = Occupancy::default();
+    occupancy.add(1);
+    occupancy.resume(1, &stored);
+    apply(&mut occupancy, 1, &[]);
+    apply(&mut occupancy, 2, &[]);
+    assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
+    assert_eq!(occupancy.to_look_at(), Some(1));
+    let stored = occupancy.unstored(1).expect("it was written");
+    assert!(is_live(&mut occupancy, 1, &stored));
+    assert!(occupancy.empty_before(2).is_empty());
+}
+
+#[test]
+fn a_group_that_began_anew_keeps_what_it_has_written_since() {
+    let mut occupancy = Occupancy::default();
+    apply(&mut occupancy, 1, &[payload(1_000)]);
+    let former = occupancy.unstored(1).expect("it was written");
+    apply(
+        &mut occupancy,
+        2,
+        &[payload(1_001), Content::Dropped(GROUP), payload(1)],
+    );
+    let both = occupancy.unstored(2).expect("it was written");
+    // Somebody had read this before the group was dropped.
+    occupancy.know(GROUP, 1_002);
+    apply(&mut occupancy, 3, &[]);
+    assert!(!is_live(&mut occupancy, 1, &former));
+    assert!(is_live(&mut occupancy, 2, &both));
+    assert_eq!(occupancy.take_written().dropped, [(GROUP, 2)]);
+
+    // The next process knows of it too.
+    let mut occupancy = Occupancy::default();
+    occupancy.add_dropped(GROUP, 2);
+    occupancy.add(1);
+    occupancy.add(2);
+    assert_eq!(occupancy.unknown(&former), [GROUP]);
+    occupancy.know(GROUP, 0);
+    assert!(!is_live(&mut occupancy, 1, &former));
+    assert!(is_live(&mut occupancy, 2, &both));
+    assert!(occupancy.take_obsolete().is_empty(), "segment 1 is in use");
+    occupancy.forget(1);
+    assert_eq!(occupancy.take_obsolete(), [GROUP]);
+}

@@ -1,0 +1,253 @@
+//! Fixed schedules for the layout of packs, and for every boundary of an operation on a pack.
+
+use super::cases::entry;
+use super::oracle::GROUPS;
+use super::world::World;
+use crate::error::StorageError;
+use crate::group_id::GroupId;
+use crate::index::piece::Piece;
+use crate::index::reader::Reader;
+use crate::index::{TABLE_BYTES, family, keys, property};
+use crate::log::Write;
+use crate::pack::Pack;
+use crate::store::LogStore;
+
+const GROUP: GroupId = GROUPS[0];
+
+/// Interleaves `count` entries of each group, one per journal record.
+fn interleaved(count: u64, bytes: usize) -> World {
+    let mut world = World::new(0, 1 << 30).unwrap();
+    for index in 0..count {
+        for group in GROUPS {
+            let append = Write::Append(vec![entry(index, 2, bytes)]);
+            assert!(world.submit(group, append).unwrap());
+            world.process().drain().unwrap();
+        }
+    }
+    world
+}
+
+/// A world in which [`GROUP`] has two packs of four entries each.
+fn two_packs() -> World {
+    let world = interleaved(8, 2_000);
+    world.process().pack().unwrap();
+    assert_eq!(ranges(&world), [(0, 3), (4, 7)]);
+    world
+}
+
+fn pieces(world: &World) -> Vec<Piece> {
+    let process = world.process();
+    let mut iterator = Reader::new(&process.shared.index).pieces_from(GROUP, 0);
+    let mut pieces = Vec::new();
+    while let Some((key, value)) = iterator.item() {
+        pieces.push(Piece::decode(GROUP, key, value).unwrap());
+        iterator.next();
+    }
+    pieces
+}
+
+fn ranges(world: &World) -> Vec<(u64, u64)> {
+    let pieces = pieces(world).into_iter();
+    pieces.map(|piece| (piece.first(), piece.last())).collect()
+}
+
+fn packs(world: &World) -> Vec<Pack> {
+    let pack = |piece| match piece {
+        Piece::Pack(pack) => Some(pack),
+        _ => None,
+    };
+    pieces(world).into_iter().filter_map(pack).collect()
+}
+
+/// Checks all groups before and after garbage collection and a power cut.
+fn check_thoroughly(mut world: World) {
+    world.check_all().unwrap();
+    world.process().drain().unwrap();
+    world.crash(true);
+    world.start().unwrap();
+    for group in &GROUPS[1..] {
+        world.submit(*group, Write::Drop).unwrap();
+    }
+    world.settle().unwrap();
+    world.check_all().unwrap();
+}
+
+#[test]
+fn interleaved_entries_become_contiguous_and_their_journal_is_freed_without_moves() {
+    for bytes in [150, 600] {
+        let world = interleaved(400, bytes);
+        let process = world.process();
+        process.pack().unwrap();
+        world.settle().unwrap();
+        let (packs, index) = (packs(&world), &process.shared.index);
+        assert_eq!(packs[0].first, 0);
+        assert!(packs[packs.len() - 1].last >= 400 - 33, "{packs:?}");
+        for pair in packs.windows(2) {
+            let [a, b] = [pair[0].place, pair[1].place];
+            assert_eq!(pair[0].last + 1, pair[1].first);
+            let is_near = b
+                .offset
+                .checked_sub(a.offset + a.bytes)
+                .is_some_and(|it| it < 4_096);
+            assert!(is_near || a.segment != b.segment, "{pair:?}");
+        }
+        let (payloads, activity) = (3 * 400 * bytes as u64, process.engine.activity());
+        assert!(activity.packed_bytes < payloads * 14 / 10, "{activity:?}");
+        let is_journal = |number: &u32| !index.segments.get(*number).unwrap().is_for_packs;
+        let journal = index.segments.numbers().into_iter().filter(is_journal);
+        assert!(journal.count() <= 3, "{bytes}: {activity:?}");
+        let log_bytes = property(&index.db, &family(&index.db, keys::LOG), TABLE_BYTES);
+        assert!(log_bytes < payloads / 8, "{log_bytes}");
+        world.check_all().unwrap();
+    }
+}
+
+#[test]
+fn the_format_version_rises_with_the_first_pack() {
+    let mut world = interleaved(8, 2_000);
+    let version = |world: &World| {
+        world
+            .process()
+            .shared
+            .index
+            .db
+            .get(keys::FORMAT_KEY)
+            .unwrap()
+    };
+    world.settle().unwrap();
+    assert_eq!(version(&world), Some(vec![0, 0, 0, 2]));
+    world.process().pack().unwrap();
+    world.crash(true);
+    world.start().unwrap();
+    assert_eq!(version(&world), Some(vec![0, 0, 0, 3]));
+}
+
+#[test]
+fn every_range_of_two_packs_is_read_exactly() {
+    let world = two_packs();
+    let (log, model) = (
+        world.process().engine.log(GROUP).unwrap(),
+        world.oracle.log(GROUP),
+    );
+    for (from, to) in (0..9).flat_map(|from| (from..10).map(move |to| (from, to))) {
+        for bytes_max in (0..9).flat_map(|count| [count * 2_064, count * 2_064 + 2_063]) {
+            let expected = model.read(from, to, bytes_max).unwrap();
+            assert_eq!(log.read(from, to, bytes_max).unwrap(), expected);
+        }
+        assert_eq!(
+            log.bytes_from(from).unwrap(),
+            model.bytes_from(from).unwrap()
+        );
+    }
+}
+
+#[test]
+fn a_truncation_at_every_index_keeps_the_entries_before_it() {
+    for next in 0..8_u64 {
+        let mut world = two_packs();
+        let last = next.checked_sub(1);
+        world.submit(GROUP, Write::Truncate { last }).unwrap();
+        let entries = (next..next + 4).map(|index| entry(index, 3, 1_500));
+        world
+            .submit(GROUP, Write::Append(entries.collect()))
+            .unwrap();
+        world.process().pack().unwrap();
+        assert_eq!(ranges(&world).last(), Some(&(next, next + 3)));
+        check_thoroughly(world);
+    }
+}
+
+#[test]
+fn a_purge_at_every_index_keeps_the_entries_after_it() {
+    for index in 0..9 {
+        let mut world = two_packs();
+        world
+            .submit(GROUP, Write::Purge { index, term: 2 })
+            .unwrap();
+        world.process().drain().unwrap();
+        let kept = [(0, 3), (4, 7)]
+            .into_iter()
+            .filter(|(_, last)| *last > index);
+        assert_eq!(ranges(&world), kept.collect::<Vec<_>>());
+        check_thoroughly(world);
+    }
+}
+
+#[test]
+fn a_corrupt_payload_at_every_index_affects_only_its_entry() {
+    for index in 0..8 {
+        let mut world = two_packs();
+        let pack = packs(&world)[index as usize / 4];
+        let table = Reader::new(&world.process().shared.index)
+            .table(&pack)
+            .unwrap();
+        let row = table.rows_from(index)[0];
+        world.flip(pack.place, row.offset.into());
+        world.oracle.flipped.insert((GROUP, index, row.checksum));
+        let read = world.process().engine.log(GROUP).unwrap().read(index, 8, 0);
+        assert!(matches!(read, Err(StorageError::Corrupt { index: at, .. }) if at == index));
+        world.check_all().unwrap();
+        world.repair_all().unwrap();
+        check_thoroughly(world);
+    }
+}
+
+#[test]
+fn a_pack_with_a_corrupt_table_is_repaired_in_parts_of_any_order() {
+    for parts in [[4..6, 6..8], [6..8, 4..6], [5..7, 4..8]] {
+        let mut world = two_packs();
+        world.flip(packs(&world)[1].place, 17);
+        let read = world.process().engine.log(GROUP).unwrap().read(5, 8, 0);
+        assert!(matches!(read, Err(StorageError::Corrupt { index: 5, .. })));
+        for part in parts {
+            let entries = part.map(|index| entry(index, 2, 2_000)).collect();
+            world.submit(GROUP, Write::Repair(entries)).unwrap();
+        }
+        world.process().drain().unwrap();
+        assert_eq!(packs(&world).len(), 1);
+        check_thoroughly(world);
+    }
+}
+
+#[test]
+fn the_packer_reports_a_corrupt_entry_and_packs_the_others() {
+    let mut world = interleaved(8, 2_000);
+    let Piece::Placed(key, place) = pieces(&world)[2] else {
+        panic!("the entry is in the journal");
+    };
+    world.flip(place, 0);
+    world.oracle.flipped.insert((GROUP, 2, key.checksum));
+    world.process().pack().unwrap();
+    assert_eq!(ranges(&world), [(0, 1), (2, 2), (3, 6), (7, 7)]);
+    let reported = world.process().engine.take_corrupt_entries();
+    assert!(matches!(
+        reported[..],
+        [StorageError::Corrupt { index: 2, .. }]
+    ));
+    world.repair_all().unwrap();
+    check_thoroughly(world);
+}
+
+#[test]
+fn a_startup_refuses_a_store_without_its_pack_segment() {
+    for is_flushed in [false, true] {
+        let mut world = two_packs();
+        let (process, number) = (world.process(), packs(&world)[0].place.segment);
+        let path = process
+            .shared
+            .index
+            .segments
+            .get(number)
+            .unwrap()
+            .path
+            .clone();
+        if is_flushed {
+            process.shut_down().unwrap();
+        }
+        drop(process);
+        world.crash(false);
+        world.device.state().files.remove(&path);
+        let refusal = world.open().map(drop).unwrap_err().to_string();
+        assert!(refusal.contains(&format!("segment {number} of the journal is missing")));
+    }
+}
