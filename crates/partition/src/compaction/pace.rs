@@ -9,7 +9,7 @@ use drave_base::limits::{CLEANER_STEP_BYTES, PREFIX_COPIES_MAX};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::space::Space;
+use super::space::{Earmark, Space, on_disk};
 use crate::log::ReadError;
 
 /// A round leaves the processors to clients for this multiple of the time that it took of them …
@@ -41,6 +41,7 @@ impl Limit {
 /// The pace of all rounds on this broker.
 pub struct Pace {
     space: Box<dyn Space>,
+    pub(super) earmark: Earmark,
     limit: Mutex<Limit>,
     /// The rate was set, or all rounds have to end.
     changed: Condvar,
@@ -70,6 +71,7 @@ impl Pace {
         };
         Pace {
             space: Box::new(space),
+            earmark: Earmark::default(),
             limit: Mutex::new(limit),
             changed: Condvar::new(),
             totals: Default::default(),
@@ -100,6 +102,11 @@ impl Pace {
 
     pub(super) fn space(&self) -> &dyn Space {
         &*self.space
+    }
+
+    /// Keeps the space for a round that is about to be ordered and leaves at most `batch_bytes`.
+    pub(super) fn keep_space(&self, batch_bytes: u64) {
+        self.earmark.raise(self.space(), on_disk(batch_bytes));
     }
 
     /// Counts a round or a copy that was postponed for lack of disk space.

@@ -106,6 +106,7 @@ pub(super) async fn check_fit(
         };
         let (space, input_bytes) = (pace.space(), job.input_bytes()?);
         if space.can_spare(on_disk(input_bytes)) && on_disk(input_bytes) <= room {
+            pace.keep_space(input_bytes);
             return Ok(Fit::Fits(order));
         }
         let check = |estimate: &Estimate| {
@@ -118,7 +119,10 @@ pub(super) async fn check_fit(
                 Err(error) if may_be_partial && estimate.prefix.end <= order.end => {
                     (job.partial_order(&estimate.prefix, room)?.map(Fit::Fits)).ok_or(error)
                 }
-                fit => fit.map(|()| Fit::Fits(order)),
+                fit => fit.map(|()| {
+                    pace.keep_space(left_bytes);
+                    Fit::Fits(order)
+                }),
             }
         };
         let began = Instant::now();

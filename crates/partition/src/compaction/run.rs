@@ -86,6 +86,7 @@ impl<R: RaftLog> Job<'_, R> {
                 && on_disk(left) <= room
                 && Allowance::reserve(self.pace.space(), left).is_ok()
             {
+                self.pace.keep_space(left);
                 let keys_end = Some(estimate.end);
                 return Ok(Some(Order {
                     end,
@@ -109,19 +110,27 @@ impl<R: RaftLog> Job<'_, R> {
         estimate: &mut Option<Arc<Prefix>>,
     ) -> Result<Prefix, ReadError> {
         let space = self.pace.space();
-        let reserve = |next: &Prefix| Allowance::reserve(space, next.retained_bytes(start_offset));
+        let mut kept = Some(self.pace.earmark.take());
+        let kept_bytes = kept.as_ref().map_or(0, |kept| kept.bytes);
+        let mut reserve = |bytes| {
+            drop(kept.take());
+            Allowance::reserve(space, bytes)
+        };
         let allowance = match estimate {
-            Some(estimate) => Some(reserve(estimate)?),
+            Some(estimate) => Some(reserve(estimate.retained_bytes(start_offset))?),
             None => Some(self.input_bytes()?)
-                .filter(|bytes| space.can_spare(on_disk(*bytes)))
-                .and_then(|bytes| Allowance::reserve(space, bytes).ok()),
+                .filter(|bytes| space.can_spare(on_disk(*bytes).saturating_sub(kept_bytes)))
+                .and_then(|bytes| reserve(bytes).ok()),
         };
         let mut meter = Meter::new(self.pace);
         let keys = self.read_keys(&mut meter)?;
         end_after(last_step::READ);
         let allowance = match allowance {
             Some(allowance) => allowance,
-            None => reserve(estimate.insert(Arc::new(self.describe(&keys, &mut meter)?)))?,
+            None => {
+                let next = estimate.insert(Arc::new(self.describe(&keys, &mut meter)?));
+                reserve(next.retained_bytes(start_offset))?
+            }
         };
         let written = self.write(&keys, &mut meter, Offset(start_offset), allowance);
         written.inspect_err(|_| self.log.delete_next_run(self.round.order.round))

@@ -3,11 +3,15 @@
 //! A new prefix is written beside the data that it replaces, so cleaning needs space before it
 //! frees any. A round or a copy reserves all of that space before its first write, as an
 //! [`Allowance`], and is postponed if the disk does not grant it.
+//!
+//! An ordered round cannot be replaced with a smaller one. Its space is therefore kept from
+//! producers, as an [`Earmark`], from the order until a round starts.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use drave_base::limits::PREFIX_WRITE_BYTES;
+use drave_storage::Unpoisoned;
 
 use crate::disk::Disk;
 use crate::log::ReadError;
@@ -49,6 +53,33 @@ impl Space for Arc<Disk> {
 /// Disk space that `batch_bytes` of a prefix take.
 pub(super) fn on_disk(batch_bytes: u64) -> u64 {
     batch_bytes.saturating_add(batch_bytes / OVERHEAD_FRACTION)
+}
+
+/// Space for the largest round that this broker has ordered since a round last started.
+#[derive(Default)]
+pub(super) struct Earmark(Mutex<Kept>);
+
+/// Space that is released on drop.
+#[derive(Default)]
+pub(super) struct Kept {
+    pub(super) bytes: u64,
+    parts: Vec<Reserved>,
+}
+
+impl Earmark {
+    /// Raises the kept space to `bytes`, if the disk grants that.
+    pub(super) fn raise(&self, space: &dyn Space, bytes: u64) {
+        let mut kept = self.0.lock().unpoisoned();
+        let missing = bytes.checked_sub(kept.bytes).filter(|missing| *missing > 0);
+        if let Some(part) = missing.and_then(|missing| space.try_reserve(missing)) {
+            kept.parts.push(part);
+            kept.bytes = bytes;
+        }
+    }
+
+    pub(super) fn take(&self) -> Kept {
+        std::mem::take(&mut self.0.lock().unpoisoned())
+    }
 }
 
 /// Space reserved for the unwritten part of one prefix.

@@ -10,8 +10,8 @@ use super::pace::Pace;
 use super::round::Round;
 use super::run::{Job, trim_offset};
 use super::run_tests::{PLAIN, append, clean, confirm, distinct_keys, ordered, run_round, stored};
-use super::space::on_disk;
 use super::space::tests::TestSpace;
+use super::space::{Space, on_disk};
 use crate::command::Command;
 use crate::log::ReadError;
 use crate::log::position::Offset;
@@ -138,6 +138,29 @@ fn a_partial_round_frees_space_and_the_next_round_leaves_what_a_whole_one_would(
         .expect("replaced");
     clean(&mut replica);
     assert_eq!(positions(&replica, 2), positions(&whole, 1));
+}
+
+#[test]
+fn producers_cannot_take_the_space_of_an_ordered_round() {
+    let mut replica = distinct_keys(600);
+    let round = ordered(&mut replica);
+    let space = TestSpace::full(1 << 20);
+    let pace = Pace::new(f64::MAX, space.clone());
+    let job = Job {
+        log: &replica.log,
+        prefix: &replica.log.prefix(),
+        round: &round,
+        secret: [7; 16],
+        pace: &pace,
+    };
+    let bytes = job.dry_run().expect("readable").bytes;
+    for ordered_bytes in [bytes / 2, bytes, bytes / 3] {
+        pace.keep_space(ordered_bytes);
+    }
+    assert_eq!(space.unreserved(), (1 << 20) - on_disk(bytes));
+    let _producers = space.try_reserve(space.unreserved());
+    job.run(0, &mut None).expect("the space was kept");
+    assert_eq!(space.unreserved(), on_disk(bytes));
 }
 
 #[test]

@@ -72,8 +72,10 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     // At most one per replica. Aborted with this task.
     let mut steps = JoinSet::new();
     let cleaners = Cleaners::default();
-    let mut looked_at: Option<Instant> = None;
+    let mut looked_at = Instant::now();
     let mut all_at = Instant::now();
+    // Each step that orders or runs a round holds a clone.
+    let space_users = Arc::new(());
     loop {
         let config = config_in_force(&partitions.image(), &partitions.config);
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
@@ -83,10 +85,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while steps.try_join_next().is_some() {}
         // Leaders look whether rounds are due.
-        let is_time = looked_at.is_none_or(|at| at.elapsed() >= backoff)
-            || partitions.cleaning.space().is_low();
+        let is_time = looked_at.elapsed() >= backoff || partitions.cleaning.space().is_low();
         if is_time {
-            looked_at = Some(Instant::now());
+            looked_at = Instant::now();
         }
         let may_order = is_time && partitions.image().feature_level >= COMPACTION;
         let uncompacted = if Instant::now() >= all_at {
@@ -95,6 +96,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         } else {
             partitions.raft.active_groups()
         };
+        let has_space_users = Arc::strong_count(&space_users) > 1;
         let mut due = Vec::new();
         for topic in partitions.registry().topics() {
             let configs = topic.settings.compaction.filter(|_| may_order);
@@ -116,6 +118,11 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 due.push((replica, step, busy));
             }
         }
+        // The order for which space is kept may have failed.
+        let is_run_due = due.iter().any(|(_, step, _)| matches!(step, Step::Run(_)));
+        if !is_run_due && !has_space_users {
+            drop(partitions.cleaning.earmark.take());
+        }
         // Of those that wait for their turn, the one whose last turn was longest ago is next: others may always have more to clean.
         due.sort_by_key(|(replica, ..)| replica.compaction.ran_at());
         for (replica, step, busy) in due {
@@ -132,13 +139,15 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 replica.compaction.set_ran_at(Instant::now());
             }
             let partitions = Arc::clone(&partitions);
+            let needs_space = matches!(step, Step::Order(_) | Step::Run(_));
+            let space_user = needs_space.then(|| Arc::clone(&space_users));
             steps.spawn(async move {
                 let taken = take(&partitions, &replica, step, permit.is_some()).await;
                 drop(permit);
                 if let Err(error) = taken {
                     pause(&partitions, &replica, &error);
                 }
-                drop(busy);
+                drop((busy, space_user));
             });
         }
     }
