@@ -49,9 +49,9 @@ fn limit(kafka: &Kafka, client_id: &str, quotas: &[(&str, f64)]) {
     }
 }
 
-/// Appends batches one after the other. Returns the bytes a second, and the longest time that the client was told to wait.
+/// Appends batches one after the other. Returns their bytes, and the longest throttle time.
 fn produce_for(time: Duration, mut wire: Wire, topic: &str) -> (f64, i32) {
-    let value = "x".repeat(10_000);
+    let value = "x".repeat(40_000);
     let batch = Batch::of(&[("k", &value)]).encode();
     let (begun, mut bytes, mut throttled) = (Instant::now(), 0, 0);
     while begun.elapsed() < time {
@@ -62,7 +62,7 @@ fn produce_for(time: Duration, mut wire: Wire, topic: &str) -> (f64, i32) {
         throttled = throttled.max(response.throttle_time_ms);
         bytes += batch.len();
     }
-    (bytes as f64 / begun.elapsed().as_secs_f64(), throttled)
+    (bytes as f64, throttled)
 }
 
 #[test]
@@ -72,8 +72,9 @@ fn a_producer_keeps_to_its_quota_and_others_are_not_slowed() {
     kafka.create(&topic, 1, &[]);
     let quota = 100_000.0;
     limit(&kafka, &topic, &[("producer_byte_rate", quota)]);
-    // A quota is an average over eleven seconds, which a client may use up in the first one.
-    let time = Duration::from_secs(11);
+    // A quota is an average over a window of 10 to 11 s, which a client may use up in the first
+    // second. The test ends before that second leaves the window.
+    let (time, window_bytes) = (Duration::from_secs(8), 10.0 * quota);
     let connect = |client_id| kafka.leader(&topic, 0).unwrap().named(client_id);
     let (limited, free) = (connect(&topic), connect("another"));
     let ((limited, told), (free, free_told)) = thread::scope(|scope| {
@@ -81,12 +82,11 @@ fn a_producer_keeps_to_its_quota_and_others_are_not_slowed() {
         let free = scope.spawn(|| produce_for(time, free, &topic));
         (limited.join().unwrap(), free.join().unwrap())
     });
-    println!("{limited:.0} bytes/s with a quota of {quota:.0}, {free:.0} without");
-    assert!((0.5..1.1).contains(&(limited / quota)), "{limited} bytes/s");
+    assert!(limited <= 1.2 * window_bytes, "{limited} bytes");
+    assert!(limited > 0.9 * window_bytes, "{limited} bytes");
     assert!(told > 0 && free_told == 0, "{told} {free_told}");
     if is_speed_checked() {
-        assert!(limited > 0.9 * quota, "{limited} bytes/s");
-        assert!(free > 2.0 * limited, "{free} bytes/s");
+        assert!(free > 2.0 * limited, "{free} bytes");
     }
     if let Target::Own(cluster) = cluster::shared() {
         let told = r#"drave_throttled_requests_total{quota="producer_byte_rate",user="ANONYMOUS"}"#;

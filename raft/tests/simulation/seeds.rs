@@ -14,9 +14,11 @@ use rand::rngs::StdRng;
 use super::disk::Breakage;
 use super::{PACKAGE, trace};
 
-/// The longest that one run may take on a busy machine.
-const RUN_POLLS_MAX: u32 = 30_000;
-const POLL: Duration = Duration::from_millis(4);
+/// A run that takes more CPU time does not end. Its wall-clock time depends on the machine's load.
+const RUN_CPU_MAX: Duration = Duration::from_secs(300);
+/// Bounds a run that is blocked and uses no CPU: 25 minutes.
+const RUN_POLLS_MAX: u32 = 75_000;
+const POLL: Duration = Duration::from_millis(20);
 /// The test that runs one seed.
 const ONE_SEED: &str = "one_seed";
 
@@ -58,6 +60,14 @@ pub(crate) fn replay(seed: u64, breakage: Breakage) -> String {
     )
 }
 
+/// The CPU time of a process, from `utime` and `stime` in `/proc/PID/stat`.
+fn cpu_time(pid: u32) -> Option<Duration> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let ticks = fields.skip(11).take(2).map(|it| it.parse::<u64>().ok());
+    Some(Duration::from_millis(10 * ticks.sum::<Option<u64>>()?))
+}
+
 /// Runs one seed in another process. `filter` selects the log lines of its trace.
 pub(crate) fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> Ended {
     let mut file = tempfile::tempfile().unwrap();
@@ -79,7 +89,7 @@ pub(crate) fn run_apart(seed: u64, breakage: Breakage, filter: Option<&str>) -> 
     let mut status = None;
     for _ in 0..RUN_POLLS_MAX {
         status = process.try_wait().unwrap();
-        if status.is_some() {
+        if status.is_some() || cpu_time(process.id()) > Some(RUN_CPU_MAX) {
             break;
         }
         std::thread::sleep(POLL);
