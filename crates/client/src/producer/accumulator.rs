@@ -96,7 +96,7 @@ impl Accumulator {
         let filled = self.open.take_if(is_full);
         let is_new = self.open.is_none();
         self.full.extend(filled);
-        let capacity = (self.last_bytes + bytes).clamp(256, batch_bytes + bytes);
+        let capacity = (self.last_bytes + bytes).max(256).min(batch_bytes + bytes);
         let open = self.open.get_or_insert_with(|| Open {
             builder: BatchBuilder::with_capacity(capacity),
             buffered: 0,
