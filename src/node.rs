@@ -195,6 +195,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     )
     .await?;
     tasks.push(disk.watch(broker.raft.clone(), broker.store.clone()));
+    tasks.push(tokio::spawn(start_packing(broker.clone())));
     let options = drave_kafka_server::Options {
         connections_max: files.clients,
         ..drave_kafka_server::Options::of(&broker.config)
@@ -245,6 +246,16 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         tasks,
         directory,
     })
+}
+
+/// Starts the store's packer once the feature level rules out a rollback to a release without it.
+async fn start_packing(broker: Arc<Broker>) {
+    let interval = Duration::from_millis(broker.config.pack_interval_ms);
+    let mut images = broker.metadata.watch();
+    let has_level = images.wait_for(|image| image.feature_level >= feature_level::PACKS);
+    if has_level.await.is_ok() && !interval.is_zero() {
+        broker.store.start_packing(interval);
+    }
 }
 
 /// Who may connect to the listener for HTTP: as clients, where all of them prove who they are, and with their certificate.

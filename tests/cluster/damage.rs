@@ -71,10 +71,13 @@ pub fn flip_payload(data: &Path, text: &str) -> String {
     flip_after(&journal_files(data), text)
 }
 
-/// Flips a bit after the first occurrence of `text` in some files. Returns the file's name.
+/// Flips a bit after the first occurrence of `text` in some files. Returns the file's name. Pack
+/// segments come first, because the journal may still have the former copy of a packed entry.
 pub fn flip_after(files: &[PathBuf], text: &str) -> String {
-    for path in files {
-        let bytes = fs::read(path).expect("a file to damage");
+    let read = |path| (path, fs::read(path).expect("a file to damage"));
+    let mut files: Vec<_> = files.iter().map(read).collect();
+    files.sort_by_key(|(_, bytes)| !bytes.starts_with(b"DRAVEPK1"));
+    for (path, bytes) in files {
         let text = text.as_bytes();
         let place = bytes.windows(text.len()).position(|window| window == text);
         if let Some(at) = place {

@@ -196,6 +196,10 @@ impl Node {
             command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
             command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
         }
+        // Faults meet the packer even in a short run.
+        if env!("CARGO_CRATE_NAME") == "faults" && self.program == drave() {
+            command.env("DRAVE_PACK_INTERVAL_MS", "2000");
+        }
         if let Some(bug) = &self.planted_bug {
             command.env("DRAVE_PLANTED_BUG", bug);
         }

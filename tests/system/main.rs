@@ -38,6 +38,7 @@ mod min_insync;
 mod moves;
 mod old_metadata;
 mod operations;
+mod packs;
 mod peer_tls;
 mod programs;
 mod quotas;

@@ -7,9 +7,11 @@ use crate::cluster::damage::{self, noise, read_patiently};
 use crate::cluster::kafka::{code, eventually};
 use crate::cluster::whole::{directory_id, wait_whole};
 use crate::cluster::{Cluster, Node};
+use crate::packs::wait_packed;
 
 const TOPIC: &str = "archive";
 const CONTINUOUSLY: &str = "--scrub-interval-ms=1000";
+const UNPACKED: &str = "--pack-interval-ms=0";
 
 /// Writes one record per batch; the value follows from the offset.
 fn fill(cluster: &Cluster, records: u64, bytes: usize) {
@@ -46,9 +48,25 @@ fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
 
 #[test]
 fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read() {
-    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY]);
+    check_repair_without_any_read(false);
+}
+
+#[test]
+fn a_flipped_bit_in_a_pack_is_repaired_from_another_replica_without_any_read() {
+    check_repair_without_any_read(true);
+}
+
+fn check_repair_without_any_read(is_packed: bool) {
+    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
     wait_whole(&cluster, 3);
+    if is_packed {
+        cluster.node_mut(3).terminate();
+        cluster.node_mut(3).set_flag("pack-interval-ms", "100");
+        cluster.node_mut(3).start();
+        cluster.wait_ready();
+        wait_packed(cluster.node(3), 20 * 20_000);
+    }
     corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
     cluster.wait_ready();
     let node = cluster.node(3);

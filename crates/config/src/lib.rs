@@ -301,6 +301,9 @@ settings! {
     /// Handling of a data directory that is corrupt beyond repair or outdated: replace (quarantine
     /// it and copy the data from the other brokers if they have all of it, otherwise stop) or stop.
     "on.damage" on_damage: OnDamage = OnDamage::Replace;
+    /// Interval at which small record batches are rewritten so that each partition is contiguous on
+    /// disk. 0 disables it. It needs feature level 8.
+    "pack.interval.ms" pack_interval_ms: u64 = 30_000, min 0, max 86_400_000;
     /// Time in which the scrubber reads all stored data from the disk once, to find and repair corruption. 0 disables it.
     "scrub.interval.ms" scrub_interval_ms: u64 = 604_800_000;
     /// Upper limit of the scrubber's read rate. A pass takes longer than `scrub.interval.ms` if this is too low.

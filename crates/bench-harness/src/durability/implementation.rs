@@ -147,6 +147,8 @@ impl Implementation {
     ) -> anyhow::Result<Vec<OsString>> {
         match self {
             Implementation::Drave { program } => {
+                // Another build may not know the flag.
+                let packing = program.is_none().then_some("--pack-interval-ms=2000");
                 let program = program.clone().map_or_else(std::env::current_exe, Ok);
                 let program = program.context("cannot find the path of the drave binary")?;
                 let peers: Vec<String> = all
@@ -167,6 +169,7 @@ impl Implementation {
                     ]
                     .map(OsString::from),
                 );
+                command.extend(packing.map(OsString::from));
                 if config.cleans {
                     command.push(format!("--log-cleaner-backoff-ms={CLEANER_BACKOFF_MS}").into());
                     let interval =

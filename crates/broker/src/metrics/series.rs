@@ -457,6 +457,13 @@ pub const SERIES: &[Series] = &[
         samples: |now| one(Value::Counter(now.store.gathered_bytes)),
     },
     Series {
+        name: "storage_packed_bytes",
+        kind: MetricType::Counter,
+        labels: &[],
+        help: "Bytes of small record batches that were rewritten to make their partitions contiguous on disk.",
+        samples: |now| one(Value::Counter(now.store.packed_bytes)),
+    },
+    Series {
         name: "disk_free_bytes",
         kind: MetricType::Gauge,
         labels: &[],

@@ -18,7 +18,7 @@
 //! | 5 | partition reassignment; share groups; streams groups |
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
 //! | 7 | a new replica id for each reassignment to a broker; log entries that mark records as held back for `min.insync.replicas`; ACLs; broker listeners; delegation tokens; roles and tenants; the cluster's secret |
-//! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds |
+//! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,8 @@ pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
 pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 /// From this level on offsets expire of topics that their group no longer subscribes to.
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
+/// From this level on brokers write packs. Their data directories then refuse earlier releases.
+pub const PACKS: FeatureLevel = FeatureLevel(8);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 
