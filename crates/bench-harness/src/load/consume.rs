@@ -1,5 +1,7 @@
 //! Measures how fast a topic can be read.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -10,6 +12,9 @@ use super::{Measurement, Progress, ProgressReporter, Usage, histogram};
 use drave_client::{Cluster, Consumer, ConsumerConfig, EARLIEST, LATEST, list_offsets};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A range of offsets for each partition, by partition index.
+pub type OffsetRanges = BTreeMap<i32, Range<i64>>;
 
 /// Settings of the measurement.
 #[derive(Clone, Debug)]
@@ -30,29 +35,53 @@ pub fn consume<'a>(
     load: &'a ConsumeLoad,
     on_progress: &'a mut dyn FnMut(Progress),
 ) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
-    Box::pin(consume_records(cluster, load, on_progress))
+    Box::pin(async move {
+        let offsets = offset_ranges(cluster, &load.topic).await?;
+        consume_records(cluster, load, &offsets, on_progress).await
+    })
+}
+
+/// Reads the given partitions, each from the start of its range to at least the end. Unlike
+/// [`consume`], it sends no ListOffsets requests.
+pub fn consume_ranges<'a>(
+    cluster: &'a Cluster,
+    load: &'a ConsumeLoad,
+    offsets: &'a OffsetRanges,
+    on_progress: &'a mut dyn FnMut(Progress),
+) -> LocalBoxFuture<'a, anyhow::Result<Measurement>> {
+    Box::pin(consume_records(cluster, load, offsets, on_progress))
+}
+
+/// Lists the range from the log start offset to the log end offset of each partition.
+pub async fn offset_ranges(cluster: &Cluster, topic: &str) -> anyhow::Result<OffsetRanges> {
+    let starts = list_offsets(cluster, topic, EARLIEST).await?;
+    let ends = list_offsets(cluster, topic, LATEST).await?;
+    let range = |(partition, start): (i32, i64)| {
+        let end = ends.get(&partition).copied().unwrap_or(start);
+        (partition, start..end)
+    };
+    Ok(starts.into_iter().map(range).collect())
 }
 
 async fn consume_records(
     cluster: &Cluster,
     load: &ConsumeLoad,
+    offsets: &OffsetRanges,
     on_progress: &mut dyn FnMut(Progress),
 ) -> anyhow::Result<Measurement> {
-    let mut positions = list_offsets(cluster, &load.topic, EARLIEST).await?;
-    let ends = list_offsets(cluster, &load.topic, LATEST).await?;
-    let mut left = ends
+    let mut positions: BTreeMap<i32, i64> = offsets
         .iter()
-        .filter(|(partition, end)| positions.get(partition).is_some_and(|at| at < end))
-        .count();
+        .map(|(partition, range)| (*partition, range.start))
+        .collect();
+    let mut left = offsets.values().filter(|range| !range.is_empty()).count();
     let before = Usage::of(&load.pids)?;
     let mut reporter = ProgressReporter::new(on_progress);
-    let records_available =
-        |(partition, end): (&i32, &i64)| end - positions.get(partition).unwrap_or(end);
-    let records_available: i64 = ends.iter().map(records_available).sum();
+    let records_available: i64 = offsets.values().map(|range| range.end - range.start).sum();
     reporter.total = Some((records_available as u64).min(load.records_max));
-    let start = Instant::now();
     let config = load.consumer.clone();
     let mut consumer = Consumer::start(cluster.clone(), &load.topic, &positions, config).await?;
+    // The consumer's Metadata request is not timed: it would distort a short read.
+    let start = Instant::now();
     let (mut records, mut bytes, mut offsets_skipped) = (0, 0, 0);
     while left > 0 && records < load.records_max {
         let next = tokio::time::timeout(FETCH_TIMEOUT, consumer.next()).await;
@@ -61,7 +90,7 @@ async fn consume_records(
             .context("the consumer stopped unexpectedly")??;
         bytes += fetched.bytes as u64;
         let position = positions.entry(fetched.partition).or_default();
-        let end = ends.get(&fetched.partition).copied().unwrap_or(0);
+        let end = offsets.get(&fetched.partition).map_or(0, |range| range.end);
         let unfinished = *position < end;
         for batch in &fetched.batches {
             records += batch.record_count as u64;

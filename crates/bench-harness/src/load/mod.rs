@@ -13,7 +13,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
-pub use consume::{ConsumeLoad, consume};
+pub use consume::{ConsumeLoad, OffsetRanges, consume, consume_ranges, offset_ranges};
 pub use latency::{LatencyLoad, latency};
 pub use produce::{ProduceLoad, produce};
 pub use share::{ShareLoad, share};
