@@ -1,11 +1,16 @@
 //! Measures latency as the produce rate rises, and CPU time per byte as the number of partitions
 //! grows.
 
+use std::path::Path;
 use std::time::Duration;
 
+use anyhow::Context;
+
+use crate::arguments::Arguments;
+use crate::figures::Figures;
 use crate::load::{Load, latency_at, throughput};
-use crate::report::Figures;
 use crate::servers::Servers;
+use crate::target::{Target, recreate};
 
 /// Records of 1 KiB that are sent in each second, one load after the other.
 const RATES: [u64; 9] = [
@@ -14,6 +19,8 @@ const RATES: [u64; 9] = [
 const PARTITIONS: [i32; 5] = [1, 10, 100, 1_000, 10_000];
 /// Brokers that keep up with less than this of a rate have reached their limit.
 const KEPT_UP: f64 = 0.9;
+/// Duration of the measurement for each point.
+const POINT: Duration = Duration::from_secs(6);
 
 /// One target's points: what the load was, and what was measured.
 pub(crate) struct Curve {
@@ -21,34 +28,56 @@ pub(crate) struct Curve {
     pub(crate) points: Vec<(f64, Figures)>,
 }
 
-fn load(name: &'static str, number: u64, partitions: i32, measured: Duration) -> Load {
+/// The data of both charts, with a curve for each target.
+#[derive(Default)]
+pub(crate) struct Curves {
+    pub(crate) rising_load: Vec<Curve>,
+    pub(crate) more_partitions: Vec<Curve>,
+}
+
+/// Measures each curve once, for all targets except the earlier build.
+pub(crate) async fn measure(arguments: &Arguments, data: &Path) -> anyhow::Result<Curves> {
+    let mut curves = Curves::default();
+    let mut targets = Target::all(arguments);
+    targets.retain(|target| *target != Target::Earlier);
+    for target in targets {
+        let name = target.name(arguments);
+        eprintln!("charts: {name}");
+        let folder = data.join(name);
+        // Each curve gets new brokers, because some do not recover from the overload at its end.
+        let servers = start(arguments, target, &folder).await.context(name)?;
+        curves.rising_load.push(rising_load(name, &servers).await);
+        servers.stop().await?;
+        let servers = start(arguments, target, &folder).await.context(name)?;
+        let curve = more_partitions(name, &servers).await;
+        curves.more_partitions.push(curve);
+        servers.stop().await?;
+        std::fs::remove_dir_all(&folder).ok();
+    }
+    Ok(curves)
+}
+
+async fn start(arguments: &Arguments, target: Target, folder: &Path) -> anyhow::Result<Servers> {
+    recreate(folder)?;
+    target.start(arguments, folder, arguments.disk_rate).await
+}
+
+fn load(name: &'static str, number: u64, partitions: i32) -> Load {
     Load {
         name,
         topic: format!("curve-{name}-{number}"),
         partitions,
         record_bytes: 1024,
         warm_up: Duration::from_secs(2),
-        measured,
+        measured: POINT,
     }
 }
 
-/// Has new brokers work for a while.
-pub(crate) async fn warm_up(servers: &Servers, time: Duration) -> anyhow::Result<()> {
-    let load = load("warm-up", 0, 6, time);
-    load.create_topic(servers).await?;
-    throughput(&load, servers).await?;
-    load.delete_topic(servers).await
-}
-
 /// Measures latencies while the load rises, until the brokers can't keep up.
-pub(crate) async fn rising_load(
-    target: &'static str,
-    servers: &Servers,
-    measured: Duration,
-) -> Curve {
+async fn rising_load(target: &'static str, servers: &Servers) -> Curve {
     let mut points = Vec::new();
     for rate in RATES {
-        let load = load("rate", rate, 6, measured);
+        let load = load("rate", rate, 6);
         let run = async {
             load.create_topic(servers).await?;
             let figures = latency_at(&load, servers, rate).await?;
@@ -74,14 +103,10 @@ pub(crate) async fn rising_load(
 }
 
 /// Measures what a byte costs at full speed, with ever more partitions.
-pub(crate) async fn more_partitions(
-    target: &'static str,
-    servers: &Servers,
-    measured: Duration,
-) -> Curve {
+async fn more_partitions(target: &'static str, servers: &Servers) -> Curve {
     let mut points = Vec::new();
     for partitions in PARTITIONS {
-        let load = load("partitions", partitions as u64, partitions, measured);
+        let load = load("partitions", partitions as u64, partitions);
         let run = async {
             load.create_topic(servers).await?;
             let figures = throughput(&load, servers).await?;

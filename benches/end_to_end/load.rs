@@ -14,13 +14,23 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka_protocol::protocol::StrBytes;
 use tokio::time::Instant;
 
-use crate::report::Figures;
+use crate::cpu::Generator;
+use crate::figures::Figures;
 use crate::servers::Servers;
 
 /// `linger.ms` of a producer in Kafka 4.
 const LINGER: Duration = Duration::from_millis(5);
 /// `buffer.memory` of the producer.
 const BUFFER_BYTES: usize = 16 << 20;
+/// Practically no time limit, for loads that end after a number of records.
+const UNLIMITED: Duration = Duration::from_secs(24 * 3600);
+
+/// Topic configs that keep about 64 to 128 MiB of each partition.
+pub(crate) const BOUNDED: [(&str, &str); 3] = [
+    ("retention.bytes", "67108864"),
+    ("segment.bytes", "67108864"),
+    ("file.delete.delay.ms", "0"),
+];
 
 /// Settings of one measurement.
 pub(crate) struct Load {
@@ -96,9 +106,27 @@ impl Load {
         linger: Duration,
         rate: Option<u64>,
     ) -> anyhow::Result<Figures> {
-        let load = self.produce_load(servers, linger, rate);
-        let measured = load::produce(&servers.cluster(), &load, &mut |_| {}).await?;
-        Ok(figures(&measured))
+        run_producer(servers, &self.produce_load(servers, linger, rate)).await
+    }
+
+    /// Settings for writing a number of records at full speed.
+    fn counted_load(&self, servers: &Servers, records: u64) -> ProduceLoad {
+        ProduceLoad {
+            warm_up: Duration::ZERO,
+            measured: UNLIMITED,
+            records_max: records,
+            ..self.produce_load(servers, LINGER, None)
+        }
+    }
+
+    /// Settings for reading the whole topic.
+    pub(crate) fn consume_load(&self, servers: &Servers, consumer: ConsumerConfig) -> ConsumeLoad {
+        ConsumeLoad {
+            topic: self.topic.clone(),
+            records_max: u64::MAX,
+            consumer,
+            pids: servers.pids().to_vec(),
+        }
     }
 
     fn produce_load(&self, servers: &Servers, linger: Duration, rate: Option<u64>) -> ProduceLoad {
@@ -122,6 +150,40 @@ impl Load {
             pids: servers.pids().to_vec(),
         }
     }
+}
+
+async fn run_producer(servers: &Servers, wanted: &ProduceLoad) -> anyhow::Result<Figures> {
+    let generator = Generator::begin();
+    let measured = load::produce(&servers.cluster(), wanted, &mut |_| {}).await?;
+    Ok(figures(&measured, &generator))
+}
+
+/// Writes `bytes` of record values in large batches.
+pub(crate) async fn write_batches(
+    load: &Load,
+    servers: &Servers,
+    bytes: u64,
+) -> anyhow::Result<Figures> {
+    let records = bytes / load.record_bytes as u64;
+    run_producer(servers, &load.counted_load(servers, records)).await
+}
+
+/// Writes records to the partitions in turn, each in a batch of its own. Values must have at least
+/// 64 bytes.
+pub(crate) async fn write_single_records(
+    load: &Load,
+    servers: &Servers,
+    records: u64,
+) -> anyhow::Result<Figures> {
+    let mut wanted = load.counted_load(servers, records);
+    wanted.producer.linger = Duration::ZERO;
+    // Too small for two records. The producer requires 256 bytes for this limit and a record.
+    wanted.producer.batch_bytes = 256_usize.saturating_sub(load.record_bytes);
+    // A request has one batch of each partition. With a single request in flight, a broker never
+    // stores two batches of a partition together, as with an application that writes slowly.
+    wanted.producer.in_flight_max = 1;
+    wanted.producer.buffer_bytes = 1 << 20;
+    run_producer(servers, &wanted).await
 }
 
 /// Measures throughput at full speed.
@@ -162,29 +224,33 @@ pub(crate) async fn transactions(
         measured: load.measured,
         pids: servers.pids().to_vec(),
     };
+    let generator = Generator::begin();
     let measured = load::transactions(&servers.cluster(), &wanted).await?;
-    Ok(figures(&measured))
+    Ok(figures(&measured, &generator))
+}
+
+/// Consumer settings for large batches.
+pub(crate) fn large_fetches() -> ConsumerConfig {
+    ConsumerConfig {
+        partition_bytes_max: 8 << 20,
+        ..ConsumerConfig::default()
+    }
 }
 
 /// Measures how fast the records of a load can be read.
 pub(crate) async fn read_back(load: &Load, servers: &Servers) -> anyhow::Result<Figures> {
-    let wanted = ConsumeLoad {
-        topic: load.topic.clone(),
-        records_max: u64::MAX,
-        consumer: ConsumerConfig {
-            partition_bytes_max: 8 << 20,
-            ..ConsumerConfig::default()
-        },
-        pids: servers.pids().to_vec(),
-    };
+    let wanted = load.consume_load(servers, large_fetches());
+    let generator = Generator::begin();
     let measured = load::consume(&servers.cluster(), &wanted, &mut |_| {}).await?;
+    ensure_complete(&measured, &load.topic)?;
+    Ok(figures(&measured, &generator))
+}
+
+/// Fails if a consumer has found gaps in the offsets.
+pub(crate) fn ensure_complete(measured: &Measurement, topic: &str) -> anyhow::Result<()> {
     let skipped = measured.offsets_skipped;
-    ensure!(
-        skipped == 0,
-        "{skipped} offsets of {} are missing",
-        load.topic
-    );
-    Ok(figures(&measured))
+    ensure!(skipped == 0, "{skipped} offsets of {topic} are missing");
+    Ok(())
 }
 
 /// Writes so many records, and measures how fast the members of a share group read and accept them.
@@ -194,13 +260,7 @@ pub(crate) async fn shared(
     members: usize,
     records: u64,
 ) -> anyhow::Result<Figures> {
-    let written = ProduceLoad {
-        warm_up: Duration::ZERO,
-        measured: Duration::from_secs(3600),
-        records_max: records,
-        ..load.produce_load(servers, LINGER, None)
-    };
-    load::produce(&servers.cluster(), &written, &mut |_| {}).await?;
+    run_producer(servers, &load.counted_load(servers, records)).await?;
     let wanted = ShareLoad {
         topic: load.topic.clone(),
         members,
@@ -208,8 +268,9 @@ pub(crate) async fn shared(
         records_max: u64::MAX,
         pids: servers.pids().to_vec(),
     };
+    let generator = Generator::begin();
     let measured = load::share(&servers.cluster(), &wanted, &mut |_| {}).await?;
-    Ok(figures(&measured))
+    Ok(figures(&measured, &generator))
 }
 
 /// Creates the topic of a load. The latency is the time until all of its partitions have leaders.
@@ -226,23 +287,9 @@ pub(crate) async fn creation(load: &Load, servers: &Servers) -> anyhow::Result<F
     })
 }
 
-fn figures(measured: &Measurement) -> Figures {
-    let seconds = measured.elapsed.as_secs_f64();
-    let bytes = measured.bytes as f64;
-    let latencies = &measured.latencies;
-    let percentile = |which| {
-        let latency = latencies.value_at_quantile(which) as f64 / 1000.0;
-        (!latencies.is_empty()).then_some(latency)
-    };
+fn figures(measured: &Measurement, generator: &Generator) -> Figures {
     Figures {
-        mb_a_second: bytes / 1e6 / seconds,
-        records_a_second: measured.records as f64 / seconds,
-        p50_ms: percentile(0.5),
-        p99_ms: percentile(0.99),
-        p999_ms: percentile(0.999),
-        cpu_cores: measured.used.cpu_seconds / seconds,
-        cpu_seconds_a_gb: measured.used.cpu_seconds / (bytes / 1e9),
-        written_a_byte: measured.used.written_bytes as f64 / bytes,
-        resident_mb: measured.used.resident_bytes as f64 / 1e6,
+        generator_cores: generator.cores(),
+        ..Figures::of(measured)
     }
 }

@@ -3,71 +3,112 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
+
+use crate::page_cache;
 
 /// Bytes of a small write.
 const PAGE_BYTES: usize = 4096;
 const SMALL_WRITES: usize = 1_000;
-const LARGE_WRITE_BYTES: usize = 1 << 20;
-const LARGE_WRITES: usize = 512;
+const BLOCK_BYTES: usize = 1 << 20;
+const BLOCKS: usize = 512;
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How fast the disk is by itself.
+/// Speed of the disk without a broker.
+#[derive(Clone, Copy)]
 pub(crate) struct Disk {
-    /// Time for 4 KiB in a file that has its length, with fdatasync.
+    /// Time to overwrite 4 KiB of a file and to call fdatasync.
     pub(crate) sync_p50_ms: f64,
     pub(crate) sync_p99_ms: f64,
-    /// 512 MiB written one after the other, and then synced.
-    pub(crate) mb_a_second: f64,
+    /// 512 MiB written sequentially, and then synced.
+    pub(crate) write_mb_a_second: f64,
+    /// The same file read sequentially, after it was evicted from the page cache.
+    pub(crate) read_mb_a_second: f64,
 }
 
 impl Disk {
     /// Measures the disk that `folder` is on.
     pub(crate) fn measure(folder: &Path) -> anyhow::Result<Disk> {
-        let path = folder.join("disk");
-        let file = File::create(&path).context("measuring the disk")?;
-        let large = vec![0x5a; LARGE_WRITE_BYTES];
+        let file = tempfile::tempfile_in(folder).context("cannot measure the disk")?;
+        let mut block = vec![0x5a_u8; BLOCK_BYTES];
         let began = Instant::now();
-        for number in 0..LARGE_WRITES {
-            file.write_all_at(&large, (number * LARGE_WRITE_BYTES) as u64)?;
+        for number in 0..BLOCKS {
+            file.write_all_at(&block, (number * BLOCK_BYTES) as u64)?;
         }
         file.sync_data()?;
-        let seconds = began.elapsed().as_secs_f64();
-        let mut times = Vec::with_capacity(SMALL_WRITES);
-        for number in 0..SMALL_WRITES {
-            let began = Instant::now();
-            file.write_all_at(&large[..PAGE_BYTES], (number * PAGE_BYTES) as u64)?;
-            file.sync_data()?;
-            times.push(began.elapsed().as_secs_f64() * 1_000.0);
+        let write_mb_a_second = mb_a_second(began);
+        page_cache::evict_file(&file)?;
+        let began = Instant::now();
+        for number in 0..BLOCKS {
+            file.read_exact_at(&mut block, (number * BLOCK_BYTES) as u64)?;
         }
-        std::fs::remove_file(&path)?;
-        times.sort_by(f64::total_cmp);
+        let read_mb_a_second = mb_a_second(began);
+        let times = sorted_sync_times_ms(&file, &block[..PAGE_BYTES])?;
         Ok(Disk {
             sync_p50_ms: times[SMALL_WRITES / 2],
             sync_p99_ms: times[SMALL_WRITES * 99 / 100],
-            mb_a_second: (LARGE_WRITES * LARGE_WRITE_BYTES) as f64 / 1e6 / seconds,
+            write_mb_a_second,
+            read_mb_a_second,
         })
     }
 }
 
-/// Processor, memory and system, in a few words.
+fn mb_a_second(began: Instant) -> f64 {
+    (BLOCKS * BLOCK_BYTES) as f64 / 1e6 / began.elapsed().as_secs_f64()
+}
+
+fn sorted_sync_times_ms(file: &File, page: &[u8]) -> anyhow::Result<Vec<f64>> {
+    // Read-ahead has cached the file in large folios, which a small write would dirty as a whole.
+    page_cache::evict_file(file)?;
+    let mut times = Vec::with_capacity(SMALL_WRITES);
+    for number in 0..SMALL_WRITES {
+        let began = Instant::now();
+        file.write_all_at(page, (number * PAGE_BYTES) as u64)?;
+        file.sync_data()?;
+        times.push(began.elapsed().as_secs_f64() * 1_000.0);
+    }
+    times.sort_by(f64::total_cmp);
+    Ok(times)
+}
+
+/// Number of cores that the benchmark and the brokers can use.
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Completes when the available memory has dropped by 75%.
+pub(crate) async fn memory_shortage() -> anyhow::Error {
+    let before = memory_kib("MemAvailable");
+    while memory_kib("MemAvailable") >= before / 4 {
+        tokio::time::sleep(MEMORY_CHECK_INTERVAL).await;
+    }
+    anyhow!("stopped the brokers because the available memory dropped by 75%")
+}
+
+/// CPU, memory and kernel version, in one line.
 pub(crate) fn description() -> String {
-    let field = |file: &str, name: &str| {
-        let text = std::fs::read_to_string(file).unwrap_or_default();
-        let line = text.lines().find(|line| line.starts_with(name));
-        line.and_then(|line| line.split_once(':'))
-            .map(|(_, value)| value.trim().to_owned())
-    };
     let processor = field("/proc/cpuinfo", "model name");
     let processor = processor.unwrap_or_else(|| std::env::consts::ARCH.to_owned());
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let memory = field("/proc/meminfo", "MemTotal");
-    let kib = memory.and_then(|text| text.split(' ').next()?.parse::<u64>().ok());
-    let gib = kib.unwrap_or(0) as f64 / f64::from(1 << 20);
+    let gib = memory_kib("MemTotal") as f64 / f64::from(1 << 20);
     let system = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!(
-        "{cores} cores ({processor}), {gib:.0} GiB, Linux {}",
+        "{} cores ({processor}), {gib:.0} GiB, Linux {}",
+        cores(),
         system.trim()
     )
+}
+
+fn memory_kib(name: &str) -> u64 {
+    let memory = field("/proc/meminfo", name);
+    let kib = memory.and_then(|text| text.split(' ').next()?.parse::<u64>().ok());
+    kib.unwrap_or(0)
+}
+
+fn field(file: &str, name: &str) -> Option<String> {
+    let text = std::fs::read_to_string(file).unwrap_or_default();
+    let line = text.lines().find(|line| line.starts_with(name))?;
+    line.split_once(':')
+        .map(|(_, value)| value.trim().to_owned())
 }

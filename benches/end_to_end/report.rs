@@ -1,150 +1,115 @@
-//! Results, and the table that compares drave and Kafka.
+//! Combines the rounds, and formats the table that compares the targets.
 
 use comfy_table::{Table, presets};
 use serde::Serialize;
 
-/// Results of one measurement.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Figures {
-    /// Record values acknowledged or read per second, in units of 10^6 bytes.
-    pub(crate) mb_a_second: f64,
-    pub(crate) records_a_second: f64,
-    /// Median time from `send` to acknowledgement.
-    pub(crate) p50_ms: Option<f64>,
-    /// 99th percentile.
-    pub(crate) p99_ms: Option<f64>,
-    /// 99.9th percentile.
-    pub(crate) p999_ms: Option<f64>,
-    /// Mean number of cores used by the brokers.
-    pub(crate) cpu_cores: f64,
-    /// CPU time of the brokers per 10^9 bytes of record values.
-    pub(crate) cpu_seconds_a_gb: f64,
-    /// Bytes written to disk per byte of record values.
-    pub(crate) written_a_byte: f64,
-    /// Resident memory of the brokers at the end.
-    pub(crate) resident_mb: f64,
-}
+use crate::figures::{Figures, Limit, shown};
 
-/// Results of one target.
-#[derive(Clone, Serialize)]
-pub(crate) struct Row {
+/// Results of one target in one round.
+pub(crate) struct Sample {
     pub(crate) scenario: &'static str,
-    /// `drave`, `earlier`, `kafka`, `kafka-fsync` or `given`.
-    pub(crate) target: String,
-    #[serde(flatten)]
+    pub(crate) target: &'static str,
     pub(crate) figures: Figures,
 }
 
-impl Figures {
-    /// Formats the results as one line.
-    pub(crate) fn sentence(&self) -> String {
-        format!(
-            "{:.1} MB/s, {:.0} records/s, p50 {} p99 {} p99.9 {} ms, {:.1} CPU-s/GB, {:.2} cores, {:.0} MB",
-            self.mb_a_second,
-            self.records_a_second,
-            shown(self.p50_ms),
-            shown(self.p99_ms),
-            shown(self.p999_ms),
-            self.cpu_seconds_a_gb,
-            self.cpu_cores,
-            self.resident_mb,
-        )
-    }
+/// Results of one target over all rounds.
+#[derive(Serialize)]
+pub(crate) struct Row {
+    pub(crate) scenario: &'static str,
+    /// `drave`, `earlier`, `kafka`, `kafka-fsync` or `given`.
+    pub(crate) target: &'static str,
+    #[serde(flatten)]
+    pub(crate) median: Figures,
+    pub(crate) limit: Option<Limit>,
+    /// Number of rounds that completed.
+    rounds: usize,
+    min: Figures,
+    max: Figures,
+}
 
-    fn columns(&self) -> [Option<f64>; 9] {
-        [
-            Some(self.mb_a_second),
-            Some(self.records_a_second),
-            self.p50_ms,
-            self.p99_ms,
-            self.p999_ms,
-            Some(self.cpu_seconds_a_gb),
-            Some(self.cpu_cores),
-            Some(self.written_a_byte),
-            Some(self.resident_mb),
-        ]
-    }
+/// Selects one value. It must grow with the field that it reads, so that it preserves the spread.
+pub(crate) type Field = fn(&Figures) -> Option<f64>;
 
-    fn from_columns(columns: [Option<f64>; 9]) -> Figures {
-        let [
-            mb,
-            records,
-            p50_ms,
-            p99_ms,
-            p999_ms,
-            cpu_gb,
-            cores,
-            written,
-            resident,
-        ] = columns;
-        Figures {
-            mb_a_second: mb.unwrap_or(0.0),
-            records_a_second: records.unwrap_or(0.0),
-            p50_ms,
-            p99_ms,
-            p999_ms,
-            cpu_seconds_a_gb: cpu_gb.unwrap_or(0.0),
-            cpu_cores: cores.unwrap_or(0.0),
-            written_a_byte: written.unwrap_or(0.0),
-            resident_mb: resident.unwrap_or(0.0),
+impl Row {
+    /// Formats the median of a field. After several rounds, `separator` and the spread follow.
+    pub(crate) fn cell(&self, field: Field, separator: &str) -> String {
+        let [median, min, max] = [&self.median, &self.min, &self.max].map(field);
+        if self.rounds < 2 || median.is_none() {
+            return shown(median);
         }
+        let [median, min, max] = [median, min, max].map(shown);
+        format!("{median}{separator}({min}–{max})")
+    }
+
+    /// Divides the median of a field by that of `other`.
+    pub(crate) fn ratio(&self, other: &Row, field: Field) -> Option<f64> {
+        let ratio = field(&self.median)? / field(&other.median)?;
+        ratio.is_finite().then_some(ratio)
     }
 }
 
-fn shown(value: Option<f64>) -> String {
-    match value {
-        None => "-".to_owned(),
-        Some(value) if value >= 1000.0 => format!("{value:.0}"),
-        Some(value) if value >= 10.0 => format!("{value:.1}"),
-        Some(value) => format!("{value:.2}"),
-    }
+/// Finds the results of a target in a scenario.
+pub(crate) fn find<'a>(rows: &'a [Row], scenario: &str, target: &str) -> Option<&'a Row> {
+    rows.iter()
+        .find(|row| row.scenario == scenario && row.target == target)
 }
 
-/// Combines the rounds of each scenario and target into their median.
-pub(crate) fn medians(rows: Vec<Row>) -> Vec<Row> {
-    let mut groups: Vec<Vec<Row>> = Vec::new();
-    for row in rows {
-        let same = |group: &&mut Vec<Row>| {
-            group[0].scenario == row.scenario && group[0].target == row.target
-        };
-        match groups.iter_mut().find(same) {
-            Some(group) => group.push(row),
-            None => groups.push(vec![row]),
+/// Combines the rounds of each scenario and target, in the order of their first samples.
+pub(crate) fn rows(samples: &[Sample]) -> Vec<Row> {
+    let mut rows: Vec<Row> = Vec::new();
+    for first in samples {
+        if find(&rows, first.scenario, first.target).is_some() {
+            continue;
         }
-    }
-    let median = |group: Vec<Row>| {
-        let columns: Vec<_> = group.iter().map(|row| row.figures.columns()).collect();
-        let middle = std::array::from_fn(|column| {
-            let mut values: Vec<f64> = columns.iter().filter_map(|row| row[column]).collect();
-            values.sort_by(f64::total_cmp);
-            values.get(values.len() / 2).copied()
+        let all: Vec<Figures> = samples
+            .iter()
+            .filter(|it| it.scenario == first.scenario && it.target == first.target)
+            .map(|it| it.figures.clone())
+            .collect();
+        let median = Figures::median(&all);
+        rows.push(Row {
+            scenario: first.scenario,
+            target: first.target,
+            limit: median.limit(),
+            median,
+            rounds: all.len(),
+            min: Figures::min(&all),
+            max: Figures::max(&all),
         });
-        Row {
-            figures: Figures::from_columns(middle),
-            ..group[0].clone()
-        }
-    };
-    groups.into_iter().map(median).collect()
+    }
+    rows
 }
 
-/// A table grouped by scenario, with the ratio of drave to Kafka if both were measured.
+const COLUMNS: [(&str, Field); 14] = [
+    ("MB/s", |it| Some(it.mb_a_second)),
+    ("records/s", |it| Some(it.records_a_second)),
+    ("p50 ms", |it| it.p50_ms),
+    ("p99 ms", |it| it.p99_ms),
+    ("p99.9 ms", |it| it.p999_ms),
+    ("CPU-s/GB", |it| Some(it.cpu_seconds_a_gb)),
+    ("CPU µs/record", |it| it.cpu_us_a_record),
+    ("cores", |it| Some(it.cpu_cores)),
+    ("written/byte", |it| Some(it.written_a_byte)),
+    ("RSS MB", |it| Some(it.resident_mb)),
+    ("device reads", |it| it.device_reads),
+    ("read/byte", |it| it.read_a_byte),
+    ("disk %", |it| it.disk_share.map(|share| share * 100.0)),
+    ("generator cores", |it| it.generator_cores),
+];
+
+/// A table grouped by scenario, with the ratios of drave to Kafka and to the earlier build.
 pub(crate) fn table(rows: &[Row]) -> Table {
+    let columns: Vec<(&str, Field)> = COLUMNS
+        .into_iter()
+        .filter(|(_, field)| rows.iter().any(|row| field(&row.median).is_some()))
+        .collect();
+    let mut header = vec!["load", "brokers"];
+    header.extend(columns.iter().map(|(title, _)| *title));
+    header.push("limit");
     let mut table = Table::new();
     table
         .load_preset(presets::UTF8_HORIZONTAL_ONLY)
-        .set_header([
-            "load",
-            "brokers",
-            "MB/s",
-            "records/s",
-            "p50 ms",
-            "p99 ms",
-            "p99.9 ms",
-            "CPU-s/GB",
-            "cores",
-            "written/byte",
-            "RSS MB",
-        ]);
+        .set_header(header);
     let mut scenarios: Vec<&str> = Vec::new();
     for row in rows {
         if !scenarios.contains(&row.scenario) {
@@ -152,33 +117,23 @@ pub(crate) fn table(rows: &[Row]) -> Table {
         }
     }
     for scenario in scenarios {
-        let of = |target: &str| {
-            rows.iter()
-                .find(|row| row.scenario == scenario && row.target == target)
-        };
         for row in rows.iter().filter(|row| row.scenario == scenario) {
-            let cells = row.figures.columns().map(shown);
-            table.add_row(
-                [scenario.to_owned(), row.target.clone()]
-                    .into_iter()
-                    .chain(cells),
-            );
+            let mut cells = vec![scenario.to_owned(), row.target.to_owned()];
+            cells.extend(columns.iter().map(|(_, field)| row.cell(*field, "\n")));
+            cells.extend(row.limit.map(|limit| limit.to_string()));
+            table.add_row(cells);
         }
-        if let (Some(drave), Some(kafka)) = (of("drave"), of("kafka")) {
-            let pairs = drave
-                .figures
-                .columns()
-                .into_iter()
-                .zip(kafka.figures.columns());
-            let ratios = pairs.map(|pair| match pair {
-                (Some(drave), Some(kafka)) if kafka > 0.0 => format!("{:.2}×", drave / kafka),
-                _ => "-".to_owned(),
-            });
-            table.add_row(
-                [scenario.to_owned(), "ratio".to_owned()]
-                    .into_iter()
-                    .chain(ratios),
-            );
+        for target in ["kafka", "earlier"] {
+            let pair = find(rows, scenario, "drave").zip(find(rows, scenario, target));
+            let Some((drave, other)) = pair else {
+                continue;
+            };
+            let mut cells = vec![scenario.to_owned(), format!("drave / {target}")];
+            for (_, field) in &columns {
+                let ratio = drave.ratio(other, *field);
+                cells.push(ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}×")));
+            }
+            table.add_row(cells);
         }
     }
     table
