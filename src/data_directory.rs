@@ -85,6 +85,7 @@ async fn open_store(
             queue_bytes_max: memory.store_queue,
             write_buffer_bytes: memory.store_cache,
             block_cache_bytes: memory.store_cache,
+            read_buffer_bytes: memory.read_ahead,
             open_files_max: Some(open_files_max),
             reserve_bytes: config.disk_reserve_bytes,
             keeps_ballast: true,

@@ -172,6 +172,7 @@ impl Parts {
         let recovered = recovery::recover(db, synced, || {
             let folder = path.join(JOURNAL);
             Segments::open(device.clone(), &folder, sizes.segment_bytes, open_max)
+                .map(|segments| segments.with_read_buffers(options.read_buffer_bytes))
         });
         let (index, end) = recovered.map_err(|refusal| match refusal {
             Refusal::Newer(found) => refused(format!(

@@ -30,6 +30,8 @@ pub struct Memory {
     pub queued: usize,
     /// Records in responses that are not sent yet.
     pub fetched: usize,
+    /// Records that are read ahead for consumers of old data.
+    pub read_ahead: usize,
     /// All responses that are not sent yet.
     pub responses: usize,
     /// Writes that are queued for the disk.
@@ -50,7 +52,8 @@ impl Memory {
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: share(4).max(PARTITION_QUEUED_BYTES_MAX),
-            fetched: share(4).max(FETCH_BYTES_MAX + 1024),
+            fetched: (share(4) - share(32)).max(FETCH_BYTES_MAX + 1024),
+            read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
             store_cache: share(BYTES / STORE_CACHE_BYTES).clamp(4 << 20, 64 << 20),

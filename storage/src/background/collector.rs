@@ -27,7 +27,7 @@ use crate::index::damage::Repair;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check, io_error};
-use crate::journal::{Place, Victim};
+use crate::journal::{Need, Place, Victim};
 use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, MOVED_BYTES, WRITE_BATCH_BYTES_MAX};
 use crate::pack::{Pack, extent};
 use crate::planted_bugs::last_step;
@@ -326,7 +326,7 @@ impl Evacuation {
         }
         found.sort_by_key(|(.., place)| place.offset);
         let segments = &shared.index.segments;
-        segments.load(found.iter().map(|(.., place)| *place));
+        segments.load(found.iter().map(|(.., place)| *place), Need::Now);
         let singles = found
             .iter()
             .filter(|(_, it, _)| !matches!(it, Piece::Pack(_)));

@@ -1,9 +1,11 @@
-//! Loads the entries that follow a sequential read into the page cache, while the reader sends
-//! its result. The loads run on their own thread, under the same limits as all device reads.
+//! Loads the entries that follow a sequential read into memory, while the reader sends its
+//! result. The loads run on their own thread, under the same limits as all device reads. The thread
+//! also drops old read buffers.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Condvar, Mutex};
+use std::time::Duration;
 
 use crate::engine::shared::Shared;
 use crate::fatal::AbortOnPanic;
@@ -11,6 +13,7 @@ use crate::group_id::GroupId;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
+use crate::journal::{BUFFER_LIFETIME, Need, Segments};
 use crate::limits::{DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 use crate::poison::Unpoisoned;
 
@@ -20,6 +23,8 @@ const REQUESTS_MAX: usize = 128;
 const PIECES_MAX: usize = 256;
 /// A request loads this many times the bytes of its read.
 const READS_AHEAD: usize = 2;
+/// The thread looks for old read buffers at least at this interval.
+const IDLE_CHECK: Duration = Duration::from_secs(30);
 
 struct Request {
     group: GroupId,
@@ -64,22 +69,36 @@ impl ReadAhead {
         self.changed.notify_one();
     }
 
-    fn next(&self) -> Option<Request> {
+    fn next(&self, segments: &Segments) -> Option<Request> {
         let is_idle = |queue: &mut Queue| queue.requests.is_empty() && !queue.is_closed;
-        let queue = self.queue.lock().unpoisoned();
-        let mut queue = self.changed.wait_while(queue, is_idle).unpoisoned();
-        (!queue.is_closed).then(|| queue.requests.pop_front())?
+        loop {
+            // A read can add a buffer without a request, so the wait always has a limit.
+            let timeout = if segments.expire_buffers() {
+                BUFFER_LIFETIME
+            } else {
+                IDLE_CHECK
+            };
+            let queue = self.queue.lock().unpoisoned();
+            let (mut queue, _) =
+                (self.changed.wait_timeout_while(queue, timeout, is_idle)).unpoisoned();
+            if queue.is_closed {
+                return None;
+            }
+            if let Some(request) = queue.requests.pop_front() {
+                return Some(request);
+            }
+        }
     }
 }
 
 /// Body of the thread.
 pub(crate) fn run(shared: &Shared) {
     let _guard = AbortOnPanic;
-    while let Some(request) = shared.read_ahead.next() {
+    while let Some(request) = shared.read_ahead.next(&shared.index.segments) {
         let (reader, out) = (Reader::new(&shared.index), Collected::new(request.bytes));
         // The read that follows reports any error.
         if let Ok(listing) = reader.list(request.group, request.indexes, &out, PIECES_MAX) {
-            (reader.segments).load(listing.pieces.iter().filter_map(Piece::place));
+            (reader.segments).load(listing.pieces.iter().filter_map(Piece::place), Need::Ahead);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Reads and verifies a range of entries, wherever their payloads are stored.
 //!
 //! A read first lists the pieces of the range in the index. It then loads all their extents into
-//! the page cache, so that the device gets several requests at once. Finally it copies and verifies
+//! memory, so that the device gets several requests at once. Finally it copies and verifies
 //! the payloads.
 
 use std::io;
@@ -14,7 +14,7 @@ use crate::group_id::GroupId;
 use crate::index::keys::EntryKey;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
-use crate::journal::Place;
+use crate::journal::{Need, Place};
 use crate::limits::RECORD_OVERHEAD_BYTES;
 use crate::log::Entry;
 use crate::pack::Pack;
@@ -176,7 +176,8 @@ impl Reader<'_> {
         range: Range<u64>,
         out: &mut Collected,
     ) -> Result<(), Failure> {
-        self.segments.load(pieces.iter().filter_map(Piece::place));
+        self.segments
+            .load(pieces.iter().filter_map(Piece::place), Need::Now);
         // Of a pack at either end, only the entries that are needed are copied.
         let mut bytes = out.bytes;
         let is_whole = pieces.iter().map(|piece| {

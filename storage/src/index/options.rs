@@ -9,8 +9,8 @@ use crate::error::StorageError;
 use crate::fatal::fatal;
 use crate::index::keys;
 use crate::limits::{
-    BLOCK_CACHE_BYTES_DEFAULT, QUEUE_BYTES_MAX_DEFAULT, TAIL_CACHE_BYTES_DEFAULT,
-    WRITE_BUFFER_BYTES_DEFAULT,
+    BLOCK_CACHE_BYTES_DEFAULT, QUEUE_BYTES_MAX_DEFAULT, READ_BUFFER_BYTES_DEFAULT,
+    TAIL_CACHE_BYTES_DEFAULT, WRITE_BUFFER_BYTES_DEFAULT,
 };
 use crate::space::sizes::Sizes;
 
@@ -27,6 +27,8 @@ pub struct EngineOptions {
     pub write_buffer_bytes: usize,
     /// Bytes of the block cache: keys, indexes and state that were read from disk.
     pub block_cache_bytes: usize,
+    /// Bytes that are read ahead with direct I/O.
+    pub read_buffer_bytes: usize,
     /// Tables and files of the journal that are open at once. `None`: unlimited.
     pub open_files_max: Option<usize>,
     /// Bytes that producers must leave free on the disk. `None`: by the size of the disk.
@@ -46,6 +48,7 @@ impl Default for EngineOptions {
             segment_bytes: None,
             write_buffer_bytes: WRITE_BUFFER_BYTES_DEFAULT,
             block_cache_bytes: BLOCK_CACHE_BYTES_DEFAULT,
+            read_buffer_bytes: READ_BUFFER_BYTES_DEFAULT,
             open_files_max: None,
             reserve_bytes: None,
             keeps_ballast: false,

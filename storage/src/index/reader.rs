@@ -36,6 +36,9 @@ pub(crate) enum StoredEntry {
     Unreadable,
 }
 
+/// The table of a pack, or why it is corrupt.
+type TableRead = Result<Table, String>;
+
 /// Whether an error is about a table, which has the keys of many entries. A blob file has only payloads.
 fn is_table_error(reason: &str) -> bool {
     reason.contains(".sst")
@@ -111,12 +114,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the table of the pack that holds `index`, and follows the pack if it is moved
-    /// meanwhile. The inner error is for a corrupt table. `None` if no pack holds `index`.
+    /// meanwhile. `None` if no pack holds `index`.
     fn current_table(
         &self,
         mut pack: Pack,
         index: u64,
-    ) -> Result<Option<(Pack, Result<Table, String>)>, StorageError> {
+    ) -> Result<Option<(Pack, TableRead)>, StorageError> {
         loop {
             let table = self.table(&pack);
             if table.is_ok() {

@@ -16,7 +16,9 @@ use rustix::io::{Errno, ReadWriteFlags};
 
 use super::device::DeviceFile;
 use super::read_depth::ReadDepth;
-use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
+use crate::limits::{
+    DIRECT_DEPTH_BYTES_MIN, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
+};
 use crate::poison::Unpoisoned;
 
 /// There are writes if the last one was so short a time ago.
@@ -71,7 +73,7 @@ impl State {
 }
 
 /// Until it is dropped, so much less is read by others.
-struct Turn<'a> {
+pub(super) struct Turn<'a> {
     reads: &'a DiskReads,
     bytes: usize,
     began: Instant,
@@ -87,14 +89,11 @@ pub(super) struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    /// Requests a range unless it is in the page cache.
+    /// Requests a range.
     pub(super) fn load(&mut self, device_file: Arc<dyn DeviceFile>, mut from: u64, bytes: usize) {
         let (Some(file), end) = (device_file.os_file(), from + bytes as u64) else {
             return;
         };
-        if bytes == 0 || is_in_memory(file, from) && is_in_memory(file, end - 1) {
-            return;
-        }
         while from < end {
             let wanted = (end - from) as usize;
             let extended = self.turn.as_mut().and_then(|turn| turn.extend(wanted));
@@ -103,10 +102,7 @@ impl Loader<'_> {
                 self.turn.insert(self.reads.take(wanted)).bytes
             });
             let piece = granted.min(wanted) as u64;
-            // Without `Random`, the kernel reads ahead into the data of other logs.
-            let advised = rustix::fs::fadvise(file, 0, None, Advice::Random).and_then(|()| {
-                rustix::fs::fadvise(file, from, NonZeroU64::new(piece), Advice::WillNeed)
-            });
+            let advised = rustix::fs::fadvise(file, from, NonZeroU64::new(piece), Advice::WillNeed);
             if let Err(error) = advised {
                 tracing::trace!(%error, "failed to prefetch a file range");
             }
@@ -116,7 +112,7 @@ impl Loader<'_> {
     }
 
     /// Waits for the requests, and ends the turn.
-    fn wait(&mut self) {
+    pub(super) fn wait(&mut self) {
         for (file, last_byte) in self.requests.drain(..) {
             if let Err(error) = file.read(last_byte, 1) {
                 tracing::trace!(%error, "failed to prefetch a file range");
@@ -139,6 +135,18 @@ impl DiskReads {
             turn: None,
             requests: Vec::new(),
         }
+    }
+
+    /// Waits for a turn, and returns it with its bytes.
+    pub(super) fn admit(&self, wanted: usize) -> (usize, Turn<'_>) {
+        let turn = self.take(wanted);
+        (turn.bytes, turn)
+    }
+
+    /// Whether the device delivers more than the page cache can take in cheaply.
+    pub(super) fn is_device_fast(&self) -> bool {
+        let state = self.state.lock().unpoisoned();
+        state.depth.bytes(state.has_writes(Instant::now())) >= DIRECT_DEPTH_BYTES_MIN
     }
 
     /// Waits for a turn. It may be for fewer bytes than are `wanted`.
@@ -235,6 +243,17 @@ impl Drop for Turn<'_> {
         drop(state);
         self.reads.ended.notify_one();
     }
+}
+
+/// Whether both ends of a range are in the page cache.
+pub(super) fn is_cached(file: &File, offset: u64, bytes: usize) -> bool {
+    let last = offset + (bytes as u64).saturating_sub(1);
+    let is_cached = is_in_memory(file, offset) && is_in_memory(file, last);
+    // Otherwise the kernel reads ahead into the data of other logs.
+    if !is_cached && let Err(error) = rustix::fs::fadvise(file, 0, None, Advice::Random) {
+        tracing::trace!(%error, "failed to disable the kernel's read-ahead");
+    }
+    is_cached
 }
 
 /// Whether a byte can be read without the disk. Where the system can't tell, it is taken for one that can.

@@ -39,13 +39,16 @@
 mod ballast;
 mod content;
 mod device;
+pub(crate) mod direct;
 mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod fuzz_tests;
+mod loading;
 mod occupancy;
 mod pack_writer;
 mod payloads;
+mod read_buffers;
 mod read_depth;
 mod record;
 mod replay;
@@ -67,8 +70,10 @@ use crate::planted_bugs::SKIP_HEADER_SYNC;
 pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
+pub(crate) use loading::Need;
 pub(crate) use occupancy::{Held, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;
+pub(crate) use read_buffers::BUFFER_LIFETIME;
 pub(crate) use record::{Place, ReadRecord, Record};
 pub(crate) use replay::{Applier, Replayed, replay};
 pub(crate) use segment::RECORDS_START;

@@ -6,27 +6,26 @@ use std::io;
 use bytes::Bytes;
 
 use super::{Place, Segments};
-use crate::limits::{READ_AHEAD_BYTES, READ_GAP_BYTES_MAX};
+use crate::limits::READ_AHEAD_BYTES;
+
+/// A smaller read is copied from a read buffer, because its owner may keep it for long.
+const SHARED_BYTES_MIN: usize = 32 << 10;
 
 impl Segments {
-    /// Brings places into the page cache, within the limits on device reads. A read that follows
-    /// reports any error.
-    pub(crate) fn load(&self, places: impl Iterator<Item = Place>) {
-        let mut loader = self.reads.loader();
-        let mut places = places.peekable();
-        while let Some(mut all) = places.next() {
-            while let Some(joined) = places.peek().and_then(|next| join(all, *next)) {
-                all = joined;
-                places.next();
-            }
-            if let Some(Ok(file)) = self.get(all.segment).map(|segment| segment.file()) {
-                loader.load(file, all.offset.into(), all.bytes as usize);
-            }
-        }
-    }
-
     /// Reads one payload.
     pub(crate) fn payload(&self, place: Place) -> io::Result<Bytes> {
+        let Some((buffered, bytes)) = self.buffers.get(place) else {
+            return self.read_file(place);
+        };
+        let payload = part(buffered, &bytes, place);
+        Ok(if payload.len() < SHARED_BYTES_MIN {
+            Bytes::copy_from_slice(&payload)
+        } else {
+            payload
+        })
+    }
+
+    fn read_file(&self, place: Place) -> io::Result<Bytes> {
         let Some(segment) = self.get(place.segment) else {
             let missing = format!("segment {} of the journal is missing", place.segment);
             return Err(io::Error::new(io::ErrorKind::NotFound, missing));
@@ -68,11 +67,15 @@ impl Iterator for Payloads<'_> {
 
     fn next(&mut self) -> Option<io::Result<Bytes>> {
         let place = *self.places.get(self.next)?;
-        if !(self.read.as_ref()).is_some_and(|(read, _)| includes(read, &place)) {
-            let all = self.neighbours();
+        if !(self.read.as_ref()).is_some_and(|(read, _)| read.includes(place)) {
+            let (segments, all) = (self.segments, self.neighbours());
+            let is_large = all.bytes as usize >= SHARED_BYTES_MIN;
             // A damaged file may end within them: then each is read by itself.
-            let read = (self.segments.payload(all).map(|bytes| (all, bytes)))
-                .or_else(|_| self.segments.payload(place).map(|bytes| (place, bytes)));
+            let read = match is_large.then(|| segments.buffers.get(place)).flatten() {
+                Some(buffered) => Ok(buffered),
+                None => (segments.payload(all).map(|bytes| (all, bytes)))
+                    .or_else(|_| segments.payload(place).map(|bytes| (place, bytes))),
+            };
             match read {
                 Ok(read) => self.read = Some(read),
                 Err(error) => {
@@ -83,8 +86,7 @@ impl Iterator for Payloads<'_> {
         }
         self.next += 1;
         let (read, bytes) = self.read.as_ref()?;
-        let start = (place.offset - read.offset) as usize;
-        Some(Ok(bytes.slice(start..start + place.bytes as usize)))
+        Some(Ok(part(*read, bytes, place)))
     }
 }
 
@@ -93,7 +95,7 @@ impl Payloads<'_> {
     fn neighbours(&self) -> Place {
         let mut all = self.places[self.next];
         for place in &self.places[self.next + 1..] {
-            match join(all, *place) {
+            match all.join(*place) {
                 Some(joined) if joined.bytes as usize <= READ_AHEAD_BYTES => all = joined,
                 _ => break,
             }
@@ -102,15 +104,8 @@ impl Payloads<'_> {
     }
 }
 
-/// The range that covers both places, if `next` follows `place` closely.
-fn join(place: Place, next: Place) -> Option<Place> {
-    let gap = (next.offset).checked_sub(place.offset.checked_add(place.bytes)?)?;
-    let bytes = (next.offset - place.offset).checked_add(next.bytes)?;
-    (next.segment == place.segment && gap <= READ_GAP_BYTES_MAX).then_some(Place { bytes, ..place })
-}
-
-fn includes(read: &Place, place: &Place) -> bool {
-    read.segment == place.segment
-        && read.offset <= place.offset
-        && place.offset + place.bytes <= read.offset + read.bytes
+/// The bytes of `place`, out of the `bytes` of a range that includes it.
+fn part(range: Place, bytes: &Bytes, place: Place) -> Bytes {
+    let start = (place.offset - range.offset) as usize;
+    bytes.slice(start..start + place.bytes as usize)
 }

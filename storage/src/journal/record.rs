@@ -6,7 +6,7 @@ use std::io;
 use super::segment::Segment;
 use super::{Content, Position, content};
 use crate::group_id::GroupId;
-use crate::limits::{READ_AHEAD_BYTES, RECORD_SEARCH_BYTES};
+use crate::limits::{READ_AHEAD_BYTES, READ_GAP_BYTES_MAX, RECORD_SEARCH_BYTES};
 
 /// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.
 pub(crate) const HEADER_BYTES: usize = 4 + 3 * 4;
@@ -21,6 +21,22 @@ pub(crate) struct Place {
 }
 
 impl Place {
+    fn end(self) -> u64 {
+        u64::from(self.offset) + u64::from(self.bytes)
+    }
+
+    pub(super) fn includes(self, other: Place) -> bool {
+        self.segment == other.segment && self.offset <= other.offset && other.end() <= self.end()
+    }
+
+    /// The range that covers both places, if `next` follows closely.
+    pub(super) fn join(self, next: Place) -> Option<Place> {
+        let gap = u64::from(next.offset).checked_sub(self.end())?;
+        let bytes = u32::try_from(next.end() - u64::from(self.offset)).ok()?;
+        let is_near = next.segment == self.segment && gap <= READ_GAP_BYTES_MAX.into();
+        is_near.then_some(Place { bytes, ..self })
+    }
+
     pub(crate) fn encode(self) -> [u8; PLACE_BYTES] {
         let mut bytes = [0; PLACE_BYTES];
         bytes[..4].copy_from_slice(&self.segment.to_be_bytes());

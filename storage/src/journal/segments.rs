@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::Position;
 use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
+use super::read_buffers::ReadBuffers;
 use super::segment::{Found, Segment};
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
@@ -43,6 +44,7 @@ pub(crate) struct Segments {
     /// Files without a valid header, or with the number of another one. They are never modified.
     pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
+    pub(super) buffers: ReadBuffers,
 }
 
 #[derive(Default)]
@@ -98,7 +100,14 @@ impl Segments {
             spare: Mutex::new(spare),
             unrecognized,
             reads: DiskReads::default(),
+            buffers: ReadBuffers::new(0),
         })
+    }
+
+    /// Allows this many bytes of read-ahead with direct I/O.
+    pub(crate) fn with_read_buffers(self, bytes: usize) -> Segments {
+        let buffers = ReadBuffers::new(bytes);
+        Segments { buffers, ..self }
     }
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Segment>> {

@@ -2,21 +2,18 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{Advice, Mode, OFlags};
+use bytes::Bytes;
+use rustix::fs::Advice;
 use rustix::io::Errno;
 
 use crate::error::{StorageError, wrong_checksum};
 use crate::index::piece::Piece;
 use crate::index::reader::check;
-use crate::journal::{Place, Segments};
+use crate::journal::{Place, Segments, direct};
 use crate::pack::Pack;
 use crate::pack::extent::Table;
-
-/// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
-const ALIGNMENT: usize = 4096;
 
 /// The first entry of a piece that is corrupt on the device.
 pub(super) struct Fault {
@@ -29,7 +26,6 @@ pub(super) struct DeviceReader<'a> {
     segments: &'a Segments,
     /// The open segment, by number.
     file: Option<(u32, File)>,
-    buffer: Vec<u8>,
     reads: usize,
 }
 
@@ -38,7 +34,6 @@ impl<'a> DeviceReader<'a> {
         DeviceReader {
             segments,
             file: None,
-            buffer: Vec::new(),
             reads: 0,
         }
     }
@@ -63,8 +58,10 @@ impl<'a> DeviceReader<'a> {
         };
         match self.read(place) {
             Ok(bytes) => Ok(match piece {
-                Piece::Inline(key, _) | Piece::Placed(key, _) => check(key, bytes).err().map(fault),
-                Piece::Pack(pack) => fault_in_pack(pack, bytes, first),
+                Piece::Inline(key, _) | Piece::Placed(key, _) => {
+                    check(key, &bytes).err().map(fault)
+                }
+                Piece::Pack(pack) => fault_in_pack(pack, &bytes, first),
             }),
             Err(error) if is_data_loss(&error) => Ok(Some(fault(error.to_string()))),
             Err(source) => Err(StorageError::Io {
@@ -74,7 +71,7 @@ impl<'a> DeviceReader<'a> {
         }
     }
 
-    fn read(&mut self, place: Place) -> io::Result<&[u8]> {
+    fn read(&mut self, place: Place) -> io::Result<Bytes> {
         let file = match self.file.take() {
             Some((number, file)) if number == place.segment => file,
             _ => {
@@ -83,32 +80,7 @@ impl<'a> DeviceReader<'a> {
             }
         };
         let (_, file) = self.file.insert((place.segment, file));
-        let skipped = place.offset as usize % ALIGNMENT;
-        let (start, needed) = (
-            u64::from(place.offset) - skipped as u64,
-            skipped + place.bytes as usize,
-        );
-        let length = needed.next_multiple_of(ALIGNMENT);
-        if self.buffer.len() < length + ALIGNMENT {
-            self.buffer = vec![0; length + ALIGNMENT];
-        }
-        let padding = self.buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-        let blocks = &mut self.buffer[padding..padding + length];
-        let mut filled = 0;
-        while filled < needed {
-            match file.read_at(&mut blocks[filled..], start + filled as u64) {
-                Ok(read) => {
-                    filled += read;
-                    // A partial block is the end of the file.
-                    if filled < needed && (read == 0 || !read.is_multiple_of(ALIGNMENT)) {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(&blocks[skipped..needed])
+        direct::read(file, place, |bytes| (bytes, ()))
     }
 }
 
@@ -145,15 +117,13 @@ fn is_data_loss(error: &io::Error) -> bool {
 }
 
 fn open_direct(path: &Path) -> io::Result<File> {
-    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::DIRECT;
-    match rustix::fs::open(path, flags, Mode::empty()) {
-        Ok(file) => Ok(file.into()),
+    match direct::open(path) {
         // The file system has no direct I/O.
-        Err(Errno::INVAL) => {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
             evict(path);
             File::open(path)
         }
-        Err(error) => Err(error.into()),
+        opened => opened,
     }
 }
 

@@ -204,6 +204,7 @@ impl Shared {
         if let Some(path) = &path {
             device::evict(path);
         }
+        reader.segments.clear_buffers();
         if !cached.is_empty() {
             self.submit(log, Write::Repair(cached), None)?;
         }

@@ -1,0 +1,162 @@
+//! The results of direct reads, which are kept briefly for the readers that need them.
+//!
+//! On a fast device, filling the page cache costs several times the CPU time of a direct read, and
+//! limits the throughput. A large range is therefore read into a buffer. The bytes of a segment
+//! never change once the index refers to them, so a buffer never becomes outdated.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::Place;
+use crate::poison::Unpoisoned;
+
+/// A buffer is dropped after this time.
+pub(crate) const BUFFER_LIFETIME: Duration = Duration::from_secs(2);
+
+/// Set when the read has ended; to `None` if it has failed.
+type Content = Arc<OnceLock<Option<Bytes>>>;
+
+struct Buffer {
+    place: Place,
+    content: Content,
+    created: Instant,
+    /// Whether a reader has had it. Until then, only its age can evict it.
+    is_used: bool,
+}
+
+/// Buffers with a total size of `bytes_max`, and those of the reads in progress beyond that.
+pub(super) struct ReadBuffers {
+    /// The oldest first.
+    buffers: Mutex<VecDeque<Buffer>>,
+    bytes_max: usize,
+}
+
+/// A buffer that readers wait for until this is dropped.
+pub(super) struct Pending(Content);
+
+impl Pending {
+    pub(super) fn fill(self, bytes: Bytes) {
+        self.0.get_or_init(|| Some(bytes));
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.0.get_or_init(|| None);
+    }
+}
+
+impl ReadBuffers {
+    pub(super) fn new(bytes_max: usize) -> ReadBuffers {
+        ReadBuffers {
+            buffers: Mutex::default(),
+            bytes_max,
+        }
+    }
+
+    /// The places in a segment that are buffered or being read.
+    pub(super) fn places_in(&self, segment: u32) -> Vec<Place> {
+        let buffers = self.buffers.lock().unpoisoned();
+        let places = buffers.iter().map(|buffer| buffer.place);
+        places.filter(|place| place.segment == segment).collect()
+    }
+
+    /// Adds a buffer. Without room, returns `None` unless a reader `is_waiting` for it.
+    pub(super) fn add(&self, place: Place, is_waiting: bool) -> Option<Pending> {
+        self.expire();
+        let mut buffers = self.buffers.lock().unpoisoned();
+        let bytes: usize = buffers.iter().map(|it| it.place.bytes as usize).sum();
+        let mut excess = (bytes + place.bytes as usize).saturating_sub(self.bytes_max);
+        buffers.retain(|buffer| {
+            let is_evicted = excess > 0 && buffer.is_used;
+            if is_evicted {
+                excess = excess.saturating_sub(buffer.place.bytes as usize);
+            }
+            !is_evicted
+        });
+        if excess > 0 && !is_waiting {
+            return None;
+        }
+        let content = Content::default();
+        buffers.push_back(Buffer {
+            place,
+            content: content.clone(),
+            created: Instant::now(),
+            is_used: false,
+        });
+        Some(Pending(content))
+    }
+
+    /// Returns a buffer that includes `place`, and its place. Waits for a read in progress.
+    pub(super) fn get(&self, place: Place) -> Option<(Place, Bytes)> {
+        let (found, content) = {
+            let mut buffers = self.buffers.lock().unpoisoned();
+            let buffer = (buffers.iter_mut().rev()).find(|it| it.place.includes(place))?;
+            buffer.is_used = true;
+            (buffer.place, buffer.content.clone())
+        };
+        Some((found, content.wait().clone()?))
+    }
+
+    /// Drops the old buffers. Returns whether any is left.
+    pub(super) fn expire(&self) -> bool {
+        let mut buffers = self.buffers.lock().unpoisoned();
+        buffers.retain(|buffer| buffer.created.elapsed() < BUFFER_LIFETIME);
+        !buffers.is_empty()
+    }
+
+    pub(super) fn clear(&self) {
+        self.buffers.lock().unpoisoned().clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn place(offset: u32, bytes: u32) -> Place {
+        Place {
+            segment: 1,
+            offset,
+            bytes,
+        }
+    }
+
+    /// Adds a buffer that does not expire during the test.
+    fn add(buffers: &ReadBuffers, place: Place, is_waiting: bool) -> Option<Pending> {
+        let pending = buffers.add(place, is_waiting)?;
+        let mut all = buffers.buffers.lock().unpoisoned();
+        all.back_mut()?.created += Duration::from_secs(3_600);
+        Some(pending)
+    }
+
+    #[test]
+    fn read_ahead_evicts_only_buffers_that_were_used() {
+        let buffers = ReadBuffers::new(200);
+        for offset in [0, 100] {
+            let pending = add(&buffers, place(offset, 100), false).expect("room");
+            pending.fill(Bytes::from(vec![0; 100]));
+        }
+        assert!(add(&buffers, place(200, 100), false).is_none());
+        assert!(buffers.get(place(150, 51)).is_none());
+        assert!(buffers.get(place(150, 50)).is_some());
+        assert!(add(&buffers, place(200, 100), false).is_some());
+        assert!(add(&buffers, place(300, 100), true).is_some());
+        let expected = [0, 200, 300].map(|offset| place(offset, 100));
+        assert_eq!(buffers.places_in(1), expected);
+    }
+
+    #[test]
+    fn a_reader_gets_nothing_from_a_failed_read() {
+        let buffers = ReadBuffers::new(200);
+        let pending = add(&buffers, place(0, 100), true);
+        std::thread::scope(|scope| {
+            let reader = scope.spawn(|| buffers.get(place(0, 10)));
+            drop(pending);
+            assert!(reader.join().expect("no panic").is_none());
+        });
+    }
+}
