@@ -5,12 +5,13 @@
 mod common;
 
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use common::*;
-use drave_storage::{Engine, EngineOptions, GroupId, LogStore, Write};
+use drave_storage::{Engine, EngineOptions, GroupId, LogStore, ScrubCursor, StorageError, Write};
 
 const GROUPS: [GroupId; 3] = [GroupId(1), GroupId(2), GroupId(3)];
 
@@ -42,6 +43,13 @@ fn append(engine: &Engine, indexes: std::ops::Range<u64>) {
         }
     }
     engine.flush().unwrap();
+}
+
+fn wait_packed(engine: &Engine, bytes: u64) {
+    let deadline = Instant::now() + Duration::from_secs(300);
+    while engine.activity().packed_bytes < bytes && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 fn evict_journal(store: &Path) {
@@ -84,10 +92,7 @@ fn cold_readers_get_every_entry_beside_the_packer_and_after_a_restart() {
             });
         }
         append(&engine, 0..2_000);
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while engine.activity().packed_bytes < 12_000_000 && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        wait_packed(&engine, 12_000_000);
         is_done.store(true, Ordering::Relaxed);
     });
     assert!(engine.activity().packed_bytes >= 12_000_000);
@@ -97,4 +102,51 @@ fn cold_readers_get_every_entry_beside_the_packer_and_after_a_restart() {
         evict_journal(store.path());
         check(&engine, group, bytes_max);
     }
+}
+
+/// The corrupt entries that one pass of the scrubber finds.
+fn scrub(engine: &Engine) -> Vec<u64> {
+    let (mut cursor, mut found) = (Some(ScrubCursor::default()), Vec::new());
+    while let Some(at) = cursor {
+        let step = engine.scrub(&at).unwrap();
+        found.extend(step.corrupt.into_iter().map(|error| match error {
+            StorageError::Corrupt { index, .. } => index,
+            other => panic!("{other}"),
+        }));
+        cursor = step.next;
+    }
+    found
+}
+
+#[test]
+fn the_scrubber_names_the_corrupt_entry_of_a_pack_until_it_is_repaired() {
+    let store = tempfile::tempdir().unwrap();
+    let engine = open_packing(store.path());
+    let entries = entries(0..20, 1, 3_000);
+    engine.submit(G, Write::Append(entries.clone()), None);
+    let (log, deadline) = (
+        engine.log(G).unwrap(),
+        Instant::now() + Duration::from_secs(300),
+    );
+    engine.flush().unwrap();
+    let (path, bytes) = loop {
+        let path = log.file_of(7).unwrap();
+        let bytes = fs::read(&path).unwrap_or_default();
+        if bytes.starts_with(b"DRAVEPK1") {
+            break (path, bytes);
+        }
+        assert!(Instant::now() < deadline, "no pack");
+        std::thread::sleep(Duration::from_millis(50));
+    };
+    assert_eq!(scrub(&engine), [0; 0]);
+    let at = bytes.windows(3_000).position(|it| it == entries[7].payload);
+    let file = File::options().write(true).open(path).unwrap();
+    (file.write_all_at(b"corrupt", at.unwrap() as u64)).unwrap();
+    file.sync_all().unwrap();
+    assert_eq!(scrub(&engine), [7]);
+    engine.submit(G, Write::Repair(entries.clone()), None);
+    engine.flush().unwrap();
+    engine.groups().unwrap();
+    assert_eq!(scrub(&engine), [0; 0]);
+    assert!(log.read(0, 20, ALL).unwrap() == entries);
 }

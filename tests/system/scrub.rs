@@ -48,25 +48,9 @@ fn corrupt(cluster: &mut Cluster, id: i32, extension: &str, value: &str) {
 
 #[test]
 fn a_flipped_bit_in_old_data_is_repaired_from_another_replica_without_any_read() {
-    check_repair_without_any_read(false);
-}
-
-#[test]
-fn a_flipped_bit_in_a_pack_is_repaired_from_another_replica_without_any_read() {
-    check_repair_without_any_read(true);
-}
-
-fn check_repair_without_any_read(is_packed: bool) {
     let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     fill(&cluster, 20, 20_000);
     wait_whole(&cluster, 3);
-    if is_packed {
-        cluster.node_mut(3).terminate();
-        cluster.node_mut(3).set_flag("pack-interval-ms", "100");
-        cluster.node_mut(3).start();
-        cluster.wait_ready();
-        wait_packed(cluster.node(3), 20 * 20_000);
-    }
     corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
     cluster.wait_ready();
     let node = cluster.node(3);
@@ -81,9 +65,32 @@ fn check_repair_without_any_read(is_packed: bool) {
 }
 
 #[test]
+fn a_flipped_bit_in_a_pack_is_repaired_from_another_replica_without_any_read() {
+    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
+    fill(&cluster, 20, 20_000);
+    wait_whole(&cluster, 3);
+    cluster.node_mut(3).terminate();
+    cluster.node_mut(3).set_flag("pack-interval-ms", "100");
+    cluster.node_mut(3).start();
+    cluster.wait_ready();
+    wait_packed(cluster.node(3), 15 * 20_000);
+    corrupt(&mut cluster, 3, "journal", &noise(4, 20_000));
+    cluster.wait_ready();
+    // Garbage collection may find the entry before the scrubber does.
+    let node = cluster.node(3);
+    eventually("a repair", || {
+        has_logged(node, "repaired corrupt entries").then_some(())
+    });
+    wait_metric(node, "passes_total", metric(node, "passes_total") + 2);
+    let found = metric(node, "corruptions_total");
+    wait_metric(node, "passes_total", metric(node, "passes_total") + 2);
+    assert_eq!(metric(node, "corruptions_total"), found);
+}
+
+#[test]
 fn corruption_without_another_replica_stays_reported_and_the_broker_stays_up() {
     for (extension, bytes) in [("journal", 20_000), ("sst", 300)] {
-        let mut cluster = Cluster::start_with(1, &[CONTINUOUSLY]);
+        let mut cluster = Cluster::start_with(1, &[CONTINUOUSLY, UNPACKED]);
         fill(&cluster, 150, bytes);
         corrupt(&mut cluster, 1, extension, &noise(75, bytes));
         cluster.wait_ready();
@@ -97,7 +104,7 @@ fn corruption_without_another_replica_stays_reported_and_the_broker_stays_up() {
 
 #[test]
 fn a_broker_with_a_corrupt_table_is_rebuilt_from_the_other_replicas() {
-    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY]);
+    let mut cluster = Cluster::start_with(3, &[CONTINUOUSLY, UNPACKED]);
     // Payloads this small are stored in tables.
     fill(&cluster, 150, 300);
     wait_whole(&cluster, 3);

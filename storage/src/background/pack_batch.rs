@@ -70,9 +70,11 @@ pub(super) fn read_log(
             break;
         };
         let piece = Piece::decode(group, key, value)?;
+        // An earlier release could leave the key of a truncated entry, also beside a valid key of
+        // the same index and term. Two packs must never include the same index.
+        let is_valid =
+            piece.last() >= next && rewrite.state.term_at(piece.last()) == Some(piece.term());
         next = piece.last() + 1;
-        // An earlier release could leave the key of a truncated entry.
-        let is_valid = rewrite.state.term_at(piece.last()) == Some(piece.term());
         plan.push(piece, is_valid);
         iterator.next();
     }

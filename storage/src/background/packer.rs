@@ -29,9 +29,12 @@ use crate::space::ledger::{Pressure, Priority};
 /// Full packs per chunk. A sync of the journal can wait for one chunk.
 const CHUNK_PACKS: usize = 2;
 /// Full packs per chunk while the packer is behind.
-const CHUNK_PACKS_URGENT: usize = 8;
+const CHUNK_PACKS_URGENT: usize = 4;
 /// A log gives way to the others after this many full packs.
-const TURN_PACKS: usize = 128;
+const TURN_PACKS: usize = 32;
+/// The index is flushed after this many packs. Each adds a range tombstone to the memtable, and the
+/// next read sorts all of them again.
+const UNFLUSHED_PACKS_MAX: usize = 1_000;
 /// The work of visiting a log, in bytes of work for its entries.
 const VISIT_BYTES: usize = 1 << 10;
 
@@ -67,6 +70,7 @@ pub(crate) struct Packer {
     phase: Phase,
     writer: Option<PackWriter>,
     has_format: bool,
+    unflushed_packs: usize,
 }
 
 impl Packer {
@@ -84,6 +88,11 @@ impl Packer {
 
     pub(crate) fn is_in_pass(&self) -> bool {
         !self.pending.is_empty()
+    }
+
+    /// Whether the next step writes a chunk. Another rewrite of its logs would outdate the chunk.
+    pub(crate) fn has_chunk(&self) -> bool {
+        matches!(self.phase, Phase::Read(_))
     }
 
     /// Whether the last pass has left work for another one.
@@ -121,6 +130,12 @@ impl Packer {
             // A new segment must not cause the pressure that would seal it at once.
             _ if self.writer.is_none() && !has_space_for_segments(shared) => Ok(Progress::Idle),
             _ if self.pending.is_empty() => Ok(Progress::Idle),
+            _ if self.unflushed_packs >= UNFLUSHED_PACKS_MAX => {
+                self.unflushed_packs = 0;
+                (shared.index.flush())
+                    .map_err(|it| io_error(shared.index.db.path(), "writing tables", it))?;
+                Ok(Progress::Worked)
+            }
             _ => self.read(shared, is_urgent),
         }
     }
@@ -214,7 +229,8 @@ impl Packer {
             return Err(error);
         }
         let mut last_ticket = 0;
-        for Batch { rewrite, .. } in batches {
+        for Batch { rewrite, extents } in batches {
+            self.unflushed_packs += extents.len();
             let group = rewrite.group.id;
             let is_queued;
             (last_ticket, is_queued) = rewrite.queue(shared);

@@ -283,7 +283,8 @@ fn gaps(
 
 /// The part of a log that the packer has passed. `key` and `value` are the log's first record.
 fn packed_part(shared: &Shared, key: &[u8], value: &[u8]) -> Option<Gap> {
-    let group = keys::group_of(key)?;
+    // An entry in a blob file keeps its key, however small it is.
+    let group = keys::group_of(key).filter(|_| blob_bytes(&shared.index.db) == 0)?;
     let cursor = Reader::new(&shared.index).pack_cursor(group).ok()??;
     let first = Piece::decode(group, key, value).ok()?;
     let small_pieces =

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::background::collector::{Collector, Progress};
 use crate::background::idle::Idle;
-use crate::background::packer::Packer;
+use crate::background::pack_schedule::Packing;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
@@ -18,15 +18,13 @@ use crate::index::reader::io_error;
 use crate::space::ledger::Pressure;
 
 /// Pause between rounds while the disk has space …
-const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// … and under pressure.
 const PAUSE_PRESSED: Duration = Duration::from_millis(100);
 /// Time in each round for estimates, while the disk has space.
 const ESTIMATING: Duration = Duration::from_millis(20);
 /// Time in each round for each of the other jobs.
-const SLICE: Duration = Duration::from_millis(200);
-/// The packer's time in each round while producers need the disk's whole throughput.
-const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
+pub(super) const SLICE: Duration = Duration::from_millis(200);
 /// Garbage collection tries pinned segments again after this time.
 const PINNED: Duration = Duration::from_secs(60);
 
@@ -96,63 +94,6 @@ impl Shared {
 
 fn io(doing: &'static str) -> impl FnOnce(io::Error) -> StorageError {
     move |source| StorageError::Io { doing, source }
-}
-
-/// The packer and its schedule.
-#[derive(Default)]
-struct Packing {
-    packer: Packer,
-    /// When the next pass begins. `None` while no log has changed.
-    due_at: Option<Instant>,
-    /// From this time on, the current pass is behind. `None` before the first pass.
-    behind_at: Option<Instant>,
-}
-
-impl Packing {
-    /// Begins a pass if one is due.
-    fn schedule(&mut self, shared: &Shared, now: Instant, has_writes: bool) {
-        let Some(interval) = shared.housekeeper.pack_interval() else {
-            return;
-        };
-        if self.due_at.take_if(|at| *at <= now).is_some() {
-            if !self.packer.is_in_pass() {
-                self.behind_at = Some(now + interval / 2);
-            }
-            self.packer.begin_pass(shared);
-        }
-        if has_writes
-            || self.behind_at.is_none()
-            || self.packer.is_in_pass()
-            || self.packer.needs_pass()
-        {
-            self.due_at.get_or_insert(now + interval);
-        }
-    }
-
-    /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
-    fn run(&mut self, shared: &Shared) -> Option<Duration> {
-        let is_write_bound = shared.index.segments.is_write_bound();
-        let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
-        let slice = if is_write_bound {
-            SLICE_WRITE_BOUND
-        } else {
-            SLICE
-        };
-        let has_work = repeat(slice, || {
-            let progress = self
-                .packer
-                .step(shared, shared.ledger.pressure(), is_urgent)?;
-            if let Progress::Waiting(ticket) = progress {
-                shared.writer.wait_written(ticket);
-            }
-            Ok(progress != Progress::Idle)
-        });
-        let has_work = has_work.unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to pack small entries; they stay in the journal");
-            self.packer.is_in_pass()
-        });
-        has_work.then_some(if is_urgent { SLICE } else { PAUSE })
-    }
 }
 
 /// Body of the thread.
@@ -256,7 +197,7 @@ fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageErro
 }
 
 /// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
-fn repeat(
+pub(super) fn repeat(
     time: Duration,
     mut step: impl FnMut() -> Result<bool, StorageError>,
 ) -> Result<bool, StorageError> {

@@ -431,8 +431,10 @@ impl Shared {
             }
             read?;
             if out.is_full {
-                self.read_ahead
-                    .request(group.id, reached..disk_end, bytes_max);
+                if self.index.segments.has_device_reads() {
+                    self.read_ahead
+                        .request(group.id, reached..disk_end, bytes_max);
+                }
                 return Ok(out.entries);
             }
             if reached == next {

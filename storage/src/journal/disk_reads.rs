@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::Advice;
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::PAGE_BYTES;
 use super::device::DeviceFile;
 use super::read_depth::ReadDepth;
 use crate::limits::{
@@ -23,6 +24,8 @@ use crate::poison::Unpoisoned;
 
 /// There are writes if the last one was so short a time ago.
 const WRITES_PRESENT: Duration = Duration::from_millis(200);
+/// There are device reads if the last one was at most this long ago.
+const READS_PRESENT: Duration = Duration::from_secs(1);
 /// Records grow beyond this size on average only if writes queue up behind the device.
 const WRITE_BOUND_RECORD_BYTES: usize = 256 << 10;
 /// However slow the disk is, reads go on after so long.
@@ -43,6 +46,8 @@ struct State {
     bytes: usize,
     /// Turns since the start.
     turns: u64,
+    /// When the last turn ended.
+    read: Option<Instant>,
     depth: ReadDepth,
     /// Moving average of the size of a journal record.
     record_bytes: usize,
@@ -143,6 +148,11 @@ impl DiskReads {
         (turn.bytes, turn)
     }
 
+    /// Whether a load has needed the device just now.
+    pub(super) fn has_reads(&self) -> bool {
+        (self.state.lock().unpoisoned().read).is_some_and(|read| read.elapsed() < READS_PRESENT)
+    }
+
     /// Whether the device delivers more than the page cache can take in cheaply.
     pub(super) fn is_device_fast(&self) -> bool {
         let state = self.state.lock().unpoisoned();
@@ -230,6 +240,7 @@ impl Drop for Turn<'_> {
         let now = Instant::now();
         let mut state = self.reads.state.lock().unpoisoned();
         let in_flight = state.bytes;
+        state.read = Some(now);
         state.depth.read(in_flight, now - self.began);
         state.bytes -= self.bytes;
         if state.has_writes(now) {
@@ -248,7 +259,8 @@ impl Drop for Turn<'_> {
 /// Whether both ends of a range are in the page cache.
 pub(super) fn is_cached(file: &File, offset: u64, bytes: usize) -> bool {
     let last = offset + (bytes as u64).saturating_sub(1);
-    let is_cached = is_in_memory(file, offset) && is_in_memory(file, last);
+    let is_one_page = offset / PAGE_BYTES as u64 == last / PAGE_BYTES as u64;
+    let is_cached = is_in_memory(file, offset) && (is_one_page || is_in_memory(file, last));
     // Otherwise the kernel reads ahead into the data of other logs.
     if !is_cached && let Err(error) = rustix::fs::fadvise(file, 0, None, Advice::Random) {
         tracing::trace!(%error, "failed to disable the kernel's read-ahead");

@@ -66,6 +66,11 @@ impl Segments {
         }
     }
 
+    /// Whether a load has needed the device just now. Otherwise read-ahead is useless.
+    pub(crate) fn has_device_reads(&self) -> bool {
+        self.reads.has_reads()
+    }
+
     /// Drops the old read buffers. Returns whether any is left.
     pub(crate) fn expire_buffers(&self) -> bool {
         self.buffers.expire()

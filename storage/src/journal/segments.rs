@@ -147,8 +147,11 @@ impl Segments {
         last_step::BEGUN.end_here();
         let mut in_use = self.in_use.write().unpoisoned();
         in_use.insert(number, segment.clone());
-        // The segment that the journal writes is always among the two newest.
-        if let Some((_, old)) = in_use.iter().rev().nth(self.open_max.max(2)) {
+        // A write to the journal and its sync must use the same descriptor.
+        let written = in_use.values().rev().find(|it| !it.is_for_packs);
+        if let Some(old) = in_use.values().rev().nth(self.open_max.max(1))
+            && written.is_none_or(|written| written.number != old.number)
+        {
             old.close();
         }
         Ok(segment)

@@ -53,13 +53,10 @@ impl Plan {
         if !is_small || !self.pieces.last().is_some_and(follows) {
             self.close_run();
         }
+        let is_read = is_blob || is_small && !matches!(piece, Piece::Pack(_));
         self.pieces.push(piece);
         self.run_weight += weight;
-        self.work += if is_small || is_blob {
-            weight
-        } else {
-            SKIPPED_PIECE_BYTES
-        };
+        self.work += if is_read { weight } else { SKIPPED_PIECE_BYTES };
         if !is_small || self.run_weight >= self.sizes.pack_bytes {
             self.close_run();
         }
@@ -75,6 +72,10 @@ impl Plan {
         let run = self.settled..self.pieces.len();
         (self.settled, self.run_weight) = (run.end, 0);
         if run.len() > 1 {
+            let merged = self.pieces[run.clone()]
+                .iter()
+                .filter(|it| matches!(it, Piece::Pack(_)));
+            self.work += merged.map(Piece::weight).sum::<usize>();
             self.packs.push(run);
         }
     }

@@ -1,5 +1,7 @@
 //! Fixed schedules for the layout of packs, and for every boundary of an operation on a pack.
 
+use rocksdb::WriteBatch;
+
 use super::cases::entry;
 use super::oracle::GROUPS;
 use super::world::World;
@@ -7,8 +9,8 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
-use crate::index::{TABLE_BYTES, family, keys, property};
-use crate::log::Write;
+use crate::index::{TABLE_BYTES, family, keys, property, write};
+use crate::log::{SharedLog, Write};
 use crate::pack::Pack;
 use crate::store::LogStore;
 
@@ -226,6 +228,24 @@ fn the_packer_reports_a_corrupt_entry_and_packs_the_others() {
     ));
     world.repair_all().unwrap();
     check_thoroughly(world);
+}
+
+#[test]
+fn a_second_key_of_an_entry_from_an_earlier_release_does_not_make_packs_overlap() {
+    for index in 0..8 {
+        let world = interleaved(8, 2_000);
+        let Piece::Placed(mut key, place) = pieces(&world)[index] else {
+            panic!("the entry is in the journal");
+        };
+        key.end += 1;
+        let (process, mut batch) = (world.process(), WriteBatch::default());
+        let db = &process.shared.index.db;
+        batch.put_cf(&family(db, keys::LOG), key.encode_placed(), place.encode());
+        write(db, batch).unwrap();
+        process.pack().unwrap();
+        let read = |log: SharedLog| log.read(0, 8, usize::MAX).unwrap();
+        assert!(read(process.engine.log(GROUP).unwrap()) == read(world.oracle.log(GROUP)));
+    }
 }
 
 #[test]

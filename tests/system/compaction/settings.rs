@@ -144,7 +144,6 @@ fn how_often_logs_are_cleaned_can_be_altered_while_brokers_run() {
     );
     assert_eq!(alter_brokers(&kafka, backoff, "50").0, code::NONE);
     wait_left(&kafka, &topic, &[(1, pair("a", "2"))]);
-    // The broker looked once when it started.
     write(&kafka, &topic, &[pair("a", "3")]);
     wait_left(&kafka, &topic, &[(2, pair("a", "3"))]);
 }

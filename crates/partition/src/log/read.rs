@@ -20,6 +20,9 @@ use super::scan::Reach;
 use super::{PartitionLog, ReadError};
 use crate::isolation::Isolation;
 
+/// The largest buffer that is allocated in advance for small batches.
+const COPY_BUFFER_BYTES_MAX: usize = 1 << 20;
+
 /// The records to read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRange {
@@ -62,6 +65,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let mut collector = Collector {
             range,
             heads: BytesMut::new(),
+            is_long: reach == Reach::Disk,
             records: Records::default(),
             end: Offset(range.offset),
         };
@@ -105,6 +109,8 @@ impl<R: RaftLog> PartitionLog<R> {
 struct Collector {
     range: ReadRange,
     heads: BytesMut,
+    /// Whether the read probably fills `range`.
+    is_long: bool,
     records: Records,
     /// Offset after the last record.
     end: Offset,
@@ -130,6 +136,10 @@ impl Collector {
         self.end = batch.end_offset();
         let bytes = batch.batch.bytes;
         let is_copied = bytes.len() <= FETCH_COPIED_BYTES_MAX;
+        if is_copied && std::mem::take(&mut self.is_long) {
+            // Growing the buffer step by step would copy the batches again.
+            (self.heads).reserve(self.range.bytes_max.min(COPY_BUFFER_BYTES_MAX));
+        }
         self.records.bytes += bytes.len();
         (self.heads).reserve(PATCHED_BYTES + if is_copied { bytes.len() } else { 0 });
         let head = (batch.batch).patched_head(batch.base_offset.0, batch.leader_epoch);

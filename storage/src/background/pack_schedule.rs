@@ -1,0 +1,87 @@
+//! Decides when the packer begins a pass, and how much of the housekeeping thread's time it gets.
+
+use std::time::{Duration, Instant};
+
+use crate::background::collector::Progress;
+use crate::background::packer::Packer;
+use crate::background::upkeep::{PAUSE, SLICE, repeat};
+use crate::engine::shared::Shared;
+use crate::space::ledger::Pressure;
+
+/// The packer's time in each round while producers need the disk's whole throughput.
+const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
+
+/// The packer and its schedule.
+#[derive(Default)]
+pub(super) struct Packing {
+    packer: Packer,
+    /// When the next pass begins. `None` while no log has changed.
+    pub(super) due_at: Option<Instant>,
+    /// From this time on, the current pass is behind. `None` before the first pass.
+    behind_at: Option<Instant>,
+}
+
+impl Packing {
+    /// Begins a pass if one is due.
+    pub(super) fn schedule(&mut self, shared: &Shared, now: Instant, has_writes: bool) {
+        let Some(interval) = shared.housekeeper.pack_interval() else {
+            return;
+        };
+        if self.due_at.take_if(|at| *at <= now).is_some() {
+            if !self.packer.is_in_pass() {
+                self.behind_at = Some(now + interval / 2);
+            }
+            self.packer.begin_pass(shared);
+        }
+        if has_writes
+            || self.behind_at.is_none()
+            || self.packer.is_in_pass()
+            || self.packer.needs_pass()
+        {
+            self.due_at.get_or_insert(now + interval);
+        }
+    }
+
+    /// Runs the packer for one slice. Returns the pause after which it continues, if it has work.
+    pub(super) fn run(&mut self, shared: &Shared) -> Option<Duration> {
+        let is_write_bound = shared.index.segments.is_write_bound();
+        let is_urgent = !is_write_bound && self.behind_at.is_some_and(|at| at <= Instant::now());
+        let slice = if is_write_bound {
+            SLICE_WRITE_BOUND
+        } else {
+            SLICE
+        };
+        let is_paused = self.packer.is_in_pass() && has_too_much_garbage(shared);
+        let least = if is_paused {
+            Pressure::Tight
+        } else {
+            Pressure::None
+        };
+        let has_work = repeat(slice, || {
+            let pressure = shared.ledger.pressure().max(least);
+            let mut progress = self.packer.step(shared, pressure, is_urgent)?;
+            if self.packer.has_chunk() {
+                progress = self.packer.step(shared, pressure, is_urgent)?;
+            }
+            if let Progress::Waiting(ticket) = progress {
+                shared.writer.wait_written(ticket);
+            }
+            Ok(progress != Progress::Idle)
+        });
+        let has_work = has_work.unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to pack small entries; they stay in the journal");
+            self.packer.is_in_pass()
+        });
+        has_work.then_some(if is_urgent { SLICE } else { PAUSE })
+    }
+}
+
+/// Whether the journal has more dead bytes than the disk has free ones. Packing adds dead bytes,
+/// which garbage collection leaves while they are spread thinly over many segments.
+fn has_too_much_garbage(shared: &Shared) -> bool {
+    let (index, flushed) = (&shared.index, shared.index.flushed_segment());
+    let (_, dead) = index
+        .occupancy()
+        .dead_in_flushed(flushed, |number| index.bytes_of(number));
+    dead > shared.ledger.space().free
+}
