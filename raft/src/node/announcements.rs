@@ -63,10 +63,22 @@ impl NodeInner {
 
     /// Sends the commit index of the groups led here again. openraft sends it once: if it is lost
     /// with its connection, a replica would keep the old one until the next write.
-    pub(crate) async fn resend_commits(&self, broker: u32) {
-        for group in self.open_groups() {
+    /// Each call also repeats the unacknowledged requests, because a starting broker drops the
+    /// requests for groups that it has not opened yet.
+    pub(crate) async fn resend_commits(&self) {
+        let brokers = std::mem::take(&mut *self.resyncs.resynced());
+        let mut due = std::mem::take(&mut *self.resyncs.unacknowledged());
+        for broker in brokers {
+            due.extend(self.open_groups().iter().map(|group| (group.id, broker)));
+        }
+        for (id, broker) in due {
+            let Some(group) = self.group(id) else {
+                continue;
+            };
             let raft = group.raft.view();
-            if raft.leads && raft.voters.iter().any(|voter| voter.broker == broker) {
+            let mut voters = raft.voters.iter().filter(|voter| voter.broker == broker);
+            if raft.leads && voters.any(|voter| self.is_replica_alive(*voter)) {
+                self.resyncs.unacknowledged().insert((id, broker));
                 group.raft.resend_commit().await;
             }
         }

@@ -169,6 +169,7 @@ async fn open(
     let learners = Arc::<Learners>::default();
     let votes = Arc::<Votes>::default();
     let network = Network {
+        resyncs: inner.resyncs.clone(),
         group: id,
         transport: inner.transport.clone(),
         elections: inner.elections.clone(),

@@ -34,10 +34,7 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut incomplete = HashSet::new();
     for round in 0u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let resynced = std::mem::take(&mut *node.resyncs.resynced());
-        for broker in resynced {
-            node.resend_commits(broker).await;
-        }
+        node.resend_commits().await;
         let mut behind = HashMap::new();
         let mut stalled = Vec::new();
         let mut groups = if round.is_multiple_of(AT_REST_ROUNDS) {

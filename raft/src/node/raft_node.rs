@@ -33,7 +33,6 @@ use crate::node::hand_over::{
 use crate::node::learner_pace::Throttle;
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::nudge::run_nudges;
-use crate::node::resyncs::Resyncs;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
@@ -160,7 +159,7 @@ impl RaftNode {
             services: RwLock::default(),
             side_data: SideDataSlot::default(),
             purge_due,
-            resyncs: Resyncs::default(),
+            resyncs: Arc::default(),
             up_since: Mutex::default(),
             raft_config: raft_config(),
         });

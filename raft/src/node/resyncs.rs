@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
 
-use drave_storage::Unpoisoned;
+use drave_storage::{GroupId, Unpoisoned};
 use tokio::sync::Notify;
 
 use crate::types::ReplicaId;
@@ -16,6 +16,8 @@ pub(crate) struct Resyncs {
     due: Mutex<BTreeMap<u32, Option<ReplicaId>>>,
     /// Brokers that were sent them, and not yet the commit indexes.
     resynced: Mutex<BTreeSet<u32>>,
+    /// Groups and brokers for which a resent commit index is not acknowledged yet.
+    unacknowledged: Mutex<BTreeSet<(GroupId, u32)>>,
     wake: Notify,
 }
 
@@ -41,6 +43,11 @@ impl Resyncs {
     /// Brokers to send the commit indexes to; the caller takes them out.
     pub(crate) fn resynced(&self) -> MutexGuard<'_, BTreeSet<u32>> {
         self.resynced.lock().unpoisoned()
+    }
+
+    /// Groups and brokers for which the commit index must be sent again.
+    pub(crate) fn unacknowledged(&self) -> MutexGuard<'_, BTreeSet<(GroupId, u32)>> {
+        self.unacknowledged.lock().unpoisoned()
     }
 
     /// Waits for the next broker, which has its replica if it has just come up.

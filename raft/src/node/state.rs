@@ -54,7 +54,7 @@ pub(crate) struct NodeInner {
     pub(crate) services: RwLock<HashMap<u8, Service>>,
     pub(crate) side_data: SideDataSlot,
     pub(crate) purge_due: mpsc::Sender<PurgeDue>,
-    pub(crate) resyncs: Resyncs,
+    pub(crate) resyncs: Arc<Resyncs>,
     /// When the present process of each node came up.
     pub(crate) up_since: Mutex<HashMap<ReplicaId, Instant>>,
     pub(crate) raft_config: Arc<openraft::Config>,

@@ -36,6 +36,7 @@ use crate::log::entry::{EntryId, encode_membership};
 use crate::log::repairs::Lifecycle;
 use crate::node::election_schedule::Elections;
 use crate::node::learner_pace::{Gain, LearnerPace, Learners, OnItsWay};
+use crate::node::resyncs::Resyncs;
 use crate::replica::votes::Votes;
 use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
 use crate::replication::notices;
@@ -61,6 +62,7 @@ pub(crate) struct Network {
     pub(crate) votes: Arc<Votes>,
     pub(crate) pace: Arc<LearnerPace>,
     pub(crate) lifecycle: Lifecycle,
+    pub(crate) resyncs: Arc<Resyncs>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -78,6 +80,7 @@ impl RaftNetworkFactory<Types> for Network {
             votes: self.votes.clone(),
             pace: self.pace.clone(),
             lifecycle: self.lifecycle.clone(),
+            resyncs: self.resyncs.clone(),
             gain: Gain::default(),
         }
     }
@@ -95,6 +98,7 @@ pub(crate) struct Client {
     votes: Arc<Votes>,
     pace: Arc<LearnerPace>,
     lifecycle: Lifecycle,
+    resyncs: Arc<Resyncs>,
     gain: Gain,
 }
 
@@ -301,6 +305,10 @@ impl NetStreamAppend<Types> for Client {
                 let reply = OnItsWay::wait(&mut permit, queued).await;
                 async move {
                     let reply = OnItsWay::wait(&mut permit, reply).await;
+                    if entries == 0 && reply.is_ok() {
+                        let acknowledged = (client.group, client.target.broker);
+                        client.resyncs.unacknowledged().remove(&acknowledged);
+                    }
                     (append_result(reply), is_last)
                 }
             })

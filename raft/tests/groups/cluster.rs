@@ -98,6 +98,8 @@ pub(crate) struct Node {
 }
 
 pub(crate) struct Cluster {
+    /// For the groups that are opened from now on.
+    pub(crate) commit_notice_wait: Duration,
     pub(crate) addresses: Vec<(u32, SocketAddr)>,
     pub(crate) directories: Vec<TempDir>,
     /// How often the disk of each node was lost.
@@ -133,6 +135,7 @@ impl Cluster {
             addresses,
             directories: (0..count).map(|_| TempDir::new().unwrap()).collect(),
             lost: vec![0; count as usize],
+            commit_notice_wait: Duration::ZERO,
             nodes: (0..count).map(|_| None).collect(),
         };
         for (at, listener) in listeners.into_iter().enumerate() {
@@ -272,7 +275,7 @@ impl Cluster {
             voters: founders,
             checkpoint_bytes: 20 * 1024,
             purge_behind_checkpoints: purge_behind,
-            commit_notice_wait: Duration::ZERO,
+            commit_notice_wait: self.commit_notice_wait,
         };
         let machine = Recorder {
             applied: node.applied.clone(),

@@ -64,6 +64,32 @@ async fn a_stopped_node_is_replaced_as_leader_and_catches_up_when_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_opens_an_idle_group_late_learns_its_commit_index() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.commit_notice_wait = Duration::from_secs(3_600);
+    let mut logs = Vec::new();
+    for at in 0..3 {
+        logs.push(cluster.open(at, 7, None).await.log().clone());
+    }
+    cluster.write(7, "one").await;
+    let (leader, _) = cluster.leader(7).await;
+    let (follower, deadline) = ((leader + 1) % 3, Instant::now() + LONG);
+    while logs[follower].state().last != logs[leader].state().last {
+        assert!(Instant::now() < deadline, "the follower lacks the entry");
+        sleep(Duration::from_millis(10)).await;
+    }
+    // The leader receives the acknowledgement, and so has nothing to replicate.
+    sleep(Duration::from_millis(200)).await;
+    drop(logs);
+    cluster.stop_node(follower).await;
+    cluster.restart_node(follower).await;
+    // The leader resends the commit index within 2 s, to a node that drops it.
+    sleep(Duration::from_secs(3)).await;
+    cluster.open(follower, 7, None).await;
+    cluster.expect(follower, &["one".into()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_missed_purged_entries_gets_a_checkpoint() {
     let mut cluster = Cluster::start(3).await;
     for at in 0..3 {
