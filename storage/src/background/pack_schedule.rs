@@ -19,6 +19,8 @@ pub(super) struct Packing {
     pub(super) due_at: Option<Instant>,
     /// From this time on, the current pass is behind. `None` before the first pass.
     behind_at: Option<Instant>,
+    /// Whether the packer waits for garbage collection.
+    is_paused: bool,
 }
 
 impl Packing {
@@ -52,6 +54,13 @@ impl Packing {
             SLICE
         };
         let is_paused = self.packer.is_in_pass() && has_too_much_garbage(shared);
+        if is_paused && !self.is_paused {
+            tracing::warn!(
+                "packing is paused, because the journal has more dead bytes than the disk has free \
+                 ones; replaying new small batches is slower until disk space is freed"
+            );
+        }
+        self.is_paused = is_paused;
         let least = if is_paused {
             Pressure::Tight
         } else {

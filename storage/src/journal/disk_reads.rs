@@ -268,6 +268,19 @@ pub(super) fn is_cached(file: &File, offset: u64, bytes: usize) -> bool {
     is_cached
 }
 
+/// Drops the pages that [`is_cached`] has made the kernel load. Without the rest of the range,
+/// they would make the range appear to be cached.
+pub(super) fn evict_probed(file: &File, offset: u64, bytes: usize) {
+    let page = PAGE_BYTES as u64;
+    for byte in [offset, offset + (bytes as u64).saturating_sub(1)] {
+        let length = NonZeroU64::new(page);
+        if let Err(error) = rustix::fs::fadvise(file, byte - byte % page, length, Advice::DontNeed)
+        {
+            tracing::trace!(%error, "failed to evict a page");
+        }
+    }
+}
+
 /// Whether a byte can be read without the disk. Where the system can't tell, it is taken for one that can.
 fn is_in_memory(file: &File, at: u64) -> bool {
     let mut byte = [0];

@@ -3,7 +3,9 @@
 //! A large range on a fast device goes to a [read buffer](super::read_buffers). Any other range
 //! goes to the page cache, where several readers can share it for longer.
 
-use super::disk_reads::{Loader, is_cached};
+use std::path::Path;
+
+use super::disk_reads::{Loader, evict_probed, is_cached};
 use super::{Place, Segments, direct};
 use crate::limits::{DIRECT_READ_BYTES_MIN, READ_AHEAD_BYTES};
 
@@ -44,26 +46,31 @@ impl Segments {
             return;
         };
         let (offset, bytes) = (range.offset.into(), range.bytes as usize);
+        let is_direct = bytes >= DIRECT_READ_BYTES_MIN && self.reads.is_device_fast();
+        if is_direct && need == Need::Ahead && !self.buffers.has_room(range) {
+            return;
+        }
         let Ok(file) = segment.file() else {
             return;
         };
-        if file
-            .os_file()
-            .is_none_or(|file| is_cached(file, offset, bytes))
-        {
+        let Some(os_file) = file.os_file().filter(|it| !is_cached(it, offset, bytes)) else {
             return;
-        }
-        let is_direct = bytes >= DIRECT_READ_BYTES_MIN && self.reads.is_device_fast();
-        let Some(Ok(direct)) = is_direct.then(|| direct::open(&segment.path)) else {
-            return loader.load(file, offset, bytes);
         };
-        // A thread must not wait for a turn while it has one.
-        loader.wait();
-        if let Some(pending) = self.buffers.add(range, need == Need::Now)
-            && let Ok(bytes) = direct::read(&direct, range, |bytes| self.reads.admit(bytes))
-        {
-            pending.fill(bytes);
+        if is_direct {
+            // A thread must not wait for a turn while it has one.
+            loader.wait();
+            if self.read_into_buffer(&segment.path, range).is_some() {
+                return evict_probed(os_file, offset, bytes);
+            }
         }
+        loader.load(file, offset, bytes);
+    }
+
+    fn read_into_buffer(&self, path: &Path, range: Place) -> Option<()> {
+        let pending = self.buffers.add(range)?;
+        let file = direct::open(path).ok()?;
+        pending.fill(direct::read(&file, range, |bytes| self.reads.admit(bytes)).ok()?);
+        Some(())
     }
 
     /// Whether a load has needed the device just now. Otherwise read-ahead is useless.

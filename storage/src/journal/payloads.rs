@@ -8,21 +8,34 @@ use bytes::Bytes;
 use super::{Place, Segments};
 use crate::limits::READ_AHEAD_BYTES;
 
-/// A smaller read is copied from a read buffer, because its owner may keep it for long.
-const SHARED_BYTES_MIN: usize = 32 << 10;
+/// A read shares a read buffer only if it takes this share of it. Otherwise it would keep far more
+/// memory in use than its owner accounts for.
+const SHARED_FRACTION_MIN: usize = 3;
 
 impl Segments {
     /// Reads one payload.
     pub(crate) fn payload(&self, place: Place) -> io::Result<Bytes> {
-        let Some((buffered, bytes)) = self.buffers.get(place) else {
-            return self.read_file(place);
-        };
-        let payload = part(buffered, &bytes, place);
-        Ok(if payload.len() < SHARED_BYTES_MIN {
-            Bytes::copy_from_slice(&payload)
-        } else {
-            payload
-        })
+        match self.buffered(place, place.bytes) {
+            Some((_, payload)) => Ok(payload),
+            None => self.read_file(place),
+        }
+    }
+
+    /// Returns `place` from a read buffer, with the buffered bytes after it, up to `bytes_max`.
+    fn buffered(&self, place: Place, bytes_max: u32) -> Option<(Place, Bytes)> {
+        let (range, buffer) = self.buffers.get(place)?;
+        let bytes = bytes_max.min(range.bytes - (place.offset - range.offset));
+        let place = Place { bytes, ..place };
+        let shared = part(range, &buffer, place);
+        let is_shared = shared.len() * SHARED_FRACTION_MIN >= buffer.len();
+        Some((
+            place,
+            if is_shared {
+                shared
+            } else {
+                Bytes::copy_from_slice(&shared)
+            },
+        ))
     }
 
     fn read_file(&self, place: Place) -> io::Result<Bytes> {
@@ -69,12 +82,11 @@ impl Iterator for Payloads<'_> {
         let place = *self.places.get(self.next)?;
         if !(self.read.as_ref()).is_some_and(|(read, _)| read.includes(place)) {
             let (segments, all) = (self.segments, self.neighbours());
-            let is_large = all.bytes as usize >= SHARED_BYTES_MIN;
             // A damaged file may end within them: then each is read by itself.
-            let read = match is_large.then(|| segments.buffers.get(place)).flatten() {
+            let read = match segments.buffered(place, all.bytes) {
                 Some(buffered) => Ok(buffered),
-                None => (segments.payload(all).map(|bytes| (all, bytes)))
-                    .or_else(|_| segments.payload(place).map(|bytes| (place, bytes))),
+                None => (segments.read_file(all).map(|bytes| (all, bytes)))
+                    .or_else(|_| segments.read_file(place).map(|bytes| (place, bytes))),
             };
             match read {
                 Ok(read) => self.read = Some(read),

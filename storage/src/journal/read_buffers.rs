@@ -13,8 +13,12 @@ use bytes::Bytes;
 use super::Place;
 use crate::poison::Unpoisoned;
 
-/// A buffer is dropped after this time.
+/// A used buffer is dropped after this time, and an unused one can be evicted.
 pub(crate) const BUFFER_LIFETIME: Duration = Duration::from_secs(2);
+/// An unused buffer waits this long for a slow reader.
+const UNUSED_LIFETIME: Duration = Duration::from_secs(30);
+/// Each read in progress has a file descriptor.
+const READS_MAX: usize = 16;
 
 /// Set when the read has ended; to `None` if it has failed.
 type Content = Arc<OnceLock<Option<Bytes>>>;
@@ -23,8 +27,14 @@ struct Buffer {
     place: Place,
     content: Content,
     created: Instant,
-    /// Whether a reader has had it. Until then, only its age can evict it.
+    /// Whether a reader has had it.
     is_used: bool,
+}
+
+impl Buffer {
+    fn is_evictable(&self) -> bool {
+        self.is_used || self.created.elapsed() >= BUFFER_LIFETIME
+    }
 }
 
 /// Buffers with a total size of `bytes_max`, and those of the reads in progress beyond that.
@@ -60,26 +70,37 @@ impl ReadBuffers {
     /// The places in a segment that are buffered or being read.
     pub(super) fn places_in(&self, segment: u32) -> Vec<Place> {
         let buffers = self.buffers.lock().unpoisoned();
-        let places = buffers.iter().map(|buffer| buffer.place);
+        let usable = buffers
+            .iter()
+            .filter(|it| !matches!(it.content.get(), Some(None)));
+        let places = usable.map(|buffer| buffer.place);
         places.filter(|place| place.segment == segment).collect()
     }
 
-    /// Adds a buffer. Without room, returns `None` unless a reader `is_waiting` for it.
-    pub(super) fn add(&self, place: Place, is_waiting: bool) -> Option<Pending> {
+    /// Whether a buffer for `place` fits, after evictions.
+    pub(super) fn has_room(&self, place: Place) -> bool {
+        let buffers = self.buffers.lock().unpoisoned();
+        let kept = buffers.iter().filter(|buffer| !buffer.is_evictable());
+        let bytes: usize = kept.map(|it| it.place.bytes as usize).sum();
+        bytes + place.bytes as usize <= self.bytes_max
+    }
+
+    /// Adds a buffer, even without room. Returns `None` if too many reads are in progress.
+    pub(super) fn add(&self, place: Place) -> Option<Pending> {
         self.expire();
         let mut buffers = self.buffers.lock().unpoisoned();
+        if (buffers.iter().filter(|it| it.content.get().is_none())).count() >= READS_MAX {
+            return None;
+        }
         let bytes: usize = buffers.iter().map(|it| it.place.bytes as usize).sum();
         let mut excess = (bytes + place.bytes as usize).saturating_sub(self.bytes_max);
         buffers.retain(|buffer| {
-            let is_evicted = excess > 0 && buffer.is_used;
+            let is_evicted = excess > 0 && buffer.is_evictable();
             if is_evicted {
                 excess = excess.saturating_sub(buffer.place.bytes as usize);
             }
             !is_evicted
         });
-        if excess > 0 && !is_waiting {
-            return None;
-        }
         let content = Content::default();
         buffers.push_back(Buffer {
             place,
@@ -104,7 +125,14 @@ impl ReadBuffers {
     /// Drops the old buffers. Returns whether any is left.
     pub(super) fn expire(&self) -> bool {
         let mut buffers = self.buffers.lock().unpoisoned();
-        buffers.retain(|buffer| buffer.created.elapsed() < BUFFER_LIFETIME);
+        buffers.retain(|buffer| {
+            let lifetime = if buffer.is_used {
+                BUFFER_LIFETIME
+            } else {
+                UNUSED_LIFETIME
+            };
+            buffer.created.elapsed() < lifetime
+        });
         !buffers.is_empty()
     }
 
@@ -126,8 +154,8 @@ mod tests {
     }
 
     /// Adds a buffer that does not expire during the test.
-    fn add(buffers: &ReadBuffers, place: Place, is_waiting: bool) -> Option<Pending> {
-        let pending = buffers.add(place, is_waiting)?;
+    fn add(buffers: &ReadBuffers, place: Place) -> Option<Pending> {
+        let pending = buffers.add(place)?;
         let mut all = buffers.buffers.lock().unpoisoned();
         all.back_mut()?.created += Duration::from_secs(3_600);
         Some(pending)
@@ -137,14 +165,14 @@ mod tests {
     fn read_ahead_evicts_only_buffers_that_were_used() {
         let buffers = ReadBuffers::new(200);
         for offset in [0, 100] {
-            let pending = add(&buffers, place(offset, 100), false).expect("room");
+            let pending = add(&buffers, place(offset, 100)).expect("room");
             pending.fill(Bytes::from(vec![0; 100]));
         }
-        assert!(add(&buffers, place(200, 100), false).is_none());
+        assert!(!buffers.has_room(place(200, 100)));
         assert!(buffers.get(place(150, 51)).is_none());
         assert!(buffers.get(place(150, 50)).is_some());
-        assert!(add(&buffers, place(200, 100), false).is_some());
-        assert!(add(&buffers, place(300, 100), true).is_some());
+        assert!(buffers.has_room(place(200, 100)));
+        let _pending = [200, 300].map(|offset| add(&buffers, place(offset, 100)));
         let expected = [0, 200, 300].map(|offset| place(offset, 100));
         assert_eq!(buffers.places_in(1), expected);
     }
@@ -152,11 +180,20 @@ mod tests {
     #[test]
     fn a_reader_gets_nothing_from_a_failed_read() {
         let buffers = ReadBuffers::new(200);
-        let pending = add(&buffers, place(0, 100), true);
+        let pending = add(&buffers, place(0, 100));
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| buffers.get(place(0, 10)));
             drop(pending);
             assert!(reader.join().expect("no panic").is_none());
         });
+        assert_eq!(buffers.places_in(1), []);
+    }
+
+    #[test]
+    fn the_reads_in_progress_are_limited() {
+        let buffers = ReadBuffers::new(usize::MAX);
+        let pending = (0..100).map_while(|offset| add(&buffers, place(offset, 1)));
+        assert_eq!(pending.collect::<Vec<_>>().len(), READS_MAX);
+        assert!(add(&buffers, place(0, 1)).is_some());
     }
 }

@@ -141,7 +141,11 @@ impl Collector {
             (self.heads).reserve(self.range.bytes_max.min(COPY_BUFFER_BYTES_MAX));
         }
         self.records.bytes += bytes.len();
-        (self.heads).reserve(PATCHED_BYTES + if is_copied { bytes.len() } else { 0 });
+        (self.heads).reserve(if is_copied {
+            bytes.len()
+        } else {
+            PATCHED_BYTES
+        });
         let head = (batch.batch).patched_head(batch.base_offset.0, batch.leader_epoch);
         self.heads.extend_from_slice(&head);
         if is_copied {
