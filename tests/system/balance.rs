@@ -182,7 +182,9 @@ fn a_broker_that_is_drained_while_it_gets_its_share_stays_empty() {
     succeeds(&run(cluster::drave(), &drain, ""));
     eventually("the end of the balancing", || {
         let log = |id| std::fs::read_to_string(cluster.node(id).log()).unwrap();
-        let has_ended = |id| log(id).contains("rebalancing has ended");
+        // The round can fail if the drain cancels one of its reassignments.
+        let ends = ["rebalancing has ended", "balancing failed"];
+        let has_ended = |id| ends.iter().any(|end| log(id).contains(end));
         (1..=3).any(has_ended).then_some(())
     });
     eventually("an empty broker", || (held() == 0).then_some(()));
