@@ -51,7 +51,7 @@ fn limit(kafka: &Kafka, client_id: &str, quotas: &[(&str, f64)]) {
 
 /// Appends batches one after the other. Returns their bytes, and the longest throttle time.
 fn produce_for(time: Duration, mut wire: Wire, topic: &str) -> (f64, i32) {
-    let value = "x".repeat(40_000);
+    let value = "x".repeat(10_000);
     let batch = Batch::of(&[("k", &value)]).encode();
     let (begun, mut bytes, mut throttled) = (Instant::now(), 0, 0);
     while begun.elapsed() < time {
@@ -82,10 +82,14 @@ fn a_producer_keeps_to_its_quota_and_others_are_not_slowed() {
         let free = scope.spawn(|| produce_for(time, free, &topic));
         (limited.join().unwrap(), free.join().unwrap())
     });
-    assert!(limited <= 1.2 * window_bytes, "{limited} bytes");
-    assert!(limited > 0.9 * window_bytes, "{limited} bytes");
+    // After 110 batches, each one waits 0.1 s longer than the one before. About 15 more fit in 8 s.
+    assert!(
+        (0.5..1.35).contains(&(limited / window_bytes)),
+        "{limited} bytes"
+    );
     assert!(told > 0 && free_told == 0, "{told} {free_told}");
     if is_speed_checked() {
+        assert!(limited > 0.9 * window_bytes, "{limited} bytes");
         assert!(free > 2.0 * limited, "{free} bytes");
     }
     if let Target::Own(cluster) = cluster::shared() {
