@@ -10,16 +10,21 @@ use super::kafka::{self, Kafka, code};
 
 /// Incompressible text that is unique for each seed.
 pub fn noise(seed: u64, bytes: usize) -> String {
-    let mut state = seed | 1;
-    let next = |_| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        char::from(33 + (state >> 58) as u8)
-    };
-    let mut text = format!("{seed}:");
-    text.extend((text.len()..bytes).map(next));
-    text
+    let mut text = format!("{seed}:").into_bytes();
+    let (length, mut state) = (
+        text.len().max(bytes),
+        seed.wrapping_mul(0xd134_2543_de82_ef95),
+    );
+    // Eight characters per step of SplitMix64, because test programs are not optimized.
+    while text.len() < length {
+        state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        let characters = ((mixed ^ mixed >> 31) & 0x3f3f_3f3f_3f3f_3f3f) + 0x2121_2121_2121_2121;
+        text.extend_from_slice(&characters.to_le_bytes());
+    }
+    text.truncate(length);
+    String::from_utf8(text).expect("ASCII")
 }
 
 /// Lists all files in a folder and its subfolders, sorted by path.

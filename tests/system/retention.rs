@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::batch::{self, Batch};
+use crate::cluster::damage::noise;
 use crate::cluster::kafka::{Kafka, code, eventually};
 use crate::cluster::moves::held_bytes;
 use crate::cluster::{self, Cluster};
@@ -12,19 +13,8 @@ use crate::cluster::{self, Cluster};
 const EARLIEST: i64 = -2;
 const VALUE_BYTES: usize = 900_000;
 
-fn noise(seed: u64) -> String {
-    let mut state = seed | 1;
-    let next = |_| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        char::from(33 + (state >> 58) as u8)
-    };
-    (0..VALUE_BYTES).map(next).collect()
-}
-
 fn value(offset: i64) -> String {
-    format!("{offset}:{}", noise(offset as u64))
+    noise(offset as u64, VALUE_BYTES)
 }
 
 /// Bytes of the journal in a data directory.
@@ -94,7 +84,7 @@ fn records_written_after_the_log_was_emptied_survive_a_restart() {
         assert_eq!(produced.error_code, code::NONE);
     };
     // The last of these passes the first checkpoint, and the small batches share an index point.
-    let large = noise(1);
+    let large = noise(1, VALUE_BYTES);
     (0..19).for_each(|_| produce(&large));
     (0..10).for_each(|_| produce("old"));
     assert_eq!(kafka.delete_before(topic, -1), (code::NONE, 29));

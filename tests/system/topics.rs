@@ -366,20 +366,12 @@ fn deleting_a_topic_frees_its_space() {
     let kafka = cluster.kafka();
     let topic = unique("large");
     kafka.create(&topic, 3, &[]);
-    let mut noise = 1u64;
-    let mut chunk = || {
-        let value: String = (0..900_000)
-            .map(|_| {
-                noise = noise
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1_442_695_040_888_963_407);
-                char::from(33 + (noise >> 58) as u8)
-            })
-            .collect();
-        one(&value)
-    };
+    let chunk = one(&cluster::damage::noise(1, 900_000));
     for n in 0..CHUNKS {
-        assert_eq!(kafka.produce(&topic, n % 3, chunk()).error_code, code::NONE);
+        assert_eq!(
+            kafka.produce(&topic, n % 3, chunk.clone()).error_code,
+            code::NONE
+        );
     }
     let full = used_bytes(&cluster);
     assert!(
