@@ -230,7 +230,10 @@ impl Parts {
             )?,
             housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
-            read_ahead: spawn("store-readahead", Box::new(read_ahead::run))?,
+            read_ahead: spawn(
+                "store-readahead",
+                Box::new(|shared| read_ahead::run(&shared.read_ahead, &shared.index)),
+            )?,
         })
     }
 }

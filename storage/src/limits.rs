@@ -39,6 +39,8 @@ pub(crate) const PLACED_BYTES_MIN: usize = 512;
 pub(crate) const PACK_BYTES_MAX: u64 = 128 * KIB as u64;
 /// … and the least such weight on a small disk.
 pub(crate) const PACK_BYTES_MIN: u64 = 8 * KIB as u64;
+/// The live records of a packed log take at most this many bytes per small piece's weight.
+pub(crate) const PACKED_KEY_BYTES_MAX: u64 = 1 << 10;
 /// Bytes of the journal that the database need not have: a start replays them.
 pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Bytes that garbage collection moves at a time unless it is urgent: producers wait for them.

@@ -8,4 +8,5 @@ mod pack_schedule;
 pub(crate) mod packer;
 pub(crate) mod reclaim;
 mod rewrite;
+mod slices;
 pub(crate) mod upkeep;

@@ -23,6 +23,7 @@ use crate::index::piece::Piece;
 use crate::index::reader::{Reader, io_error};
 use crate::index::{TABLE_BYTES, families, property};
 use crate::legacy::blob_garbage::{self, blob_bytes};
+use crate::limits::PACKED_KEY_BYTES_MAX;
 use crate::planted_bugs::SPARE_FILES_COUNT_AS_FREE;
 use crate::space::ledger::{Ledger, Pressure};
 
@@ -32,8 +33,6 @@ const FAMILIES: [(&str, usize); 3] = [(keys::LOG, 8), (keys::STATE, 8), (keys::R
 const KEYS_END: [u8; 25] = [u8::MAX; 25];
 /// Deleted payloads wait until they may free this much in blob files, without pressure.
 const BLOB_BYTES_MIN: u64 = 16 << 20;
-/// The live records of a packed log take at most this many bytes per small piece's weight.
-const PACKED_KEY_BYTES_MAX: u64 = 1 << 10;
 /// RocksDB approximates the size of a range in whole blocks.
 const BLOCK_BYTES: u64 = 16 << 10;
 const PAUSE: Duration = Duration::from_millis(500);

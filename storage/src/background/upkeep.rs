@@ -11,20 +11,17 @@ use std::time::{Duration, Instant};
 use crate::background::collector::{Collector, Progress};
 use crate::background::idle::Idle;
 use crate::background::pack_schedule::Packing;
+use crate::background::slices::{PAUSE, SLICE, repeat};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
 use crate::index::reader::io_error;
 use crate::space::ledger::Pressure;
 
-/// Pause between rounds while the disk has space …
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
-/// … and under pressure.
+/// Pause between rounds under disk pressure.
 const PAUSE_PRESSED: Duration = Duration::from_millis(100);
 /// Time in each round for estimates, while the disk has space.
 const ESTIMATING: Duration = Duration::from_millis(20);
-/// Time in each round for each of the other jobs.
-pub(super) const SLICE: Duration = Duration::from_millis(200);
 /// Garbage collection tries pinned segments again after this time.
 const PINNED: Duration = Duration::from_secs(60);
 
@@ -194,18 +191,4 @@ fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageErro
     } else {
         Next::OnWork(pause)
     })
-}
-
-/// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
-pub(super) fn repeat(
-    time: Duration,
-    mut step: impl FnMut() -> Result<bool, StorageError>,
-) -> Result<bool, StorageError> {
-    let until = Instant::now() + time;
-    while step()? {
-        if Instant::now() > until {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -3,32 +3,15 @@
 //! The read does not hold the group's lock, because async threads take that lock and must not wait
 //! for the disk. The result is therefore valid only if the log was not rewritten meanwhile.
 
-use crate::engine::group_log::{GroupLog, Inner};
+use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
-use crate::index::change::PackChange;
-use crate::index::damage::{Repair, Split};
+use crate::index::change::{PackChange, Preread};
+use crate::index::damage::Split;
 use crate::index::reader::Reader;
 use crate::log::Write;
 use crate::pack::PackCursor;
 use crate::planted_bugs::{TRUNCATE_BEFORE_PACK, TRUNCATION_DROPS_PACK};
-
-/// What a write depends on.
-pub(super) struct Preread {
-    rewrites: u64,
-    purged: Option<(u64, u64)>,
-    /// Byte position of the end of the log. For a truncation, the position after it.
-    pub(super) end: u64,
-    pub(super) repairs: Vec<Repair>,
-    pub(super) packs: Vec<PackChange>,
-}
-
-impl Preread {
-    /// Whether no entry was rewritten or purged since the read began.
-    pub(super) fn is_current(&self, inner: &Inner) -> bool {
-        (self.rewrites, self.purged) == (inner.rewrites, inner.state.purged)
-    }
-}
 
 impl Shared {
     /// Returns `None` for a write that depends on nothing on disk.

@@ -7,9 +7,9 @@ use std::ops::Range;
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-use crate::engine::shared::Shared;
 use crate::fatal::AbortOnPanic;
 use crate::group_id::GroupId;
+use crate::index::Index;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
@@ -92,10 +92,10 @@ impl ReadAhead {
 }
 
 /// Body of the thread.
-pub(crate) fn run(shared: &Shared) {
+pub(crate) fn run(read_ahead: &ReadAhead, index: &Index) {
     let _guard = AbortOnPanic;
-    while let Some(request) = shared.read_ahead.next(&shared.index.segments) {
-        let (reader, out) = (Reader::new(&shared.index), Collected::new(request.bytes));
+    while let Some(request) = read_ahead.next(&index.segments) {
+        let (reader, out) = (Reader::new(index), Collected::new(request.bytes));
         // The read that follows reports any error.
         if let Ok(listing) = reader.list(request.group, request.indexes, &out, PIECES_MAX) {
             (reader.segments).load(listing.pieces.iter().filter_map(Piece::place), Need::Ahead);

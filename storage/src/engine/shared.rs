@@ -13,13 +13,12 @@ use rocksdb::Options;
 
 use crate::background::housekeeper::Housekeeper;
 use crate::engine::group_log::{GroupLog, Inner};
-use crate::engine::preread::Preread;
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::Index;
-use crate::index::change::{Change, Garbage};
+use crate::index::change::{Change, Garbage, Preread};
 use crate::index::damage::Repair;
 use crate::index::entries::Collected;
 use crate::index::keys;

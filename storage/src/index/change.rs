@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
 
-use crate::engine::group_log::GroupLog;
+use crate::engine::group_log::{GroupLog, Inner};
 use crate::group_id::GroupId;
 use crate::group_state::Effects;
 use crate::index::damage::{Repair, Split};
@@ -52,6 +52,23 @@ pub(crate) enum PackChange {
     Split(Split),
     /// Sets or deletes the packer's progress.
     Cursor(Option<PackCursor>),
+}
+
+/// What a truncation or a repair depends on, read from disk before it takes effect.
+pub(crate) struct Preread {
+    pub(crate) rewrites: u64,
+    pub(crate) purged: Option<(u64, u64)>,
+    /// Byte position of the end of the log. For a truncation, the position after it.
+    pub(crate) end: u64,
+    pub(crate) repairs: Vec<Repair>,
+    pub(crate) packs: Vec<PackChange>,
+}
+
+impl Preread {
+    /// Whether no entry was rewritten or purged since the read began.
+    pub(crate) fn is_current(&self, inner: &Inner) -> bool {
+        (self.rewrites, self.purged) == (inner.rewrites, inner.state.purged)
+    }
 }
 
 /// A write that is applied in memory and queued for the database.

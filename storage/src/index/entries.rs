@@ -15,8 +15,8 @@ use crate::index::keys::EntryKey;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
 use crate::journal::{Need, Place};
-use crate::limits::RECORD_OVERHEAD_BYTES;
-use crate::log::Entry;
+use crate::limits::{RECORD_OVERHEAD_BYTES, SMALL_LOG_BYTES_MAX, SMALL_LOG_ENTRIES_MAX};
+use crate::log::{Entry, GroupState};
 use crate::pack::Pack;
 use crate::pack::extent::{Row, Table};
 use crate::planted_bugs::READ_STALE_PLACE;
@@ -167,6 +167,27 @@ impl Reader<'_> {
         }
         out.is_full = true;
         Ok(())
+    }
+
+    /// Returns the whole log of a group if it is small and sound, else no entries.
+    pub(crate) fn small_log(&self, group: GroupId, state: &GroupState, end: u64) -> Vec<Entry> {
+        let (from, to) = (state.first_index(), state.next_index());
+        if from == to || to - from > SMALL_LOG_ENTRIES_MAX || end > SMALL_LOG_BYTES_MAX {
+            return Vec::new();
+        }
+        let mut out = Collected::new(usize::MAX);
+        let read = self.entries(group, from..to, &mut out);
+        let entries = out.entries;
+        let payload_bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
+        // The end is an estimate, perhaps too low, if the last entry was damaged when it was read.
+        let is_whole =
+            read.is_ok() && entries.len() as u64 == to - from && payload_bytes as u64 <= end;
+        let has_term = |entry: &Entry| state.term_at(entry.index) == Some(entry.term);
+        if is_whole && entries.iter().all(has_term) {
+            entries
+        } else {
+            Vec::new()
+        }
     }
 
     /// Appends the entries of `range` from consecutive pieces to `out`, until it is full.

@@ -8,14 +8,12 @@ use rocksdb::{ColumnFamilyRef, DB, DBRawIterator, ErrorKind, ReadOptions};
 
 use crate::error::{StorageError, proves_damage, wrong_checksum};
 use crate::group_id::GroupId;
-use crate::index::entries::Collected;
 use crate::index::keys::{self, EntryKey, Kind};
 use crate::index::log_ends::LogEnd;
 use crate::index::piece::Piece;
 use crate::index::{Index, family};
 use crate::journal::{Place, Segments};
-use crate::limits::{SMALL_LOG_BYTES_MAX, SMALL_LOG_ENTRIES_MAX};
-use crate::log::{Entry, GroupState};
+use crate::log::GroupState;
 use crate::pack::extent::Table;
 use crate::pack::{Pack, PackCursor};
 
@@ -254,27 +252,6 @@ impl<'a> Reader<'a> {
         }
         tagged.retain(|index| range.contains(index));
         Ok(tagged)
-    }
-
-    /// Returns the whole log of a group if it is small and sound, else no entries.
-    pub(crate) fn small_log(&self, group: GroupId, state: &GroupState, end: u64) -> Vec<Entry> {
-        let (from, to) = (state.first_index(), state.next_index());
-        if from == to || to - from > SMALL_LOG_ENTRIES_MAX || end > SMALL_LOG_BYTES_MAX {
-            return Vec::new();
-        }
-        let mut out = Collected::new(usize::MAX);
-        let read = self.entries(group, from..to, &mut out);
-        let entries = out.entries;
-        let payload_bytes: usize = entries.iter().map(|entry| entry.payload.len()).sum();
-        // The end is an estimate, perhaps too low, if the last entry was damaged when it was read.
-        let is_whole =
-            read.is_ok() && entries.len() as u64 == to - from && payload_bytes as u64 <= end;
-        let has_term = |entry: &Entry| state.term_at(entry.index) == Some(entry.term);
-        if is_whole && entries.iter().all(has_term) {
-            entries
-        } else {
-            Vec::new()
-        }
     }
 
     /// Byte positions where the payload of an entry starts and ends. They are estimates if the

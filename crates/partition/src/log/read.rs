@@ -20,8 +20,8 @@ use super::scan::Reach;
 use super::{PartitionLog, ReadError};
 use crate::isolation::Isolation;
 
-/// The largest buffer that is allocated in advance for small batches.
-const COPY_BUFFER_BYTES_MAX: usize = 1 << 20;
+/// The buffer for small batches starts with this size, unless the read is smaller.
+const PREALLOCATED_BYTES: usize = 1 << 20;
 
 /// The records to read.
 #[derive(Clone, Copy, Debug)]
@@ -138,7 +138,7 @@ impl Collector {
         let is_copied = bytes.len() <= FETCH_COPIED_BYTES_MAX;
         if is_copied && std::mem::take(&mut self.is_long) {
             // Growing the buffer step by step would copy the batches again.
-            (self.heads).reserve(self.range.bytes_max.min(COPY_BUFFER_BYTES_MAX));
+            (self.heads).reserve(self.range.bytes_max.min(PREALLOCATED_BYTES));
         }
         self.records.bytes += bytes.len();
         (self.heads).reserve(if is_copied {

@@ -1,0 +1,24 @@
+//! The time slices in which the jobs of the housekeeping thread take turns.
+
+use std::time::{Duration, Instant};
+
+use crate::error::StorageError;
+
+/// Pause between rounds while the disk has space.
+pub(super) const PAUSE: Duration = Duration::from_secs(1);
+/// Time in each round for each job.
+pub(super) const SLICE: Duration = Duration::from_millis(200);
+
+/// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
+pub(super) fn repeat(
+    time: Duration,
+    mut step: impl FnMut() -> Result<bool, StorageError>,
+) -> Result<bool, StorageError> {
+    let until = Instant::now() + time;
+    while step()? {
+        if Instant::now() > until {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
