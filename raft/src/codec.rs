@@ -81,7 +81,8 @@ fn body(version: u8, bytes: &[u8]) -> Result<&[u8], FormatError> {
 
 /// Encodes a header of the peer protocol, whose version the handshake compares.
 pub(crate) fn encode_message<T: Serialize>(message: &T) -> Bytes {
-    write(Vec::new(), message, standard())
+    // Fits the header of an append with a few entries.
+    write(Vec::with_capacity(128), message, standard())
 }
 
 /// Decodes what [`encode_message`] wrote, and nothing more.

@@ -1,20 +1,18 @@
 //! Type parameters and settings of openraft.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::impls::EmptyNode;
 use openraft::{EntryPayload, SnapshotPolicy};
-use openraft_rt::{AsyncRuntime, OptionalSend};
-use openraft_rt_tokio::TokioRuntime;
+use openraft_rt::OptionalSend;
 use tokio::sync::oneshot;
 
 use crate::limits::{APPEND_ENTRIES_MAX, RAFT_APPLIES_QUEUED_MAX, RAFT_CALLS_QUEUED_MAX};
 use crate::log::entry::{LeaderId, LogEntry};
 use crate::machine::state_machine::AnyReply;
 use crate::replica::leadership::LEASE;
+use crate::runtime::Runtime;
 use crate::types::{RawCommand, ReplicaId};
 
 /// How long a vote may take, its fsync included.
@@ -95,87 +93,5 @@ impl<T: OptionalSend + 'static> openraft::raft::responder::Responder<Types, T> f
     fn on_complete(self, result: T) {
         // An error means that nobody waits any more: the entry is committed all the same.
         drop(self.0.send(result));
-    }
-}
-
-/// Tokio's runtime, except that a sleep below a millisecond is a yield.
-///
-/// openraft's forwarder of completed I/O sleeps for a microsecond to batch
-/// completions, which tokio's timer rounds up to about a millisecond.
-#[derive(Debug)]
-pub(crate) struct Runtime(TokioRuntime);
-
-/// A sleep, or a yield.
-pub(crate) type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-impl AsyncRuntime for Runtime {
-    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
-    type Sleep = Sleep;
-    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
-    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = tokio::time::Timeout<T>;
-    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
-    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
-    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
-
-    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
-    where
-        T: Future + OptionalSend + 'static,
-        T::Output: OptionalSend + 'static,
-    {
-        tokio::spawn(future)
-    }
-
-    fn sleep(duration: Duration) -> Self::Sleep {
-        if duration < Duration::from_millis(1) {
-            Box::pin(tokio::task::yield_now())
-        } else {
-            Box::pin(TokioRuntime::sleep(duration))
-        }
-    }
-
-    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        let now = <Self::Instant as openraft_rt::Instant>::now();
-        if deadline < now + Duration::from_millis(1) {
-            Box::pin(tokio::task::yield_now())
-        } else {
-            Box::pin(TokioRuntime::sleep_until(deadline))
-        }
-    }
-
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(
-        duration: Duration,
-        future: F,
-    ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
-    }
-
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: Self::Instant,
-        future: F,
-    ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
-    }
-
-    fn is_panic(join_error: &Self::JoinError) -> bool {
-        TokioRuntime::is_panic(join_error)
-    }
-
-    fn thread_rng() -> Self::ThreadLocalRng {
-        TokioRuntime::thread_rng()
-    }
-
-    fn new(threads: usize) -> Self {
-        Runtime(TokioRuntime::new(threads))
-    }
-
-    fn block_on<F, T>(&mut self, future: F) -> T
-    where
-        F: Future<Output = T>,
-    {
-        self.0.block_on(future)
     }
 }

@@ -23,6 +23,7 @@ pub mod planted_bugs;
 mod recovery;
 mod replica;
 mod replication;
+mod runtime;
 pub mod transport;
 pub mod types;
 

@@ -369,6 +369,8 @@ impl RaftStateMachine<Types> for Driver {
             if let Some(responder) = responder {
                 replies.push((responder, reply));
             }
+            // The Raft core may run in the same task, and must keep answering its peers.
+            tokio::task::coop::consume_budget().await;
         }
         let mut keys = self.machine.take_keys();
         if !keys.is_empty() {

@@ -31,6 +31,7 @@ use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::network::Network;
 use crate::replication::past::ReplicaHistory;
+use crate::runtime::Tasks;
 use crate::types::ReplicaId;
 
 /// [`GroupSpec::commit_notice_wait`] of groups that only their leader serves: a commit notice costs
@@ -195,7 +196,14 @@ async fn open(
         }
     };
     opening.opened();
-    raft.run();
+    let tasks = Tasks::default();
+    if spec.purge_behind_checkpoints.is_none() {
+        tasks.scope(async { raft.run() }).await;
+    } else {
+        // The state replaces the log, and can be large. Encoding it must not block the Raft core,
+        // so each of openraft's tasks gets a set of its own.
+        raft.run();
+    }
     lifecycle.opened();
     let raft = OpenraftGroup::new(replica, raft);
     let is_only_voter = raft.is_only_voter().await;
@@ -204,6 +212,7 @@ async fn open(
         id,
         replica,
         raft,
+        tasks,
         leadership: LeadershipCell::new(record),
         is_sole_voter_here: false.into(),
         refused: None.into(),

@@ -25,6 +25,7 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::past::ReplicaHistory;
+use crate::runtime::Tasks;
 use crate::transport::Transport;
 use crate::types::{Leadership, ProposeError, ReplicaId};
 
@@ -37,6 +38,8 @@ pub(crate) struct ReplicaInner {
     /// Id of this replica in the group.
     pub(crate) replica: ReplicaId,
     pub(crate) raft: OpenraftGroup,
+    /// Runs the feeds of appends, and openraft if the log is the data.
+    pub(crate) tasks: Tasks,
     pub(crate) leadership: LeadershipCell,
     /// Whether it votes, and no other replica of its broker does; as of the last step.
     pub(crate) is_sole_voter_here: AtomicBool,

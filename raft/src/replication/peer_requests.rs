@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use openraft::StoredMembership;
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
 use openraft::storage::{Snapshot, SnapshotMeta};
-use tokio::sync::mpsc;
+use openraft_rt::{MpscReceiver, MpscSender};
 use tracing::{debug, warn};
 
 use crate::codec;
@@ -27,6 +27,7 @@ use crate::replication::admission;
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::past_requests::is_shared;
 use crate::replication::snapshot_pieces::Transfers;
+use crate::runtime::mpsc;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
 use crate::types::ReplicaId;
 
@@ -76,15 +77,16 @@ impl Receiver {
             None => (append, reply),
             Some(feed) => match feed.try_send((append, reply)) {
                 Ok(()) => return,
-                Err(mpsc::error::TrySendError::Closed(item)) => item,
+                Err(item) if feed.is_closed() => item,
                 // Dropped: the peer has more in flight than it may, and will send it again.
-                Err(mpsc::error::TrySendError::Full(_)) => return,
+                Err(_) => return,
             },
         };
         let (feed, items) = mpsc::channel(APPENDS_QUEUED_MAX);
         if feed.try_send(item).is_ok() {
             feeds.insert((group.id, from), feed);
-            tokio::spawn(run_feed(group.clone(), from, items, self.feeds.clone()));
+            let feed = run_feed(group.clone(), from, items, self.feeds.clone());
+            group.tasks.spawn(Box::pin(feed));
         }
     }
 }
@@ -133,10 +135,8 @@ async fn next_or_end(
 /// Runs one pipelined stream into openraft. Returns when no append is in flight, after one that
 /// openraft refused, which ends its stream, or when the past has to be compared again.
 async fn pass_on(group: &ReplicaInner, first: FeedItem, items: &mut mpsc::Receiver<FeedItem>) {
-    let (appends, queue) = mpsc::channel::<Append>(APPENDS_QUEUED_MAX);
-    let input = futures_util::stream::unfold(queue, |mut queue| async move {
-        queue.recv().await.map(|append| (append, queue))
-    });
+    let (appends, mut queue) = mpsc::channel::<Append>(APPENDS_QUEUED_MAX);
+    let input = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
     let mut results = std::pin::pin!(group.raft.core.stream_append(input));
     let mut waiting = VecDeque::new();
     let mut next = Some(first);

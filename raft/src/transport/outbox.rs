@@ -208,6 +208,8 @@ impl Outbox {
                 queues.writer_waits = true;
             }
             self.wake.notified().await;
+            // Other groups that are ready to run add their frames to the same system call.
+            tokio::task::yield_now().await;
         }
     }
 
