@@ -120,6 +120,11 @@ impl Collector {
         self.is_behind
     }
 
+    /// Whether the next step queues a chunk. Another rewrite of its logs would outdate the chunk.
+    pub(crate) fn has_chunk(&self) -> bool {
+        (self.evacuation.as_ref()).is_some_and(|it| matches!(it.phase, Phase::Read(_)))
+    }
+
     pub(crate) fn step(
         &mut self,
         shared: &Shared,

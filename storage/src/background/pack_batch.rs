@@ -1,16 +1,19 @@
 //! The packer's visit of one log: lists its pieces from the cursor on, and encodes the new packs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 
 use crate::background::rewrite::Rewrite;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
+use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
+use crate::legacy::blob_garbage::blob_bytes;
+use crate::legacy::last_blob::{self, Search};
 use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, RECORD_OVERHEAD_BYTES};
 use crate::pack::plan::Plan;
 use crate::pack::{PackCursor, extent};
@@ -36,17 +39,43 @@ pub(super) struct Visit {
     pub(super) work: usize,
 }
 
-/// Plans and encodes the next packs of a log, up to about `limit` bytes of work.
-pub(super) fn read_log(
+/// Does about `limit` bytes of work on a log. `searched` has the progress of each unfinished
+/// search for a last blob.
+pub(super) fn visit_log(
     shared: &Shared,
-    rewrite: Rewrite,
+    mut rewrite: Rewrite,
     limit: usize,
+    searched: &mut HashMap<GroupId, u64>,
 ) -> Result<(Batch, Visit), StorageError> {
     let (reader, group) = (Reader::new(&shared.index), rewrite.group.id);
     let (first, end) = (rewrite.state.first_index(), rewrite.state.next_index());
-    let from = reader
-        .pack_cursor(group)?
-        .map_or(first, |it| it.index.max(first));
+    let unsearched = first..searched.remove(&group).map_or(end, |index| index.min(end));
+    if let Some(cursor) = reader.pack_cursor(group)? {
+        return read_log(shared, rewrite, cursor.index.max(first), limit);
+    }
+    if unsearched.is_empty() || blob_bytes(&shared.index.db) == 0 {
+        return read_log(shared, rewrite, first, limit);
+    }
+    match last_blob::search(&reader, group, unsearched, limit)? {
+        Search::Found(cursor) => rewrite.packs.push(PackChange::Cursor(Some(cursor))),
+        Search::NoneFrom(index) if index <= first => {
+            return read_log(shared, rewrite, first, limit);
+        }
+        Search::NoneFrom(index) => drop(searched.insert(group, index)),
+    }
+    let (extents, stop) = (Vec::new(), Stop::Limit);
+    Ok((Batch { rewrite, extents }, Visit { stop, work: limit }))
+}
+
+/// Plans and encodes the packs of a log from the index `from` on.
+fn read_log(
+    shared: &Shared,
+    rewrite: Rewrite,
+    from: u64,
+    limit: usize,
+) -> Result<(Batch, Visit), StorageError> {
+    let (reader, group) = (Reader::new(&shared.index), rewrite.group.id);
+    let end = rewrite.state.next_index();
     let (mut plan, mut next, mut stop) = (Plan::new(shared.sizes), from, Stop::EndOfLog);
     // The piece after which the next visit continues, if a corrupt entry ends this one.
     let mut skipped = None;

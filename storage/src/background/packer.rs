@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::background::collector::Progress;
-use crate::background::pack_batch::{Batch, Stop, read_log};
+use crate::background::pack_batch::{Batch, Stop, visit_log};
 use crate::background::rewrite::Rewrite;
 use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
@@ -67,6 +67,8 @@ pub(crate) struct Packer {
     finished: HashMap<GroupId, (Arc<GroupLog>, Version)>,
     /// Whether a log must be visited again although nothing more is written to it.
     needs_pass: bool,
+    /// The index that each unfinished search for a last blob has reached.
+    blob_searches: HashMap<GroupId, u64>,
     phase: Phase,
     writer: Option<PackWriter>,
     has_format: bool,
@@ -80,6 +82,8 @@ impl Packer {
         (self.finished).retain(|_, (group, at)| !group.lock().dropped && version(group) == *at);
         self.pending.retain(|group| !group.lock().dropped);
         let pending: HashSet<GroupId> = self.pending.iter().map(|group| group.id).collect();
+        self.blob_searches
+            .retain(|group, _| pending.contains(group));
         groups.retain(|it| !pending.contains(&it.id) && !self.finished.contains_key(&it.id));
         groups.sort_unstable_by_key(|group| group.id);
         self.pending.extend(groups);
@@ -174,7 +178,8 @@ impl Packer {
                 Err(_) => break,
             };
             self.pending.pop_front();
-            let (batch, visit) = match read_log(shared, rewrite, limit - work) {
+            let visited = visit_log(shared, rewrite, limit - work, &mut self.blob_searches);
+            let (batch, visit) = match visited {
                 Ok(read) => read,
                 Err(error) => {
                     batches

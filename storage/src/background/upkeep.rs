@@ -175,6 +175,9 @@ fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageErro
     let mut progress = Progress::Idle;
     let collects = repeat(SLICE, || {
         progress = collector.step(shared, measure()?)?;
+        if collector.has_chunk() {
+            progress = collector.step(shared, measure()?)?;
+        }
         if let Progress::Waiting(ticket) = progress {
             shared.writer.wait_written(ticket);
         }

@@ -6,7 +6,7 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::keys::{self, EntryKey};
 use crate::journal::Place;
-use crate::limits::RECORD_OVERHEAD_BYTES;
+use crate::limits::{PLACED_BYTES_MIN, RECORD_OVERHEAD_BYTES};
 use crate::pack::Pack;
 
 /// A decoded record of the `log` column family. Its payloads are not verified.
@@ -63,6 +63,11 @@ impl Piece {
             Piece::Inline(key, _) | Piece::Placed(key, _) => key.end,
             Piece::Pack(pack) => pack.end,
         }
+    }
+
+    /// Whether format 1 wrote the payload to a blob file.
+    pub(crate) fn is_blob(&self) -> bool {
+        matches!(self, Piece::Inline(_, payload) if payload.len() >= PLACED_BYTES_MIN)
     }
 
     /// The range of a segment that it occupies.

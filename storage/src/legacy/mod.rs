@@ -2,4 +2,5 @@
 
 pub(crate) mod blob_files;
 pub(crate) mod blob_garbage;
+pub(crate) mod last_blob;
 pub(crate) mod recycled_logs;

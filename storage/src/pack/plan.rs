@@ -8,7 +8,7 @@
 use std::ops::Range;
 
 use crate::index::piece::Piece;
-use crate::limits::{PLACED_BYTES_MIN, SMALL_LOG_ENTRIES_MAX};
+use crate::limits::SMALL_LOG_ENTRIES_MAX;
 use crate::space::sizes::Sizes;
 
 /// The entries at the end of a log are packed if they would take this many device reads.
@@ -45,8 +45,8 @@ impl Plan {
     /// Adds the next piece of the log. It is never rewritten unless `is_valid`.
     pub(crate) fn push(&mut self, piece: Piece, is_valid: bool) {
         let weight = piece.weight();
-        // Format 1 wrote larger values to blob files, which are sorted by log already.
-        let is_blob = matches!(&piece, Piece::Inline(_, it) if it.len() >= PLACED_BYTES_MIN);
+        // Blob files are sorted by log already.
+        let is_blob = piece.is_blob();
         let is_small = is_valid && !is_blob && weight < self.sizes.small_piece_bytes();
         let follows =
             |last: &Piece| last.term() == piece.term() && last.last() + 1 == piece.first();
