@@ -120,6 +120,17 @@ fn scrub(engine: &Engine) -> Vec<u64> {
 
 #[test]
 fn the_scrubber_names_the_corrupt_entry_of_a_pack_until_it_is_repaired() {
+    scrub_and_repair(|file, at| file.write_all_at(b"corrupt", at).unwrap());
+}
+
+#[test]
+fn the_scrubber_names_the_unreadable_entry_of_a_pack_until_it_is_repaired() {
+    // A short file takes the same path as EIO.
+    scrub_and_repair(|file, at| file.set_len(at + 1).unwrap());
+}
+
+/// Calls `corrupt` with a pack's file and the offset of entry 7 in it.
+fn scrub_and_repair(corrupt: fn(&File, u64)) {
     let store = tempfile::tempdir().unwrap();
     let engine = open_packing(store.path());
     let entries = entries(0..20, 1, 3_000);
@@ -141,7 +152,7 @@ fn the_scrubber_names_the_corrupt_entry_of_a_pack_until_it_is_repaired() {
     assert_eq!(scrub(&engine), [0; 0]);
     let at = bytes.windows(3_000).position(|it| it == entries[7].payload);
     let file = File::options().write(true).open(path).unwrap();
-    (file.write_all_at(b"corrupt", at.unwrap() as u64)).unwrap();
+    corrupt(&file, at.unwrap() as u64);
     file.sync_all().unwrap();
     assert_eq!(scrub(&engine), [7]);
     engine.submit(G, Write::Repair(entries.clone()), None);

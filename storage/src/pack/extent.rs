@@ -19,7 +19,8 @@ use crate::group_id::GroupId;
 use crate::journal::Place;
 use crate::log::Entry;
 
-const HEADER_BYTES: usize = 16;
+/// The start of a table, which includes its length.
+pub(crate) const HEADER_BYTES: usize = 16;
 const CORRUPT_TABLE: &str = "the table of its pack is corrupt";
 
 /// A pack that is not written yet. Its place has only a length.

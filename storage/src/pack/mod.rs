@@ -47,6 +47,15 @@ fn tag_bit(tag: u8) -> u64 {
 }
 
 impl Pack {
+    /// The place of a range of the extent.
+    pub(crate) fn part(&self, bytes: std::ops::Range<u32>) -> Place {
+        Place {
+            segment: self.place.segment,
+            offset: self.place.offset.saturating_add(bytes.start),
+            bytes: bytes.end - bytes.start,
+        }
+    }
+
     pub(crate) fn key(&self) -> [u8; keys::PACK_KEY_BYTES] {
         keys::pack(self.group, self.last)
     }

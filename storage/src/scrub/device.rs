@@ -13,7 +13,7 @@ use crate::index::piece::Piece;
 use crate::index::reader::check;
 use crate::journal::{Place, Segments, direct};
 use crate::pack::Pack;
-use crate::pack::extent::Table;
+use crate::pack::extent::{HEADER_BYTES, Table};
 
 /// The first entry of a piece that is corrupt on the device.
 pub(super) struct Fault {
@@ -51,23 +51,72 @@ impl<'a> DeviceReader<'a> {
         place: Place,
         first: u64,
     ) -> Result<Option<Fault>, StorageError> {
-        self.reads += 1;
-        let fault = |reason| Fault {
-            index: first,
-            reason,
+        let read = self.read_or_loss(place)?;
+        match piece {
+            Piece::Inline(key, _) | Piece::Placed(key, _) => {
+                let reason = read.and_then(|bytes| check(key, &bytes)).err();
+                Ok(reason.map(|reason| Fault {
+                    index: first,
+                    reason,
+                }))
+            }
+            Piece::Pack(pack) => {
+                let extent = read.inspect_err(|reason| {
+                    tracing::warn!(group = %pack.group, reason, "failed to read a whole pack");
+                });
+                self.fault_in_pack(pack, extent.ok(), first)
+            }
+        }
+    }
+
+    /// Finds the first faulty entry of a pack. If the whole `extent` is unreadable, reads its parts
+    /// separately. The fault may be in an entry that was purged, truncated or repaired.
+    fn fault_in_pack(
+        &mut self,
+        pack: &Pack,
+        extent: Option<Bytes>,
+        first: u64,
+    ) -> Result<Option<Fault>, StorageError> {
+        if (extent.as_ref()).is_some_and(|extent| crc32c::crc32c(extent) == pack.checksum) {
+            return Ok(None);
+        }
+        let mut part = |offset: u32, bytes: u32| match &extent {
+            Some(extent) => Ok(Ok(extent.slice(offset as usize..(offset + bytes) as usize))),
+            None => self.read_or_loss(pack.part(offset..offset + bytes)),
         };
+        let mut start = part(0, pack.place.bytes.min(HEADER_BYTES as u32))?;
+        if let Some(bytes) = (start.as_ref().ok()).and_then(|header| Table::bytes(pack, header)) {
+            start = part(0, bytes)?;
+        }
+        let table = match start.and_then(|start| Table::decode(pack, &start)) {
+            Ok(table) => table,
+            Err(reason) => {
+                return Ok(Some(Fault {
+                    index: first,
+                    reason,
+                }));
+            }
+        };
+        for (index, row) in (first..).zip(table.rows_from(first)) {
+            let reason = match part(row.offset, row.bytes)?.map(|it| crc32c::crc32c(&it)) {
+                Ok(found) if found == row.checksum => continue,
+                Ok(found) => wrong_checksum(found, row.checksum),
+                Err(reason) => reason,
+            };
+            return Ok(Some(Fault { index, reason }));
+        }
+        Ok(None)
+    }
+
+    /// Returns the bytes of a place, or the reason why they are lost.
+    fn read_or_loss(&mut self, place: Place) -> Result<Result<Bytes, String>, StorageError> {
+        self.reads += 1;
         match self.read(place) {
-            Ok(bytes) => Ok(match piece {
-                Piece::Inline(key, _) | Piece::Placed(key, _) => {
-                    check(key, &bytes).err().map(fault)
-                }
-                Piece::Pack(pack) => fault_in_pack(pack, &bytes, first),
-            }),
-            Err(error) if is_data_loss(&error) => Ok(Some(fault(error.to_string()))),
-            Err(source) => Err(StorageError::Io {
+            Err(source) if !is_data_loss(&source) => Err(StorageError::Io {
                 doing: "scrubbing the journal",
                 source,
             }),
+            read => Ok(read.map_err(|error| error.to_string())),
         }
     }
 
@@ -82,29 +131,6 @@ impl<'a> DeviceReader<'a> {
         let (_, file) = self.file.insert((place.segment, file));
         direct::read(file, place, |bytes| (bytes, ()))
     }
-}
-
-fn fault_in_pack(pack: &Pack, extent: &[u8], first: u64) -> Option<Fault> {
-    if crc32c::crc32c(extent) == pack.checksum {
-        return None;
-    }
-    // The corrupt bytes may belong to an entry that was purged, truncated or repaired.
-    let table = match Table::decode(pack, extent) {
-        Ok(table) => table,
-        Err(reason) => {
-            return Some(Fault {
-                index: first,
-                reason,
-            });
-        }
-    };
-    (first..)
-        .zip(table.rows_from(first))
-        .find_map(|(index, row)| {
-            let found = crc32c::crc32c(&extent[row.offset as usize..][..row.bytes as usize]);
-            let reason = (found != row.checksum).then(|| wrong_checksum(found, row.checksum))?;
-            Some(Fault { index, reason })
-        })
 }
 
 /// Whether a failed read means that the data is gone. File systems with checksums of their own
