@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 /// A store is idle if it has written at most [`WRITTEN_MAX`] in this time.
-const WINDOW: Duration = Duration::from_secs(60);
+const WINDOW: Duration = Duration::from_secs(20);
 const WRITTEN_MAX: u64 = 4 << 20;
 /// With less that was written since the last time, there is little to give back.
 const SPARE_MIN: u64 = 32 << 20;

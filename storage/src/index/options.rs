@@ -1,8 +1,8 @@
 //! The options of the engine and of RocksDB, with the reasons for their values.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType, DBRecoveryMode,
-    DEFAULT_COLUMN_FAMILY_NAME, Options,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamilyDescriptor, DBCompressionType,
+    DBRecoveryMode, DEFAULT_COLUMN_FAMILY_NAME, Options,
 };
 
 use crate::error::StorageError;
@@ -131,8 +131,8 @@ impl Families {
 /// Options of the column families. Without `compacts`, RocksDB starts no compaction.
 pub(crate) fn families(options: &EngineOptions, sizes: &Sizes, compacts: bool) -> Families {
     let cache = Cache::new_lru_cache(options.block_cache_bytes);
-    let family = |bloom_bits, memtable_bytes: u64, memtables| {
-        let mut family = family(&cache, bloom_bits, sizes);
+    let family = |memtable_bytes: u64, memtables| {
+        let mut family = family(&cache, sizes);
         family.set_disable_auto_compactions(!compacts || sizes.is_stepped);
         if !sizes.is_stepped {
             family.set_write_buffer_size(memtable_bytes as usize);
@@ -141,20 +141,21 @@ pub(crate) fn families(options: &EngineOptions, sizes: &Sizes, compacts: bool) -
         family
     };
     Families {
-        log: family(None, sizes.memtable_bytes, 3),
-        state: family(Some(10.0), sizes.table_bytes.min(8 << 20), 2),
-        runs: family(None, sizes.memtable_bytes / 4, 2),
-        others: family(None, sizes.table_bytes, 2),
+        log: family(sizes.memtable_bytes, 3),
+        state: family(sizes.table_bytes.min(8 << 20), 2),
+        runs: family(sizes.memtable_bytes / 4, 2),
+        others: family(sizes.table_bytes, 2),
     }
 }
 
-fn family(cache: &Cache, bloom_bits: Option<f64>, sizes: &Sizes) -> Options {
+fn family(cache: &Cache, sizes: &Sizes) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size((sizes.table_bytes / 4).min(16 << 10) as usize);
-    if let Some(bits) = bloom_bits {
-        table.set_bloom_filter(bits, false);
-    }
+    // Otherwise the indexes of all open tables stay in memory, outside the cache. Two levels keep a
+    // cache miss small. There are no Bloom filters, because nearly all reads are seeks.
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     let mut family = Options::default();
     family.set_block_based_table_factory(&table);
     family.set_compression_type(DBCompressionType::None);
