@@ -175,6 +175,17 @@ pub trait Log: Send + Sync + 'static {
     /// first one is damaged. May block.
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
 
+    /// As [`Log::read`], but may return fewer entries, so that a following read needs none of the
+    /// same bytes from the disk. Returns at least one entry if [`Log::read`] would.
+    fn read_aligned(
+        &self,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
+        self.read(from, to, bytes_max)
+    }
+
     /// Returns the indexes of the entries from `from` on that have this tag, without reading payloads. For a log that is
     /// not written to meanwhile. May block.
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError>;

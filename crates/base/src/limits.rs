@@ -262,6 +262,10 @@ pub const APPENDS_IN_FLIGHT_MAX: usize = 8;
 pub const APPEND_COPIED_BYTES_MAX: usize = 4 * KIB;
 /// Batch bytes queued for one partition.
 pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
+/// Bytes that a Fetch request of a fast consumer reads from disk.
+pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
+/// That limit is this much for each ms since the previous response, if that is more.
+pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
 /// Batches up to this size are copied into one chunk of a Fetch response.
 pub const FETCH_COPIED_BYTES_MAX: usize = KIB;
 /// Fetch sessions; Kafka's `max.incremental.fetch.session.cache.slots`.

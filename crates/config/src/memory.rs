@@ -52,7 +52,8 @@ impl Memory {
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: share(4).max(PARTITION_QUEUED_BYTES_MAX),
-            fetched: (share(4) - share(32)).max(FETCH_BYTES_MAX + 1024),
+            // Direct reads can use twice `read_ahead`: their slabs, and heap buffers.
+            fetched: (share(4) - 2 * share(32)).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),

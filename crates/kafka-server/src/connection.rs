@@ -34,6 +34,7 @@ use tracing::{debug, warn};
 
 use super::budget::{Budget, Charges};
 use super::connection_quotas::ConnectionPermit;
+use super::fetch_pace::FetchPace;
 use super::frame::{FrameError, FrameReader, LENGTH_BYTES};
 use super::mute::Mute;
 use super::response_queue::{ResponseQueue, UnsentBytes};
@@ -60,6 +61,8 @@ pub struct Connection {
     pub quotas: quotas::Cached,
     /// Pauses the connection while the client is throttled.
     pub mute: Mute,
+    /// Sizes the Fetch responses that are read from disk.
+    pub fetch_pace: Arc<FetchPace>,
     /// The listener that accepted the connection.
     pub listener: Arc<ClientListener>,
     /// Who the client says it is, before it has proven that.
@@ -77,6 +80,7 @@ impl Connection {
             login: Login::new(Rule::Nobody),
             quotas: quotas::Cached::default(),
             mute: Mute::new(),
+            fetch_pace: Arc::default(),
             listener: Arc::default(),
             claimed: OnceLock::new(),
             unanswered: AtomicUsize::new(0),

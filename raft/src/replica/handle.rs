@@ -148,15 +148,15 @@ impl Replica {
         self.inner.log.read_tail(from, to, bytes_max)
     }
 
-    /// Reads entries of `from..to` from memory or disk; see `Log::read`. Blocks. Fails while a
-    /// damaged entry of the group is being repaired.
+    /// Reads entries of `from..to` from memory or disk; see `Log::read_aligned`. Blocks. Fails
+    /// while a corrupt entry of the group is being repaired.
     pub fn read_blocking(
         &self,
         from: u64,
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
-        self.read_log(|log| log.read(from, to, bytes_max))
+        self.read_log(|log| log.read_aligned(from, to, bytes_max))
     }
 
     /// Payload bytes from `index` on; see `Log::bytes_from`. Blocks.

@@ -9,6 +9,7 @@ use super::Engine;
 use crate::engine::group_log::GroupLog;
 use crate::error::StorageError;
 use crate::fatal::fatal;
+use crate::index::entries::ReadEnd;
 use crate::index::keys::{self, Kind};
 use crate::index::reader::Reader;
 use crate::legacy::blob_files;
@@ -65,7 +66,17 @@ impl Log for EngineLog {
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        let read = (self.engine.shared).read(&self.group, from, to, bytes_max);
+        let read = (self.engine.shared).read(&self.group, from, to, bytes_max, ReadEnd::Entry);
+        self.engine.report_damage(read)
+    }
+
+    fn read_aligned(
+        &self,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
+        let read = (self.engine.shared).read(&self.group, from, to, bytes_max, ReadEnd::Pack);
         self.engine.report_damage(read)
     }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::fatal::AbortOnPanic;
 use crate::group_id::GroupId;
 use crate::index::Index;
-use crate::index::entries::Collected;
+use crate::index::entries::{Collected, ReadEnd};
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
 use crate::journal::{BUFFER_LIFETIME, Need, Segments};
@@ -87,6 +87,10 @@ impl ReadAhead {
             if let Some(request) = queue.requests.pop_front() {
                 return Some(request);
             }
+            drop(queue);
+            if timeout == IDLE_CHECK {
+                segments.shrink_slabs();
+            }
         }
     }
 }
@@ -95,7 +99,10 @@ impl ReadAhead {
 pub(crate) fn run(read_ahead: &ReadAhead, index: &Index) {
     let _guard = AbortOnPanic;
     while let Some(request) = read_ahead.next(&index.segments) {
-        let (reader, out) = (Reader::new(index), Collected::new(request.bytes));
+        let (reader, out) = (
+            Reader::new(index),
+            Collected::with_end(request.bytes, ReadEnd::Pack),
+        );
         // The read that follows reports any error.
         if let Ok(listing) = reader.list(request.group, request.indexes, &out, PIECES_MAX) {
             (reader.segments).load(listing.pieces.iter().filter_map(Piece::place), Need::Ahead);

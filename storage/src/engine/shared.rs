@@ -20,7 +20,7 @@ use crate::group_id::GroupId;
 use crate::index::Index;
 use crate::index::change::{Change, Garbage, Preread};
 use crate::index::damage::Repair;
-use crate::index::entries::Collected;
+use crate::index::entries::{Collected, ReadEnd};
 use crate::index::keys;
 use crate::index::log_ends::LogEnd;
 use crate::index::reader::{Reader, io_error};
@@ -384,8 +384,10 @@ impl Shared {
         from: u64,
         to: u64,
         bytes_max: usize,
+        read_end: ReadEnd,
     ) -> Result<Vec<Entry>, StorageError> {
-        let mut out = Collected::new(bytes_max);
+        let empty = || Collected::with_end(bytes_max, read_end);
+        let mut out = empty();
         let mut truncations = group.lock().truncations;
         let mut next = from;
         loop {
@@ -394,7 +396,7 @@ impl Shared {
                 let inner = group.lock();
                 if inner.truncations != truncations {
                     // Entries may have been replaced meanwhile: start over.
-                    (truncations, next, out) = (inner.truncations, from, Collected::new(bytes_max));
+                    (truncations, next, out) = (inner.truncations, from, empty());
                 }
                 let end = to.min(inner.state.next_index());
                 if next >= end || next < inner.state.first_index() {

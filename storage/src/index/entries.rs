@@ -24,6 +24,15 @@ use crate::planted_bugs::READ_STALE_PLACE;
 /// The first read of a table, whose length is not known before.
 const TABLE_READ_BYTES: u32 = 8 << 10;
 
+/// Where a read that reaches its limit ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadEnd {
+    /// After the last entry that fits.
+    Entry,
+    /// Before a pack that does not fit entirely, unless the read would be empty.
+    Pack,
+}
+
 /// The entries that a read has collected: at most `bytes_max` of weight, but at least one.
 pub(crate) struct Collected {
     pub(crate) entries: Vec<Entry>,
@@ -32,15 +41,21 @@ pub(crate) struct Collected {
     pub(crate) bytes_max: usize,
     /// Whether the next entry is known not to fit.
     pub(crate) is_full: bool,
+    end: ReadEnd,
 }
 
 impl Collected {
     pub(crate) fn new(bytes_max: usize) -> Collected {
+        Collected::with_end(bytes_max, ReadEnd::Entry)
+    }
+
+    pub(crate) fn with_end(bytes_max: usize, end: ReadEnd) -> Collected {
         Collected {
             entries: Vec::new(),
             bytes: 0,
             bytes_max,
             is_full: false,
+            end,
         }
     }
 
@@ -89,7 +104,7 @@ pub(crate) struct Failure {
 #[derive(Default)]
 pub(crate) struct Listing {
     pub(crate) pieces: Vec<Piece>,
-    /// The list ends before a single entry that does not fit.
+    /// The list ends before a piece that does not fit.
     is_full: bool,
     /// Why the record after the last piece cannot be read.
     unreadable: Option<String>,
@@ -113,11 +128,15 @@ impl Reader<'_> {
             if !(piece.first()..=piece.last()).contains(&next) {
                 break;
             }
+            let has_entry = !out.entries.is_empty() || !listing.pieces.is_empty();
             if let Piece::Pack(pack) = &piece {
                 bytes += pack.estimated_weight(next);
+                if bytes > out.bytes_max && has_entry && out.end == ReadEnd::Pack {
+                    listing.is_full = true;
+                    break;
+                }
             } else {
                 bytes += piece.weight();
-                let has_entry = !out.entries.is_empty() || !listing.pieces.is_empty();
                 if bytes > out.bytes_max && has_entry {
                     // The weight of a part of a pack is only an estimate.
                     listing.is_full = !matches!(listing.pieces.first(), Some(Piece::Pack(_)));
@@ -310,10 +329,6 @@ impl Reader<'_> {
     }
 
     fn part_of(&self, pack: &Pack, bytes: Range<u32>) -> io::Result<Bytes> {
-        self.segments.payload(Place {
-            segment: pack.place.segment,
-            offset: pack.place.offset.saturating_add(bytes.start),
-            bytes: bytes.end - bytes.start,
-        })
+        self.segments.payload(pack.part(bytes))
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -19,20 +20,37 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
+/// The size of the blocks that contain a place.
+pub(super) fn block_bytes(place: Place) -> usize {
+    (place.offset as usize % ALIGNMENT + place.bytes as usize).next_multiple_of(ALIGNMENT)
+}
+
 /// Reads a place. Before each request, `admit` gets the remaining bytes. It returns how many of
 /// them the request may have, and a guard that lives as long as the request.
 pub(crate) fn read<T>(
     file: &File,
     place: Place,
-    mut admit: impl FnMut(usize) -> (usize, T),
+    admit: impl FnMut(usize) -> (usize, T),
 ) -> io::Result<Bytes> {
+    let mut buffer = vec![0; block_bytes(place) + ALIGNMENT];
+    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let range = read_into(file, place, &mut buffer, padding, admit)?;
+    Ok(Bytes::from(buffer).slice(range))
+}
+
+/// As [`read`], into `buffer` from the aligned position `at` on. Returns the range of `buffer` that
+/// holds the place.
+pub(super) fn read_into<T>(
+    file: &File,
+    place: Place,
+    buffer: &mut [u8],
+    at: usize,
+    mut admit: impl FnMut(usize) -> (usize, T),
+) -> io::Result<Range<usize>> {
     let skipped = place.offset as usize % ALIGNMENT;
     let start = u64::from(place.offset) - skipped as u64;
-    let needed = skipped + place.bytes as usize;
-    let length = needed.next_multiple_of(ALIGNMENT);
-    let mut buffer = vec![0; length + ALIGNMENT];
-    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    let blocks = &mut buffer[padding..padding + length];
+    let (needed, length) = (skipped + place.bytes as usize, block_bytes(place));
+    let blocks = &mut buffer[at..at + length];
     let mut filled = 0;
     while filled < needed {
         let (admitted, _guard) = admit(length - filled);
@@ -49,7 +67,7 @@ pub(crate) fn read<T>(
             Err(error) => return Err(error),
         }
     }
-    Ok(Bytes::from(buffer).slice(padding + skipped..padding + needed))
+    Ok(at + skipped..at + needed)
 }
 
 #[cfg(test)]

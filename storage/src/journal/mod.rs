@@ -56,6 +56,7 @@ mod segment;
 mod segments;
 #[cfg(test)]
 pub(crate) mod simulated_device;
+mod slabs;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod tests;

@@ -23,7 +23,7 @@ impl Segments {
 
     /// Returns `place` from a read buffer, with the buffered bytes after it, up to `bytes_max`.
     fn buffered(&self, place: Place, bytes_max: u32) -> Option<(Place, Bytes)> {
-        let (range, buffer) = self.buffers.get(place)?;
+        let (range, buffer) = self.buffers.get(place, bytes_max)?;
         let bytes = bytes_max.min(range.bytes - (place.offset - range.offset));
         let place = Place { bytes, ..place };
         let shared = part(range, &buffer, place);

@@ -19,6 +19,9 @@ pub(crate) const BUFFER_LIFETIME: Duration = Duration::from_secs(2);
 const UNUSED_LIFETIME: Duration = Duration::from_secs(30);
 /// Each read in progress has a file descriptor.
 const READS_MAX: usize = 16;
+/// Buffers that were read to their end may keep one in this many bytes of the limit. Their memory
+/// is then reused while it is still in the CPU cache.
+const CONSUMED_FRACTION: usize = 8;
 
 /// Set when the read has ended; to `None` if it has failed.
 type Content = Arc<OnceLock<Option<Bytes>>>;
@@ -27,14 +30,38 @@ struct Buffer {
     place: Place,
     content: Content,
     created: Instant,
-    /// Whether a reader has had it.
+    /// Whether a reader has had any of it.
     is_used: bool,
+    /// Whether a reader has had its last byte.
+    is_consumed: bool,
+    /// Whether it is the last buffer of its read.
+    ends_read: bool,
 }
 
 impl Buffer {
+    /// Whether read-ahead may replace it.
     fn is_evictable(&self) -> bool {
-        self.is_used || self.created.elapsed() >= BUFFER_LIFETIME
+        self.is_consumed || self.created.elapsed() >= BUFFER_LIFETIME
     }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.content.get(), Some(None))
+    }
+}
+
+fn bytes_of<'a>(buffers: impl Iterator<Item = &'a Buffer>) -> usize {
+    buffers.map(|buffer| buffer.place.bytes as usize).sum()
+}
+
+/// Evicts the oldest eligible buffers, until `excess` bytes are freed.
+fn evict(buffers: &mut VecDeque<Buffer>, mut excess: usize, is_eligible: fn(&Buffer) -> bool) {
+    buffers.retain(|buffer| {
+        let is_evicted = excess > 0 && is_eligible(buffer);
+        if is_evicted {
+            excess = excess.saturating_sub(buffer.place.bytes as usize);
+        }
+        !is_evicted
+    });
 }
 
 /// Buffers with a total size of `bytes_max`, and those of the reads in progress beyond that.
@@ -70,53 +97,63 @@ impl ReadBuffers {
     /// The places in a segment that are buffered or being read.
     pub(super) fn places_in(&self, segment: u32) -> Vec<Place> {
         let buffers = self.buffers.lock().unpoisoned();
-        let usable = buffers
-            .iter()
-            .filter(|it| !matches!(it.content.get(), Some(None)));
+        let usable = buffers.iter().filter(|it| !it.has_failed());
         let places = usable.map(|buffer| buffer.place);
         places.filter(|place| place.segment == segment).collect()
     }
 
-    /// Whether a buffer for `place` fits, after evictions.
-    pub(super) fn has_room(&self, place: Place) -> bool {
+    /// Whether read-ahead of `bytes` fits, after evictions.
+    pub(super) fn has_room(&self, bytes: usize) -> bool {
         let buffers = self.buffers.lock().unpoisoned();
-        let kept = buffers.iter().filter(|buffer| !buffer.is_evictable());
-        let bytes: usize = kept.map(|it| it.place.bytes as usize).sum();
-        bytes + place.bytes as usize <= self.bytes_max
+        bytes_of(buffers.iter().filter(|it| !it.is_evictable())) + bytes <= self.bytes_max
     }
 
-    /// Adds a buffer, even without room. Returns `None` if too many reads are in progress.
-    pub(super) fn add(&self, place: Place) -> Option<Pending> {
+    /// Removes the `places` that have a buffer, and adds a buffer for each other one, even without
+    /// room. Returns `None` if too many reads are in progress.
+    pub(super) fn add(&self, places: &mut Vec<Place>) -> Option<Vec<Pending>> {
         self.expire();
         let mut buffers = self.buffers.lock().unpoisoned();
-        if (buffers.iter().filter(|it| it.content.get().is_none())).count() >= READS_MAX {
+        places.retain(|place| {
+            !(buffers.iter()).any(|it| it.place.includes(*place) && !it.has_failed())
+        });
+        let reads = buffers
+            .iter()
+            .filter(|it| it.ends_read && it.content.get().is_none());
+        if reads.count() >= READS_MAX {
             return None;
         }
-        let bytes: usize = buffers.iter().map(|it| it.place.bytes as usize).sum();
-        let mut excess = (bytes + place.bytes as usize).saturating_sub(self.bytes_max);
-        buffers.retain(|buffer| {
-            let is_evicted = excess > 0 && buffer.is_evictable();
-            if is_evicted {
-                excess = excess.saturating_sub(buffer.place.bytes as usize);
-            }
-            !is_evicted
+        let consumed = bytes_of(buffers.iter().filter(|it| it.is_consumed));
+        let excess = consumed.saturating_sub(self.bytes_max / CONSUMED_FRACTION);
+        evict(&mut buffers, excess, |it| it.is_consumed);
+        let added: usize = places.iter().map(|place| place.bytes as usize).sum();
+        for is_eligible in [Buffer::is_evictable, |it: &Buffer| it.is_used] {
+            let excess = (bytes_of(buffers.iter()) + added).saturating_sub(self.bytes_max);
+            evict(&mut buffers, excess, is_eligible);
+        }
+        let pending = places.iter().enumerate().map(|(at, place)| {
+            let content = Content::default();
+            buffers.push_back(Buffer {
+                place: *place,
+                content: content.clone(),
+                created: Instant::now(),
+                is_used: false,
+                is_consumed: false,
+                ends_read: at + 1 == places.len(),
+            });
+            Pending(content)
         });
-        let content = Content::default();
-        buffers.push_back(Buffer {
-            place,
-            content: content.clone(),
-            created: Instant::now(),
-            is_used: false,
-        });
-        Some(Pending(content))
+        Some(pending.collect())
     }
 
-    /// Returns a buffer that includes `place`, and its place. Waits for a read in progress.
-    pub(super) fn get(&self, place: Place) -> Option<(Place, Bytes)> {
+    /// Returns a buffer that includes `place`, and its place. The reader takes up to `bytes_max`
+    /// from the start of `place`. Waits for a read in progress.
+    pub(super) fn get(&self, place: Place, bytes_max: u32) -> Option<(Place, Bytes)> {
         let (found, content) = {
             let mut buffers = self.buffers.lock().unpoisoned();
             let buffer = (buffers.iter_mut().rev()).find(|it| it.place.includes(place))?;
             buffer.is_used = true;
+            buffer.is_consumed |=
+                u64::from(place.offset) + u64::from(bytes_max) >= buffer.place.end();
             (buffer.place, buffer.content.clone())
         };
         Some((found, content.wait().clone()?))
@@ -155,23 +192,25 @@ mod tests {
 
     /// Adds a buffer that does not expire during the test.
     fn add(buffers: &ReadBuffers, place: Place) -> Option<Pending> {
-        let pending = buffers.add(place)?;
+        let pending = buffers.add(&mut vec![place])?.pop()?;
         let mut all = buffers.buffers.lock().unpoisoned();
         all.back_mut()?.created += Duration::from_secs(3_600);
         Some(pending)
     }
 
     #[test]
-    fn read_ahead_evicts_only_buffers_that_were_used() {
+    fn read_ahead_evicts_only_buffers_that_were_read_to_their_end() {
         let buffers = ReadBuffers::new(200);
         for offset in [0, 100] {
             let pending = add(&buffers, place(offset, 100)).expect("room");
             pending.fill(Bytes::from(vec![0; 100]));
         }
-        assert!(!buffers.has_room(place(200, 100)));
-        assert!(buffers.get(place(150, 51)).is_none());
-        assert!(buffers.get(place(150, 50)).is_some());
-        assert!(buffers.has_room(place(200, 100)));
+        assert!(!buffers.has_room(100));
+        assert!(buffers.get(place(150, 51), 51).is_none());
+        assert!(buffers.get(place(150, 10), 49).is_some());
+        assert!(!buffers.has_room(100));
+        assert!(buffers.get(place(150, 10), 50).is_some());
+        assert!(buffers.has_room(100));
         let _pending = [200, 300].map(|offset| add(&buffers, place(offset, 100)));
         let expected = [0, 200, 300].map(|offset| place(offset, 100));
         assert_eq!(buffers.places_in(1), expected);
@@ -182,7 +221,7 @@ mod tests {
         let buffers = ReadBuffers::new(200);
         let pending = add(&buffers, place(0, 100));
         std::thread::scope(|scope| {
-            let reader = scope.spawn(|| buffers.get(place(0, 10)));
+            let reader = scope.spawn(|| buffers.get(place(0, 10), 10));
             drop(pending);
             assert!(reader.join().expect("no panic").is_none());
         });

@@ -21,7 +21,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    fn end(self) -> u64 {
+    pub(super) fn end(self) -> u64 {
         u64::from(self.offset) + u64::from(self.bytes)
     }
 

@@ -13,6 +13,7 @@ use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
 use super::read_buffers::ReadBuffers;
 use super::segment::{Found, Segment};
+use super::slabs::Slabs;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
@@ -45,6 +46,7 @@ pub(crate) struct Segments {
     pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
     pub(super) buffers: ReadBuffers,
+    pub(super) slabs: Slabs,
 }
 
 #[derive(Default)]
@@ -101,13 +103,17 @@ impl Segments {
             unrecognized,
             reads: DiskReads::default(),
             buffers: ReadBuffers::new(0),
+            slabs: Slabs::new(0),
         })
     }
 
     /// Allows this many bytes of read-ahead with direct I/O.
     pub(crate) fn with_read_buffers(self, bytes: usize) -> Segments {
-        let buffers = ReadBuffers::new(bytes);
-        Segments { buffers, ..self }
+        Segments {
+            buffers: ReadBuffers::new(bytes),
+            slabs: Slabs::new(bytes),
+            ..self
+        }
     }
 
     pub(crate) fn get(&self, number: u32) -> Option<Arc<Segment>> {

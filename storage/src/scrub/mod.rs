@@ -21,6 +21,7 @@ use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
+use crate::index::entries::ReadEnd;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
 use crate::index::{family, keys};
@@ -151,7 +152,7 @@ impl Shared {
                     None
                 }
                 // An ordinary read tells corruption from a concurrent truncation or purge.
-                _ => match self.read(&log, live.start, next, 1) {
+                _ => match self.read(&log, live.start, next, 1, ReadEnd::Entry) {
                     Ok(_) => None,
                     Err(corrupt @ StorageError::Corrupt { .. }) => Some(corrupt),
                     Err(error) => return Err(error),
@@ -185,7 +186,7 @@ impl Shared {
     ) -> Result<Option<StorageError>, StorageError> {
         let (group, last) = (log.id, piece.last());
         let cached = self
-            .read(log, index, last + 1, usize::MAX)
+            .read(log, index, last + 1, usize::MAX, ReadEnd::Entry)
             .unwrap_or_default();
         if reader.piece(group, index).ok().flatten().as_ref() != Some(piece) {
             return Ok(None);

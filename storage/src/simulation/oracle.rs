@@ -151,7 +151,13 @@ impl Oracle {
         let log = process.engine.log(group)?;
         let from = first + random.below(next - first);
         let (to, bytes_max) = (from + 1 + random.below(60), random.below(20_000) as usize);
-        let is_equal = log.read(from, to, bytes_max)? == model.read(from, to, bytes_max)?
+        let (expected, aligned) = (
+            model.read(from, to, bytes_max)?,
+            log.read_aligned(from, to, bytes_max)?,
+        );
+        let is_equal = log.read(from, to, bytes_max)? == expected
+            && !aligned.is_empty()
+            && expected.starts_with(&aligned)
             && log.bytes_from(from)? == model.bytes_from(from)?
             && log.tagged(from, 4)? == model.tagged(from, 4)?;
         ensure(is_equal, || {

@@ -249,6 +249,63 @@ fn a_second_key_of_an_entry_from_an_earlier_release_does_not_make_packs_overlap(
 }
 
 #[test]
+fn an_aligned_read_splits_only_its_first_pack() {
+    let mut world = two_packs();
+    world.crash(false);
+    world.start().unwrap();
+    let log = world.process().engine.log(GROUP).unwrap();
+    let weight = entry(0, 2, 2_000).weight();
+    for (from, bytes_max, count) in [
+        (0, 0, 1),
+        (0, 4 * weight - 1, 3),
+        (0, 4 * weight, 4),
+        (0, 8 * weight - 1, 4),
+        (0, 8 * weight, 8),
+        (3, 4 * weight, 1),
+    ] {
+        let entries = log.read_aligned(from, 8, bytes_max).unwrap();
+        assert_eq!(entries.len(), count, "{bytes_max} bytes from {from}");
+    }
+}
+
+#[test]
+fn packing_starts_after_the_last_blob_of_a_log() {
+    const ENTRIES: u64 = 400;
+    // The search takes several steps for the first two.
+    for blob in [0, 10, ENTRIES - 50, ENTRIES - 1] {
+        let mut world = World::new(0, 1 << 30).unwrap();
+        for index in 0..ENTRIES {
+            let bytes = if index == blob { 2_000 } else { 100 };
+            for (group, bytes) in [(GROUP, bytes), (GROUPS[1], 100)] {
+                let append = Write::Append(vec![entry(index, 2, bytes)]);
+                assert!(world.submit(group, append).unwrap());
+            }
+        }
+        let (process, mut batch) = (world.process(), WriteBatch::default());
+        process.drain().unwrap();
+        let Piece::Placed(key, _) = pieces(&world)[blob as usize] else {
+            panic!("the entry is in the journal");
+        };
+        let (index, db) = (&process.shared.index, &process.shared.index.db);
+        let log = family(db, keys::LOG);
+        let format_1 = [("enable_blob_files", "true"), ("min_blob_size", "512")];
+        db.set_options_cf(&log, &format_1).unwrap();
+        batch.delete_cf(&log, key.encode_placed());
+        let payload = &world.oracle.log(GROUP).read(blob, blob + 1, 0).unwrap()[0].payload;
+        batch.put_cf(&log, key.encode(), payload);
+        write(db, batch).unwrap();
+        index.flush().unwrap();
+        process.pack().unwrap();
+        let first_packed = packs(&world).first().map_or(ENTRIES, |pack| pack.first);
+        assert_eq!(first_packed, blob + 1);
+        let without_blobs = Reader::new(index).piece(GROUPS[1], 0).unwrap();
+        assert!(matches!(without_blobs, Some(Piece::Pack(_))));
+        let read = |log: SharedLog| log.read(0, ENTRIES, usize::MAX).unwrap();
+        assert!(read(process.engine.log(GROUP).unwrap()) == read(world.oracle.log(GROUP)));
+    }
+}
+
+#[test]
 fn a_startup_refuses_a_store_without_its_pack_segment() {
     for is_flushed in [false, true] {
         let mut world = two_packs();

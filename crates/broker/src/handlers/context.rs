@@ -7,6 +7,7 @@ use drave_auth::authorizer::Permissions;
 use drave_auth::quotas::Client;
 use drave_config::protocol::ClientListener;
 use drave_kafka_server::Connection;
+use drave_kafka_server::fetch_pace::FetchPace;
 use drave_protocol::header::RequestHeader;
 use kafka_protocol::protocol::StrBytes;
 
@@ -20,6 +21,7 @@ pub(crate) struct Context {
     pub client: SocketAddr,
     /// Identifies the client's connection.
     pub connection: u64,
+    pub fetch_pace: Arc<FetchPace>,
     pub rights: Permissions,
     /// `None` without quotas.
     pub quotas: Option<Arc<Client>>,
@@ -38,6 +40,7 @@ impl Context {
             client_id: header.client_id.clone().unwrap_or_default(),
             client: connection.peer,
             connection: connection.id,
+            fetch_pace: connection.fetch_pace.clone(),
             rights,
             quotas: connection.quotas.client(),
             listener: connection.listener.clone(),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drave_protocol::batches::Batch;
 
-use super::position::Offset;
+use super::position::{Offset, RaftIndex};
 
 /// A live batch.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +15,8 @@ pub struct LogBatch<'a> {
     pub batch: Batch<'a>,
     /// The payload of its entry.
     pub(super) payload: &'a Bytes,
+    /// Set if the next batch needs another read from disk: the entry at which that read starts.
+    pub(super) next_read: Option<RaftIndex>,
 }
 
 impl LogBatch<'_> {

@@ -8,6 +8,7 @@
 
 mod aborted;
 pub(crate) mod batch;
+mod cursors;
 mod dead;
 mod epochs;
 pub(crate) mod expiry;
@@ -57,6 +58,7 @@ pub struct PartitionLog<R = Replica> {
     /// The prefix may lack batches before this offset, which a committed deletion has passed.
     prefix_start: AtomicI64,
     searches: expiry::Searches,
+    cursors: cursors::Cursors,
 }
 
 impl<R: RaftLog> PartitionLog<R> {
@@ -78,6 +80,7 @@ impl<R> PartitionLog<R> {
             prefix: ArcSwap::default(),
             prefix_start: AtomicI64::new(0),
             searches: expiry::Searches::default(),
+            cursors: cursors::Cursors::default(),
         }
     }
 

@@ -144,6 +144,7 @@ impl<R: RaftLog> PartitionLog<R> {
                     leader_epoch: batch.leader_epoch(),
                     batch,
                     payload: &record.bytes,
+                    next_read: None,
                 };
                 if visited.end_offset() > offset && visitor(visited).is_break() {
                     return Ok(ControlFlow::Break(()));

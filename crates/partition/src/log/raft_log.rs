@@ -17,7 +17,7 @@ pub trait RaftLog {
     /// See [`drave_storage::Log::read_tail`].
     fn tail(&self, from: RaftIndex, to: RaftIndex, bytes_max: usize) -> Option<Vec<Entry>>;
 
-    /// See [`drave_storage::Log::read`]. Blocks.
+    /// See [`drave_storage::Log::read_aligned`]. Blocks.
     fn entries(
         &self,
         from: RaftIndex,

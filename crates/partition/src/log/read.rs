@@ -9,12 +9,13 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 use drave_base::limits::FETCH_COPIED_BYTES_MAX;
+use drave_base::scaled;
 use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::fetch::AbortedTransaction;
 use drave_storage::StorageError;
 
 use super::batch::LogBatch;
-use super::position::Offset;
+use super::position::{Offset, Position};
 use super::raft_log::RaftLog;
 use super::scan::Reach;
 use super::{PartitionLog, ReadError};
@@ -22,6 +23,10 @@ use crate::isolation::Isolation;
 
 /// The buffer for small batches starts with this size, unless the read is smaller.
 const PREALLOCATED_BYTES: usize = 1 << 20;
+
+/// A read of at least this size ends with a read from disk that has filled half of it. Filling the
+/// rest would load and verify a pack or a large entry that the next fetch needs again.
+const ALIGNED_BYTES_MIN: usize = scaled!(512 << 10, 16 << 10);
 
 /// The records to read.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +48,8 @@ pub struct Records {
     pub chunks: Vec<Bytes>,
     /// Total bytes of the chunks.
     pub bytes: usize,
+    /// The rest of `bytes_max`, if the read has ended early although more records are available.
+    pub deferred_bytes: usize,
     /// Transactions whose records a read_committed reader leaves out; none for others.
     pub aborted: Vec<AbortedTransaction>,
 }
@@ -68,6 +75,7 @@ impl<R: RaftLog> PartitionLog<R> {
             is_long: reach == Reach::Disk,
             records: Records::default(),
             end: Offset(range.offset),
+            cursor: None,
         };
         let offset = Offset(range.offset);
         let (isolation, bytes_max) = (range.isolation, range.bytes_max);
@@ -101,6 +109,12 @@ impl<R: RaftLog> PartitionLog<R> {
             });
         }
         self.check_untrimmed(&prefix, offset)?;
+        if let Some(cursor) = collector.cursor
+            && cursor.base_offset.0 < self.view.end_offset(isolation)
+        {
+            self.cursors.add(cursor);
+            collector.records.deferred_bytes = bytes_max.saturating_sub(collector.records.bytes);
+        }
         read.map(|()| collector.finish())
     }
 }
@@ -114,6 +128,8 @@ struct Collector {
     records: Records,
     /// Offset after the last record.
     end: Offset,
+    /// The position of `end`, if the read has ended there to stay aligned.
+    cursor: Option<Position>,
 }
 
 impl Collector {
@@ -124,7 +140,14 @@ impl Collector {
             return ControlFlow::Break(());
         }
         self.push(batch);
-        if self.records.bytes >= bytes_max {
+        if let Some(index) = batch.next_read
+            && bytes_max >= ALIGNED_BYTES_MIN
+            && self.records.bytes >= bytes_max / 2
+        {
+            let base_offset = self.end;
+            self.cursor = Some(Position { index, base_offset });
+        }
+        if self.records.bytes >= bytes_max || self.cursor.is_some() {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

@@ -84,6 +84,9 @@ impl<R: RaftLog> PartitionLog<R> {
                 return Ok(());
             }
         }
+        if reach == Reach::Disk && offset.0 > log_start_offset {
+            start.position = start.position.max(self.cursors.at(offset));
+        }
         let mut from = self.locate(prefix, offset, start.position, reach)?;
         loop {
             match self.scan(from, start.end, reach, bytes, &mut visitor) {
@@ -146,11 +149,15 @@ impl<R: RaftLog> PartitionLog<R> {
                     if dead.is_some_and(|dead| dead.contains(place)) {
                         continue;
                     }
+                    let ends_read = reach == Reach::Disk
+                        && entry.index == last.index
+                        && batch.start + batch.bytes.len() == entry.payload.len();
                     let visited = LogBatch {
                         base_offset,
                         leader_epoch: epoch_of(entry.term),
                         batch,
                         payload: &entry.payload,
+                        next_read: ends_read.then_some(next),
                     };
                     if visitor(entry, visited).is_break() {
                         return Ok(());

@@ -19,11 +19,12 @@ use drave_protocol::fetch::{
     EpochEndOffset, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
 use drave_protocol::pack::Compression;
+use drave_protocol::wire::TopicRef;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::leader_hints::LeaderHints;
-use super::record_reads;
+use super::record_reads::{self, DiskLimit};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
 use crate::handlers::lookup::Readable;
@@ -43,7 +44,7 @@ pub(crate) async fn fetch(
     if request.replica_id >= 0 {
         return refused_to_follower(request);
     }
-    let reading = match partitions.fetch_sessions.open(&request) {
+    let mut reading = match partitions.fetch_sessions.open(&request) {
         Ok(reading) => reading,
         Err(error) => {
             return FetchResponse {
@@ -53,7 +54,8 @@ pub(crate) async fn fetch(
         }
     };
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
-    let deadline = Instant::now() + wait;
+    let arrived = Instant::now();
+    let deadline = arrived + wait;
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(FETCH_BYTES_MAX);
@@ -63,13 +65,24 @@ pub(crate) async fn fetch(
         .unwrap_or(0)
         .min(bytes_max);
     let isolation = Isolation::of(request.read_committed);
+    let pace = &context.fetch_pace;
+    // Twice `bytes_min`, because reads can end before their limits.
+    let disk_bytes = pace.disk_bytes(arrived).max(2 * bytes_min);
+    let skipped = pace.skipped(reading.partitions.iter().map(key_of));
+    reading.first = skipped.unwrap_or(reading.first);
     let pass = loop {
-        let pass = read_all(partitions, context, &reading, isolation, bytes_max).await;
-        let enough = pass.bytes >= bytes_min || pass.urgent || pass.watched.is_empty();
+        let limit = Limit {
+            bytes_max,
+            at_least_one: true,
+            disk: DiskLimit::new(disk_bytes),
+        };
+        let pass = read_all(partitions, context, &reading, isolation, limit).await;
+        let available = pass.bytes + pass.deferred_bytes;
+        let enough = available >= bytes_min || pass.urgent || pass.watched.is_empty();
         if enough || Instant::now() >= deadline {
             break pass;
         }
-        let missing = (bytes_min - pass.bytes) as i64;
+        let missing = (bytes_min - available) as i64;
         let wait = DelayedFetch::register(pass.watched.clone(), isolation, missing);
         // Records are read again after the wait: kept, they would use up the budget meanwhile.
         let empty = Some(pass).filter(|pass| pass.bytes == 0);
@@ -90,7 +103,13 @@ pub(crate) async fn fetch(
             (replica.readers).note(&context.client_id, context.client.ip(), now_ms);
         }
     }
+    let skipped = pass.skipped.map(|at| key_of(&reading.partitions[at]));
+    pace.responded(Instant::now(), skipped);
     respond(partitions, context, &reading, isolation, pass)
+}
+
+fn key_of(asked: &SessionPartition) -> (&TopicRef, i32) {
+    (&asked.topic, asked.partition.index)
 }
 
 /// Brokers of drave don't replicate by Fetch, so that nobody may say to be one.
@@ -110,6 +129,14 @@ fn refused_to_follower(request: FetchRequest) -> FetchResponse {
     }
 }
 
+/// The limits on the rest of a response.
+struct Limit {
+    bytes_max: usize,
+    /// Whether the next batch may exceed them.
+    at_least_one: bool,
+    disk: DiskLimit,
+}
+
 struct PartitionRead {
     from: Readable,
     /// End offset for this reader, from before the records were read.
@@ -125,10 +152,14 @@ struct Pass {
     /// In the order of [`FetchContext::partitions`]; `None` for partitions that were not read.
     answers: Vec<Option<Result<PartitionRead, ResponseError>>>,
     bytes: usize,
+    /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
+    deferred_bytes: usize,
     /// An error or a diverging log, which the client is told at once.
     urgent: bool,
     /// Position of the last partition with records: the next fetch of the session starts after it.
     last: usize,
+    /// Position of the first partition that the limit on reads from disk has left out.
+    skipped: Option<usize>,
     /// Partitions to wait for, with the end offsets for this reader when they were read.
     watched: Vec<(Arc<PartitionView>, i64)>,
 }
@@ -147,7 +178,7 @@ async fn read_all(
     context: &Context,
     reading: &FetchContext,
     isolation: Isolation,
-    bytes_max: usize,
+    mut limit: Limit,
 ) -> Pass {
     let registry = partitions.registry();
     let mut pass = Pass::default();
@@ -155,8 +186,10 @@ async fn read_all(
     for step in 0..reading.partitions.len() {
         let position = (reading.first + step) % reading.partitions.len();
         let asked = &reading.partitions[position];
-        let limit = (bytes_max.saturating_sub(pass.bytes), pass.bytes == 0);
-        let answer = read_one(partitions, &registry, context, asked, isolation, limit).await;
+        let answer = read_one(partitions, &registry, context, asked, isolation, &mut limit).await;
+        if limit.disk.has_skipped {
+            pass.skipped.get_or_insert(position);
+        }
         match &answer {
             Ok(read) => {
                 let view = Arc::clone(&read.from.view);
@@ -164,7 +197,10 @@ async fn read_all(
                 pass.urgent |= read.diverging.is_some();
                 if read.records.bytes > 0 {
                     pass.bytes += read.records.bytes;
+                    pass.deferred_bytes += read.records.deferred_bytes;
                     pass.last = position;
+                    limit.bytes_max = limit.bytes_max.saturating_sub(read.records.bytes);
+                    limit.at_least_one = false;
                 }
             }
             Err(_) => pass.urgent = true,
@@ -174,14 +210,14 @@ async fn read_all(
     pass
 }
 
-/// Reads a partition. `limit` is how many bytes are left, and whether a record may exceed them.
+/// Reads a partition.
 async fn read_one(
     partitions: &Arc<Partitions>,
     registry: &Registry,
     context: &Context,
     asked: &SessionPartition,
     isolation: Isolation,
-    limit: (usize, bool),
+    limit: &mut Limit,
 ) -> Result<PartitionRead, ResponseError> {
     let partition = &asked.partition;
     let topic = lookup::readable_topic(registry, &asked.topic);
@@ -211,7 +247,7 @@ async fn read_led(
     from: &Readable,
     asked: &SessionPartition,
     isolation: Isolation,
-    (bytes_max, at_least_one): (usize, bool),
+    limit: &mut Limit,
 ) -> Result<PartitionRead, ResponseError> {
     let partition = &asked.partition;
     let end_offset = from.view.end_offset(isolation);
@@ -240,11 +276,12 @@ async fn read_led(
         offset: partition.fetch_offset,
         bytes_max: usize::try_from(partition.max_bytes)
             .unwrap_or(0)
-            .min(bytes_max),
-        at_least_one,
+            .min(limit.bytes_max),
+        at_least_one: limit.at_least_one,
         isolation,
     };
-    let (mut records, permit) = record_reads::read(partitions, replica, wanted).await?;
+    let (mut records, permit) =
+        record_reads::read(partitions, replica, wanted, &mut limit.disk).await?;
     record_reads::keep_until_sent(&mut records.chunks, permit);
     Ok(PartitionRead {
         records,

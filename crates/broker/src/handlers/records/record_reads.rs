@@ -12,18 +12,54 @@ use drave_storage::StorageError;
 use kafka_protocol::ResponseError;
 use tracing::error;
 
+/// A soft limit on the bytes that one response reads from disk.
+pub(crate) struct DiskLimit {
+    bytes_max: usize,
+    used: usize,
+    /// Whether the limit has left a partition without records.
+    pub(crate) has_skipped: bool,
+}
+
+impl DiskLimit {
+    pub(crate) fn new(bytes_max: usize) -> DiskLimit {
+        DiskLimit {
+            bytes_max,
+            used: 0,
+            has_skipped: false,
+        }
+    }
+
+    /// The limit of the next read. Reads are not cut down to a remainder, because small reads are
+    /// expensive.
+    fn next_read(&self) -> usize {
+        if self.used < self.bytes_max / 4 * 3 {
+            self.bytes_max
+        } else {
+            0
+        }
+    }
+}
+
 /// Reads from memory, or else from the disk. The permit belongs to the records until they are sent: see [`keep_until_sent`].
 pub(crate) async fn read(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
+    disk: &mut DiskLimit,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
     match replica.log.read_cached(wanted) {
         Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
-        Err(ReadError::NotInMemory) if wanted.bytes_max == 0 && !wanted.at_least_one => {
-            Ok((Records::default(), None))
+        Err(ReadError::NotInMemory) => {
+            let bytes_max = wanted.bytes_max.min(disk.next_read());
+            let limited = ReadRange {
+                bytes_max,
+                ..wanted
+            };
+            let (records, permit) = read_stored(partitions, replica, limited).await?;
+            disk.used += records.bytes;
+            disk.has_skipped |= records.bytes == 0 && bytes_max < wanted.bytes_max;
+            Ok((records, permit))
         }
-        Err(ReadError::NotInMemory) => read_stored(partitions, replica, wanted).await,
         Err(error) => Err(code_of(replica, error)),
     }
 }
@@ -34,6 +70,9 @@ async fn read_stored(
     wanted: ReadRange,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
     let first = wanted.at_least_one;
+    if wanted.bytes_max == 0 && !first {
+        return Ok((Records::default(), None));
+    }
     let Some(permit) = partitions.fetch_budget.take(wanted.bytes_max, first).await else {
         return Ok((Records::default(), None));
     };

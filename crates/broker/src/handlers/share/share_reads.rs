@@ -122,7 +122,8 @@ pub(crate) async fn deliver(
             at_least_one: has_none,
             isolation: settings.isolation,
         };
-        let (read, permit) = record_reads::read(partitions, &replica, range).await?;
+        let disk = &mut record_reads::DiskLimit::new(usize::MAX);
+        let (read, permit) = record_reads::read(partitions, &replica, range, disk).await?;
         let records = Bytes::from(read.chunks.concat());
         let batches = batches(&records, read.aborted);
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();

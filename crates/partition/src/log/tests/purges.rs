@@ -204,3 +204,48 @@ fn a_purge_during_a_read_of_retained_records_does_not_shift_offsets() {
     let read = trimmed_during_read(&replica, 6).read(range);
     assert_eq!(read.expect("readable").chunks.concat(), expected);
 }
+
+#[test]
+fn a_consumer_that_continues_at_cursors_gets_each_offset_once_beside_purges() {
+    const BYTES_MAX: usize = 512 << 10;
+    // How far the log start offset stays behind the consumer.
+    for distance in [0, 1, 1_000] {
+        let mut replica = Replica::new();
+        let mut checkpoints = Vec::new();
+        for sequence in 0..1_000 {
+            let spec = Spec {
+                body: 3_000,
+                ..idempotent(7, 0, sequence, 1)
+            };
+            let copies = if sequence % 7 == 0 { 2 } else { 1 };
+            replica.append(&vec![spec; copies]);
+            if sequence % 5 == 0 {
+                replica.raft_entry();
+            }
+            checkpoints.push(replica.checkpoint());
+        }
+        replica.log.raft.tail_from = u64::MAX;
+        let (mut next, mut cursors) = (0, 0);
+        while next < 1_000 {
+            let records = replica
+                .log
+                .read(Replica::range(next, BYTES_MAX))
+                .expect("readable");
+            for (offset, _, sequence) in replica.batches(next, BYTES_MAX) {
+                assert_eq!((offset, i64::from(sequence)), (next, next));
+                next += 1;
+            }
+            let has_cursor = replica.log.cursors.at(Offset(next)).is_some();
+            let rest = if has_cursor {
+                BYTES_MAX - records.bytes
+            } else {
+                0
+            };
+            assert_eq!(records.deferred_bytes, rest);
+            cursors += usize::from(has_cursor);
+            replica.trim((next - distance).max(0));
+            purge(&mut replica, &checkpoints);
+        }
+        assert!(cursors > 0, "no read ended early");
+    }
+}

@@ -3,6 +3,7 @@
 mod cluster;
 mod compaction;
 mod compression;
+mod disk_reads;
 mod leadership;
 mod transactions;
 

@@ -1,0 +1,73 @@
+//! Sizes the reads from disk of a connection's Fetch requests.
+//!
+//! A response is sent only when all of it has been read. With small responses, the disk, the broker
+//! and a fast consumer work at the same time, and the bytes stay in the CPU cache. A slow or distant
+//! consumer needs large responses instead. The limit therefore grows with the time between a
+//! response and the next request.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::Mutex;
+
+use drave_base::limits::{FETCH_DISK_BYTES_MIN, FETCH_DISK_BYTES_PER_MS};
+use drave_storage::Unpoisoned;
+use tokio::time::Instant;
+
+/// The last Fetch response of a connection.
+#[derive(Debug, Default)]
+pub struct FetchPace(Mutex<Last>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Last {
+    at: Option<Instant>,
+    /// The first partition that the limit has left out. A topic's name would keep its request in
+    /// memory, so this is a hash.
+    skipped: Option<u64>,
+}
+
+fn hash_of(partition: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(partition)
+}
+
+impl FetchPace {
+    /// The bytes that a request that arrives at `now` should read from disk.
+    pub fn disk_bytes(&self, now: Instant) -> usize {
+        let since = now - self.0.lock().unpoisoned().at.unwrap_or(now);
+        let ms = usize::try_from(since.as_millis()).unwrap_or(usize::MAX);
+        (ms.saturating_mul(FETCH_DISK_BYTES_PER_MS)).max(FETCH_DISK_BYTES_MIN)
+    }
+
+    /// The position of the partition that the last response has skipped. It is read first, so that
+    /// no partition starves.
+    pub fn skipped(&self, mut partitions: impl Iterator<Item: Hash>) -> Option<usize> {
+        let skipped = self.0.lock().unpoisoned().skipped?;
+        partitions.position(|partition| hash_of(partition) == skipped)
+    }
+
+    /// Notes a response, and the first partition that the limit has left out of it.
+    pub fn responded(&self, now: Instant, skipped: Option<impl Hash>) {
+        *self.0.lock().unpoisoned() = Last {
+            at: Some(now),
+            skipped: skipped.map(hash_of),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use drave_base::limits::FETCH_BYTES_MAX;
+
+    use super::*;
+
+    #[test]
+    fn only_a_fast_consumer_gets_small_responses() {
+        let (pace, now) = (FetchPace::default(), Instant::now());
+        assert_eq!(pace.disk_bytes(now), FETCH_DISK_BYTES_MIN);
+        pace.responded(now, None::<i32>);
+        let after_ms = |ms| pace.disk_bytes(now + Duration::from_millis(ms));
+        assert_eq!(after_ms(5), FETCH_DISK_BYTES_MIN);
+        assert!(after_ms(80) > 4 * FETCH_DISK_BYTES_MIN);
+        assert!(after_ms(1_000) > FETCH_BYTES_MAX);
+    }
+}

@@ -1,0 +1,103 @@
+//! Reusable memory for direct reads, in huge pages where the kernel offers them.
+//!
+//! A heap buffer must be zeroed before each read, and the kernel pins and submits each of its 4 KiB
+//! pages separately. That takes as much CPU time as verifying and sending the bytes.
+
+use std::sync::{Arc, Mutex};
+
+use memmap2::{Advice, MmapMut};
+
+use crate::poison::Unpoisoned;
+
+/// The size of a huge page.
+pub(super) const SLAB_BYTES: usize = 2 << 20;
+
+/// A bounded pool of slabs, which are mapped on demand.
+pub(super) struct Slabs(Arc<Mutex<Pool>>);
+
+struct Pool {
+    free: Vec<MmapMut>,
+    /// How many more slabs may be in use.
+    available: usize,
+}
+
+/// Page-aligned memory with the bytes of earlier reads. Dropping it returns it to its pool.
+pub(super) struct Slab {
+    memory: Option<MmapMut>,
+    pool: Arc<Mutex<Pool>>,
+}
+
+impl Slabs {
+    pub(super) fn new(bytes_max: usize) -> Slabs {
+        Slabs(Arc::new(Mutex::new(Pool {
+            free: Vec::new(),
+            available: bytes_max / SLAB_BYTES,
+        })))
+    }
+
+    /// Returns `None` if all slabs are in use.
+    pub(super) fn take(&self) -> Option<Slab> {
+        let mut pool = self.0.lock().unpoisoned();
+        let available = pool.available.checked_sub(1)?;
+        let memory = pool.free.pop().or_else(map)?;
+        pool.available = available;
+        Some(Slab {
+            memory: Some(memory),
+            pool: self.0.clone(),
+        })
+    }
+
+    /// Returns the unused slabs to the operating system.
+    pub(super) fn shrink(&self) {
+        let free = std::mem::take(&mut self.0.lock().unpoisoned().free);
+        drop(free);
+    }
+}
+
+fn map() -> Option<MmapMut> {
+    let memory = MmapMut::map_anon(SLAB_BYTES).ok()?;
+    if let Err(error) = memory.advise(Advice::HugePage) {
+        tracing::trace!(%error, "failed to request a huge page");
+    }
+    Some(memory)
+}
+
+impl AsRef<[u8]> for Slab {
+    fn as_ref(&self) -> &[u8] {
+        self.memory.as_deref().unwrap_or_default()
+    }
+}
+
+impl AsMut<[u8]> for Slab {
+    fn as_mut(&mut self) -> &mut [u8] {
+        self.memory.as_deref_mut().unwrap_or_default()
+    }
+}
+
+impl Drop for Slab {
+    fn drop(&mut self) {
+        let mut pool = self.pool.lock().unpoisoned();
+        pool.free.extend(self.memory.take());
+        pool.available += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    #[test]
+    fn a_slab_is_reused_only_after_its_last_slice_is_dropped() {
+        let slabs = Slabs::new(2 * SLAB_BYTES - 1);
+        let mut slab = slabs.take().expect("a slab");
+        slab.as_mut()[0] = 7;
+        let slice = Bytes::from_owner(slab).slice(..1);
+        assert!(slabs.take().is_none());
+        drop(slice);
+        assert_eq!(slabs.take().expect("the same slab").as_ref()[0], 7);
+        slabs.shrink();
+        assert_eq!(slabs.take().expect("a new slab").as_ref()[0], 0);
+    }
+}
