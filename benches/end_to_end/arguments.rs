@@ -19,8 +19,8 @@ pub(crate) struct Arguments {
     /// Seconds of load before each measurement
     #[arg(long, default_value_t = 5)]
     pub(crate) warm_up: u64,
-    /// Seconds of full load after the brokers start, for the JVM's compiler [default: 60 with
-    /// --page, otherwise 0]
+    /// Seconds of full load after the brokers start, for the JVM's compiler; drave gets at most 10
+    /// [default: 60 with --page, otherwise 0]
     #[arg(long, value_name = "SECONDS")]
     broker_warm_up: Option<u64>,
     /// Number of rounds, with all targets in turn; the median and the spread are shown [default: 3
@@ -46,6 +46,9 @@ pub(crate) struct Arguments {
     /// Another build of drave, measured in turn with this one
     #[arg(long, value_name = "PATH")]
     pub(crate) earlier: Option<PathBuf>,
+    /// Measure that build only in the first N rounds [default: all]
+    #[arg(long, value_name = "N", requires = "earlier")]
+    pub(crate) earlier_rounds: Option<usize>,
     /// Measure these brokers instead of starting any
     #[arg(long, value_name = "HOST:PORT", requires = "pid")]
     pub(crate) bootstrap: Option<String>,
@@ -55,6 +58,9 @@ pub(crate) struct Arguments {
     /// Measure drave and Kafka (with and without fsync), and write the performance page to PATH
     #[arg(long, value_name = "PATH", requires = "kafka_script", conflicts_with_all = ["scenario", "bootstrap", "only_kafka"])]
     pub(crate) page: Option<PathBuf>,
+    /// Omit the scaling charts from the page
+    #[arg(long, requires = "page")]
+    pub(crate) without_charts: bool,
     /// Run a soak test instead: produce at a constant rate with retention, and chart the brokers'
     /// resource usage and latency
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["scenario", "rounds", "page"])]

@@ -1,4 +1,4 @@
-//! The block device that holds the brokers' data, and its read counters.
+//! The block device that holds the brokers' data, and its counters.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -42,18 +42,25 @@ impl Device {
 
     /// Reads of all processes of the machine.
     pub(crate) fn reads(&self) -> anyhow::Result<Reads> {
-        let text = fs::read_to_string("/proc/diskstats").context("cannot read /proc/diskstats")?;
-        for line in text.lines() {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            if let [major, minor, _name, requests, _merged, sectors, ..] = fields[..]
-                && format!("{major}:{minor}") == self.number
-            {
-                return Ok(Reads {
-                    requests: requests.parse()?,
-                    bytes: sectors.parse::<u64>()? * SECTOR_BYTES,
-                });
-            }
-        }
-        anyhow::bail!("device {} is not in /proc/diskstats", self.number)
+        Ok(Reads {
+            requests: self.counter(0)?,
+            bytes: self.counter(2)? * SECTOR_BYTES,
+        })
+    }
+
+    /// Bytes that all processes of the machine have written. A process's own counter is too high
+    /// for small writes, because it adds the whole folio of the page cache that a write touches.
+    pub(crate) fn written_bytes(&self) -> anyhow::Result<u64> {
+        Ok(self.counter(6)? * SECTOR_BYTES)
+    }
+
+    /// A field of the kernel's statistics for the device, counted from 0.
+    fn counter(&self, field: usize) -> anyhow::Result<u64> {
+        let path = format!("/sys/dev/block/{}/stat", self.number);
+        let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+        let value = text.split_whitespace().nth(field);
+        Ok(value
+            .with_context(|| format!("{path} is too short"))?
+            .parse()?)
     }
 }

@@ -57,10 +57,15 @@ async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         Output::Json => println!("{}", serde_json::to_string_pretty(&rows)?),
     }
     if let Some(path) = &arguments.page {
+        let curves = if arguments.without_charts {
+            None
+        } else {
+            Some(curves::measure(arguments, data).await?)
+        };
         let results = page::Results {
             rows,
             disks: rounds.disks,
-            curves: curves::measure(arguments, data).await?,
+            curves,
         };
         page::write(path, arguments, &results)?;
     }

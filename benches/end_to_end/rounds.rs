@@ -44,6 +44,12 @@ pub(crate) async fn measure(arguments: &Arguments, data: &Path) -> anyhow::Resul
             (arguments.disk_rate).map_or(Storage::Disk(disk), Storage::Fuse)
         };
         for target in Target::all(arguments) {
+            let rounds = arguments
+                .earlier_rounds
+                .filter(|_| target == Target::Earlier);
+            if rounds.is_some_and(|rounds| round >= rounds) {
+                continue;
+            }
             let name = target.name(arguments);
             eprintln!("round {}: {name}", round + 1);
             let turn = Turn {

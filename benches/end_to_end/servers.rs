@@ -40,7 +40,7 @@ pub(crate) struct Servers {
     children: Vec<Child>,
     kafka: Option<(PathBuf, PathBuf)>,
     /// Unmounted when the brokers have ended.
-    _disks: Vec<Disk>,
+    disks: Vec<Disk>,
 }
 
 impl Servers {
@@ -63,7 +63,7 @@ impl Servers {
             pids: vec![],
             children: vec![],
             kafka: None,
-            _disks: disks.transpose()?.unwrap_or_default(),
+            disks: disks.transpose()?.unwrap_or_default(),
         };
         for node in 1..=NODES {
             let log = File::create(folder.join(format!("node-{node}.log")))?;
@@ -132,7 +132,7 @@ impl Servers {
                 .collect(),
             children: vec![],
             kafka: Some((script.to_owned(), folder.to_owned())),
-            _disks: disks.transpose()?.unwrap_or_default(),
+            disks: disks.transpose()?.unwrap_or_default(),
         };
         ensure!(status.success(), "Kafka did not start");
         ensure!(
@@ -149,7 +149,7 @@ impl Servers {
             pids: pids.to_vec(),
             children: vec![],
             kafka: None,
-            _disks: vec![],
+            disks: vec![],
         }
     }
 
@@ -168,6 +168,11 @@ impl Servers {
     /// Process ids of the brokers.
     pub(crate) fn pids(&self) -> &[u32] {
         &self.pids
+    }
+
+    /// The simulated disks of `--disk-rate`, in the order of the brokers.
+    pub(crate) fn disks(&self) -> &[Disk] {
+        &self.disks
     }
 
     /// Stops the brokers that were started.

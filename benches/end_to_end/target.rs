@@ -60,6 +60,14 @@ impl Target {
         targets
     }
 
+    /// Duration of the warm-up. Only a JVM needs a long one.
+    pub(crate) fn warm_up(self, arguments: &Arguments) -> Duration {
+        match self {
+            Target::Drave | Target::Earlier => arguments.broker_warm_up().min(WARM_UP_STEP),
+            Target::Kafka { .. } | Target::Given => arguments.broker_warm_up(),
+        }
+    }
+
     /// Starts the brokers with their data in `folder`, and warms them up.
     pub(crate) async fn start(
         self,
@@ -85,7 +93,7 @@ impl Target {
                 Servers::existing(bootstrap, &arguments.pid)
             }
         };
-        let warmed_up = warm_up(&servers, arguments.broker_warm_up()).await;
+        let warmed_up = warm_up(&servers, self.warm_up(arguments)).await;
         warmed_up.context("the warm-up failed")?;
         Ok(servers)
     }

@@ -14,14 +14,14 @@ use crate::curves::Curves;
 use crate::figures::{SATURATED, shown};
 use crate::machine::{self, Disk};
 use crate::report::Row;
-use crate::target::PROGRAM;
+use crate::target::{PROGRAM, Target};
 
 /// All that was measured in one run.
 pub(crate) struct Results {
     pub(crate) rows: Vec<Row>,
     /// Speed of the disk in each round.
     pub(crate) disks: Vec<Disk>,
-    pub(crate) curves: Curves,
+    pub(crate) curves: Option<Curves>,
 }
 
 /// Names and column titles of the targets, in their order.
@@ -35,7 +35,9 @@ const TARGETS: [(&str, &str); 4] = [
 /// Writes the page to `path`, and the charts into the directory `performance` beside it.
 pub(crate) fn write(path: &Path, arguments: &Arguments, results: &Results) -> anyhow::Result<()> {
     let folder = path.parent().unwrap_or(Path::new(".")).join("performance");
-    charts::draw(&folder, &results.curves)?;
+    if let Some(curves) = &results.curves {
+        charts::draw(&folder, curves)?;
+    }
     let environment = environment(arguments, &results.disks)?;
     let text = text(arguments, &environment, &results.rows);
     fs::write(path, text).context("cannot write the performance page")
@@ -48,6 +50,14 @@ fn environment(arguments: &Arguments, disks: &[Disk]) -> anyhow::Result<String> 
         rows.push(format!("| drave before | {} |", version(earlier)?));
     }
     rows.push(format!("| Machine | {} |", machine::description()));
+    let options: Vec<String> = std::env::args()
+        .skip(1)
+        .filter(|it| it != "--bench")
+        .collect();
+    rows.push(format!(
+        "| Command | `make bench BENCH='{}'` |",
+        options.join(" ")
+    ));
     let of = |field: fn(&Disk) -> f64| {
         let mut values: Vec<f64> = disks.iter().map(field).collect();
         values.sort_by(f64::total_cmp);
@@ -83,6 +93,13 @@ fn text(arguments: &Arguments, environment: &str, rows: &[Row]) -> String {
         environment = environment,
         rounds = arguments.rounds(),
         warm_up = arguments.broker_warm_up().as_secs(),
+        drave_warm_up = Target::Drave.warm_up(arguments).as_secs(),
+        seconds = arguments.seconds,
+        scaling = if arguments.without_charts {
+            ""
+        } else {
+            include_str!("scaling.txt")
+        },
         saturated = (SATURATED * 100.0).round(),
         settle = arguments.settle,
         replay_mb = arguments.replay_mb,

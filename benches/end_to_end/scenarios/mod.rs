@@ -7,6 +7,7 @@ mod fan_out;
 mod partitions;
 mod produce;
 mod replay;
+mod slow_disk;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -22,6 +23,9 @@ use crate::machine::Disk;
 use crate::report::Sample;
 use crate::servers::Servers;
 use crate::target::Target;
+
+/// The replication factor of every topic.
+const REPLICAS: u64 = 3;
 
 /// Values of `--scenario`.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -46,6 +50,8 @@ pub(crate) enum Scenario {
     ReplayLarge,
     /// 1,000 records of 1 KiB per second, with and without a consumer that reads from disk
     ColdReader,
+    /// 200 records per second, while one broker's syncs stall for 200 ms every 2 s; needs --disk-rate
+    SlowDisk,
     /// Transactions of 10 records in 3 partitions, by 1, 10 and 100 producers
     Transactions,
     /// 200,000 records of 1 KiB in 6 partitions, accepted by 1, 6 and 24 members of a share group
@@ -100,6 +106,7 @@ impl Scenario {
             (Scenario::LowRate, _) => produce::fixed_rate(run, "200 a second", 200).await,
             (Scenario::Tmpfs, _) => produce::with_retention(run, "1KiB × 6 on tmpfs").await,
             (Scenario::FanOut, _) => fan_out::measure(run).await,
+            (Scenario::SlowDisk, _) => slow_disk::measure(run).await,
             (Scenario::Transactions, _) => coordinators::transactions(run).await,
             (Scenario::ShareGroups, _) => coordinators::share_groups(run).await,
             (Scenario::Creation, _) => partitions::creation(run).await,
@@ -182,7 +189,7 @@ impl Run<'_> {
         }
         figures.disk_share = match self.storage {
             Storage::Disk(disk) => {
-                Some(figures.mb_a_second * figures.written_a_byte / disk.write_mb_a_second)
+                Some(figures.mb_a_second * REPLICAS as f64 / disk.write_mb_a_second)
             }
             Storage::Fuse(mb_a_second) => Some(figures.mb_a_second / mb_a_second as f64),
             Storage::Tmpfs | Storage::Unknown => None,

@@ -6,9 +6,10 @@ use drave_bench::load::Usage;
 use drave_client::ConsumerConfig;
 use tokio::time::{Instant, sleep};
 
-use super::Run;
+use super::{REPLICAS, Run};
 use crate::cgroup::Throttle;
 use crate::cold::{Reader, Volume};
+use crate::device::Device;
 use crate::figures::Figures;
 use crate::load::{Load, large_fetches, read_back, write_batches, write_single_records};
 use crate::machine::Disk;
@@ -26,7 +27,6 @@ const SMALL_VOLUME: Throttle = Throttle {
 /// drave caches the last 64 MiB that it has written in its own memory. This much data in another
 /// topic displaces the measured records from that cache.
 const FILLER_BYTES: u64 = 128 << 20;
-const REPLICAS: u64 = 3;
 /// Size of a topic of large batches.
 pub(super) const LARGE_BYTES: u64 = 1_000_000_000;
 
@@ -64,14 +64,20 @@ pub(super) async fn small(run: &Run<'_>, disk: Disk) -> anyhow::Result<()> {
 async fn write_and_settle(run: &Run<'_>, load: &Load, filler: &Load) -> anyhow::Result<Figures> {
     let record_bytes = run.arguments.replay_record_bytes;
     let records = (run.arguments.replay_mb * 1_000_000 / record_bytes).max(PARTITIONS as u64);
-    let before = Usage::of(run.servers.pids())?;
+    let synced_bytes = || {
+        page_cache::sync_and_evict(run.folder)?;
+        match Device::of(run.folder) {
+            Ok(device) => device.written_bytes(),
+            Err(_) => Ok(Usage::of(run.servers.pids())?.written_bytes),
+        }
+    };
+    let before = synced_bytes()?;
     let mut figures = write_single_records(load, run.servers, records).await?;
     write_batches(filler, run.servers, FILLER_BYTES).await?;
     if !matches!(run.target, Target::Kafka { .. }) {
         sleep(Duration::from_secs(run.arguments.settle)).await;
     }
-    let used = Usage::of(run.servers.pids())? - before;
-    let written_bytes = used.written_bytes.saturating_sub(REPLICAS * FILLER_BYTES);
+    let written_bytes = synced_bytes()?.saturating_sub(before + REPLICAS * FILLER_BYTES);
     figures.written_a_byte = written_bytes as f64 / (records * record_bytes) as f64;
     Ok(figures)
 }
