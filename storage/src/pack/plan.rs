@@ -104,6 +104,7 @@ mod tests {
     use crate::group_id::GroupId;
     use crate::index::keys::EntryKey;
     use crate::journal::Place;
+    use crate::limits::PLACED_BYTES_MIN;
     use crate::limits::RECORD_OVERHEAD_BYTES;
     use crate::log::Entry;
     use crate::pack::extent;
