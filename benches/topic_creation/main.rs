@@ -6,6 +6,7 @@
 //! `end_to_end`. The cost should be the same with 10,000 partitions as with 100. On a shared
 //! machine, only that ratio is meaningful.
 
+#[expect(dead_code, reason = "this benchmark has no simulated disks")]
 #[path = "../end_to_end/servers.rs"]
 mod servers;
 
