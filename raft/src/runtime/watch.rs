@@ -237,7 +237,7 @@ mod tests {
             assert!(receiver.changed().now_or_never().is_none());
             assert!(receiver.clone().changed().now_or_never().is_none());
         }
-        assert_eq!(sender.0.waiters.lock().unwrap().wakers.len(), 1);
+        assert_eq!(sender.0.waiters.lock().unpoisoned().wakers.len(), 1);
     }
 
     #[test]
@@ -247,6 +247,6 @@ mod tests {
         assert_eq!(receiver.changed().now_or_never(), Some(Ok(())));
         assert!(receiver.changed().now_or_never().is_none());
         sender.0.wake();
-        assert_eq!(sender.0.waiters.lock().unwrap().wakers.len(), 1);
+        assert_eq!(sender.0.waiters.lock().unpoisoned().wakers.len(), 1);
     }
 }
