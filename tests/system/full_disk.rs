@@ -201,9 +201,11 @@ fn a_follower_without_room_holds_nobody_up_and_catches_up_later() {
         let mut found = found.filter(|found| found.partition_index == partition);
         found.next().map(|found| found.isr_nodes.len())
     };
+    // The other two brokers have acknowledged the batches, so the follower may still be behind.
+    eventually("the follower's disk to be full", || {
+        (free_bytes(&cluster, full as usize) < RESERVE).then_some(())
+    });
     // The follower is alive and accepts small entries.
-    let free = free_bytes(&cluster, full as usize);
-    assert!(free < RESERVE, "{free} bytes are free");
     assert_eq!(kafka.metadata(&[]).expect("metadata").brokers.len(), 3);
     kafka.create("small", 1, &[]);
     let small = Batch::of(&[("k", "v")]).encode();
