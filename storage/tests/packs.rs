@@ -141,7 +141,8 @@ fn scrub_and_repair(corrupt: fn(&File, u64)) {
     );
     engine.flush().unwrap();
     let (path, bytes) = loop {
-        let path = log.file_of(7).unwrap();
+        // A flush waits for the sync, after which the index is updated.
+        let path = log.file_of(7).unwrap_or_default();
         let bytes = fs::read(&path).unwrap_or_default();
         if bytes.starts_with(b"DRAVEPK1") {
             break (path, bytes);
