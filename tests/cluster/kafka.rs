@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -79,9 +80,24 @@ pub mod code {
     pub const RETRIABLE: [i16; 11] = [3, 5, 6, 7, 13, 14, 19, 20, 56, 74, 75];
 }
 
+/// How often one produce call waits for a leader that cannot serve reads yet: about 10 s in total.
+const LOOKUP_RETRIES_MAX: u32 = 200;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of looking for a batch at the end of a log.
+enum Lookup {
+    /// The base offset of the batch, and the log start offset.
+    Found(i64, i64),
+    /// The log ends with another batch, or cannot be read.
+    NotFound,
+    LeaderNotReady,
+}
+
 /// A client for tests that sends one request at a time.
 pub struct Kafka {
     bootstrap: Vec<String>,
+    /// Base offset of the last acknowledged batch, by topic and partition.
+    acknowledged: Mutex<BTreeMap<(String, i32), i64>>,
 }
 
 /// Converts a topic name to the type that requests use.
@@ -99,6 +115,7 @@ impl Kafka {
     pub fn new(bootstrap: &str) -> Kafka {
         Kafka {
             bootstrap: bootstrap.split(',').map(str::to_owned).collect(),
+            acknowledged: Mutex::default(),
         }
     }
 
@@ -181,6 +198,8 @@ impl Kafka {
             "delete {topic}: {:?}",
             response.responses[0]
         );
+        let mut acknowledged = self.acknowledged.lock().expect("not poisoned");
+        acknowledged.retain(|(name, _), _| name != topic);
     }
 
     /// Waits until every broker lists `partitions` partitions of the topic, all with leaders.
@@ -233,16 +252,93 @@ impl Kafka {
 
     /// Appends a batch with `acks=all` and waits for the response. Retries with the new leader
     /// after an election.
+    ///
+    /// A batch can be committed although the response is NOT_LEADER_OR_FOLLOWER. Brokers cannot
+    /// deduplicate a batch without a producer id, so such a batch is not resent if the log ends
+    /// with it. A duplicate remains possible with concurrent producers or with LogAppendTime.
     pub fn produce(
         &self,
         topic: &str,
         partition: i32,
         batch: Vec<u8>,
     ) -> produce_response::PartitionProduceResponse {
-        eventually("a leader to take a batch", || {
+        self.try_produce(topic, partition, &batch).expect("Produce")
+    }
+
+    /// Like [`Kafka::produce`], but returns an error if the connection fails during the request.
+    pub fn try_produce(
+        &self,
+        topic: &str,
+        partition: i32,
+        batch: &[u8],
+    ) -> io::Result<produce_response::PartitionProduceResponse> {
+        let key = (topic.to_owned(), partition);
+        let previous = self
+            .acknowledged
+            .lock()
+            .expect("not poisoned")
+            .get(&key)
+            .copied();
+        let mut may_be_committed = false;
+        let mut retries = 0;
+        let response = eventually("a leader to take a batch", || {
             let mut wire = self.leader(topic, partition).ok()?;
-            let answer = produce(&mut wire, topic, partition, batch.clone()).expect("Produce");
-            (answer.error_code != code::NOT_LEADER_OR_FOLLOWER).then_some(answer)
+            if may_be_committed {
+                match self.find_at_end(topic, partition, batch) {
+                    // Some tests produce the same bytes repeatedly.
+                    Ok(Lookup::Found(base_offset, log_start)) if Some(base_offset) > previous => {
+                        let response = produce_response::PartitionProduceResponse::default()
+                            .with_index(partition)
+                            .with_base_offset(base_offset)
+                            .with_log_start_offset(log_start);
+                        return Some(Ok(response));
+                    }
+                    Ok(Lookup::LeaderNotReady) if retries < LOOKUP_RETRIES_MAX => {
+                        retries += 1;
+                        return None;
+                    }
+                    // Includes failed lookups, because some tests make reads fail on purpose.
+                    _ => {}
+                }
+            }
+            let response = produce(&mut wire, topic, partition, batch.to_vec());
+            if matches!(&response, Ok(it) if it.error_code == code::NOT_LEADER_OR_FOLLOWER) {
+                may_be_committed = batch::lacks_producer_id(batch);
+                return None;
+            }
+            Some(response)
+        })?;
+        if response.error_code == code::NONE {
+            let mut acknowledged = self.acknowledged.lock().expect("not poisoned");
+            acknowledged.insert(key, response.base_offset);
+        }
+        Ok(response)
+    }
+
+    /// Checks once whether `sent` is the last committed batch of a partition.
+    fn find_at_end(&self, topic: &str, partition: i32, sent: &[u8]) -> io::Result<Lookup> {
+        let failed = |error| match error {
+            code::NOT_LEADER_OR_FOLLOWER | code::OFFSET_NOT_AVAILABLE => Lookup::LeaderNotReady,
+            _ => Lookup::NotFound,
+        };
+        let Ok(mut wire) = self.leader(topic, partition) else {
+            return Ok(Lookup::LeaderNotReady);
+        };
+        wire.set_patience(LOOKUP_TIMEOUT)?;
+        let response = wire.call(7, &list_offsets_request(topic, partition, -1))?;
+        let end = match response.topics.first().and_then(|it| it.partitions.first()) {
+            Some(end) if end.error_code != code::NONE => return Ok(failed(end.error_code)),
+            Some(end) if end.offset > 0 => end.offset,
+            _ => return Ok(Lookup::NotFound),
+        };
+        let data = fetch(&mut wire, topic, partition, end - 1, 1 << 20)?;
+        if data.error_code != code::NONE {
+            return Ok(failed(data.error_code));
+        }
+        let fetched = data.records.as_deref().unwrap_or_default();
+        Ok(match batch::base_offset_of(sent, fetched) {
+            Some(base_offset) => Lookup::Found(base_offset, data.log_start_offset),
+            None => Lookup::NotFound,
         })
     }
 
@@ -254,18 +350,7 @@ impl Kafka {
         partition: i32,
         timestamp: i64,
     ) -> list_offsets_response::ListOffsetsPartitionResponse {
-        let wanted = ListOffsetsPartition::default()
-            .with_partition_index(partition)
-            .with_timestamp(timestamp)
-            .with_current_leader_epoch(-1);
-        let topics = vec![
-            ListOffsetsTopic::default()
-                .with_name(topic_name(topic))
-                .with_partitions(vec![wanted]),
-        ];
-        let request = ListOffsetsRequest::default()
-            .with_replica_id(BrokerId(-1))
-            .with_topics(topics);
+        let request = list_offsets_request(topic, partition, timestamp);
         eventually("a leader to say its offsets", || {
             let mut response = self
                 .leader(topic, partition)
@@ -414,6 +499,21 @@ pub fn produce_request(topic: &str, partition: i32, acks: i16, batch: Vec<u8>) -
         .with_acks(acks)
         .with_timeout_ms(10_000)
         .with_topic_data(topics)
+}
+
+fn list_offsets_request(topic: &str, partition: i32, timestamp: i64) -> ListOffsetsRequest {
+    let wanted = ListOffsetsPartition::default()
+        .with_partition_index(partition)
+        .with_timestamp(timestamp)
+        .with_current_leader_epoch(-1);
+    let topics = vec![
+        ListOffsetsTopic::default()
+            .with_name(topic_name(topic))
+            .with_partitions(vec![wanted]),
+    ];
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(topics)
 }
 
 /// Fetches from one partition, using Fetch version 12.

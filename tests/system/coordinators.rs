@@ -124,8 +124,7 @@ fn group_at(kafka: &Kafka, kind: Kind, broker: i32, round: usize) -> String {
 fn write_and_read(kafka: &Kafka, topic: &str) {
     let batch = Batch::of(&[("k", "v")]).encode();
     let offset = eventually("a write", || {
-        let mut wire = kafka.leader(topic, 0).ok()?;
-        let answer = kafka::produce(&mut wire, topic, 0, batch.clone()).ok()?;
+        let answer = kafka.try_produce(topic, 0, &batch).ok()?;
         (answer.error_code == code::NONE).then_some(answer.base_offset)
     });
     eventually("the record", || {

@@ -311,9 +311,8 @@ fn what_was_on_one_disk_only_is_not_made_up() {
     }
 
     // Topics created while it was down are complete.
-    let mut wire = kafka.leader("comes", 0).expect("a leader");
-    let produced = kafka::produce(&mut wire, "comes", 0, Batch::of(&[("k", "v")]).encode());
-    assert_eq!(produced.expect("an answer").error_code, code::NONE);
+    let produced = kafka.produce("comes", 0, Batch::of(&[("k", "v")]).encode());
+    assert_eq!(produced.error_code, code::NONE);
     // The documented solution.
     kafka.delete("single");
     assert_eq!(kafka.try_create("single", 3, 1, &[]).0, code::NONE);

@@ -26,9 +26,8 @@ fn text(output: &Output) -> String {
 fn write_all(kafka: &Kafka, topic: &str, value: &str) {
     for partition in 0..PARTITIONS {
         eventually("a record to be acknowledged", || {
-            let mut wire = kafka.leader(topic, partition).ok()?;
             let batch = Batch::of(&[("k", value)]).encode();
-            let answer = cluster::kafka::produce(&mut wire, topic, partition, batch).ok()?;
+            let answer = kafka.try_produce(topic, partition, &batch).ok()?;
             (answer.error_code == code::NONE).then_some(())
         });
     }
