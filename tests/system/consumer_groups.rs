@@ -496,6 +496,17 @@ fn a_pattern_follows_topics_that_are_created_and_deleted() {
     members.wait("the first topic", |seen| seen.owned("one").len() == 2);
     kafka.create(&format!("{name}-b"), 3, &[]);
     members.wait("the second topic", |seen| seen.owned("one").len() == 5);
+    // The Java client retries OffsetFetch for a deleted topic until a timeout (KAFKA-20165). After
+    // the member has read and committed every partition, no request for offsets is pending.
+    let mut values = BTreeSet::new();
+    for (suffix, partition) in [("a", 0), ("a", 1), ("b", 0), ("b", 1), ("b", 2)] {
+        let value = format!("{suffix}-{partition}");
+        let batch = Batch::of(&[("k", &value)]).encode();
+        let produced = kafka.produce(&format!("{name}-{suffix}"), partition, batch);
+        assert_eq!(produced.error_code, code::NONE);
+        values.insert(value);
+    }
+    members.wait("a commit of every partition", |seen| seen.has_read(&values));
     kafka.delete(&format!("{name}-a"));
     members.wait("the first topic to go", |seen| seen.owned("one").len() == 3);
 }

@@ -1,5 +1,6 @@
 //! A process with members of a group in Kafka's Java client, which lines of its input start and stop: see `tests/compat/run`.
 
+use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::clients::compat;
 
 const PATIENCE: Duration = Duration::from_secs(60);
+const STDERR_LINES_MAX: usize = 100;
 
 /// What the members of a process have told.
 pub(crate) trait Seen: Clone + Debug + Default + Send + 'static {
@@ -24,6 +26,8 @@ pub(crate) struct Members<S> {
     process: Child,
     input: ChildStdin,
     seen: Arc<(Mutex<S>, Condvar)>,
+    /// The last lines of stderr, which are printed if the test fails.
+    stderr_tail: Arc<Mutex<VecDeque<String>>>,
 }
 
 impl<S: Seen> Members<S> {
@@ -33,8 +37,7 @@ impl<S: Seen> Members<S> {
             .args([kind, bootstrap, topic, group])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            // Warnings about brokers that are killed and topics that are deleted.
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .spawn()
             .expect("tests/compat/run runs");
         let input = process.stdin.take().expect("an input");
@@ -47,10 +50,23 @@ impl<S: Seen> Members<S> {
                 told.1.notify_all();
             }
         });
+        let stderr = BufReader::new(process.stderr.take().expect("stderr is piped"));
+        let stderr_tail: Arc<Mutex<VecDeque<String>>> = Arc::default();
+        let tail = stderr_tail.clone();
+        std::thread::spawn(move || {
+            for line in stderr.split(b'\n').map_while(Result::ok) {
+                let mut tail = tail.lock().unwrap();
+                if tail.len() == STDERR_LINES_MAX {
+                    tail.pop_front();
+                }
+                tail.push_back(String::from_utf8_lossy(&line).into_owned());
+            }
+        });
         Members {
             process,
             input,
             seen,
+            stderr_tail,
         }
     }
 
@@ -87,5 +103,11 @@ impl<S> Drop for Members<S> {
         // It may have ended by itself.
         drop(self.process.kill());
         drop(self.process.wait());
+        if std::thread::panicking()
+            && let Ok(mut tail) = self.stderr_tail.lock()
+        {
+            let lines = tail.make_contiguous().join("\n");
+            eprintln!("last lines of the Java members' stderr:\n{lines}");
+        }
     }
 }
