@@ -6,8 +6,9 @@ use drave_admin::operate::configs::alter;
 use drave_client::Cluster;
 use serde_json::json;
 
-use super::Connect;
+use super::explained::client_error;
 use super::output::{OutputArgs, print_done, print_list};
+use super::{Connect, hints};
 
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
@@ -48,7 +49,9 @@ pub(crate) async fn run(args: ConfigArgs) -> anyhow::Result<()> {
                 |it| vec![it.name.clone(), it.value.clone(), it.source.to_string()],
             );
         }
-        alter(cluster, owner, &args.config, &args.delete_config).await?;
+        alter(cluster, owner, &args.config, &args.delete_config)
+            .await
+            .inspect_err(|error| hints::print_config(client_error(error), owner, &args.config))?;
         let done = json!({ "broker": args.broker });
         print_done(
             args.output,

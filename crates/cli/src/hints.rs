@@ -4,15 +4,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use drave_admin::inspect::configs::Owner;
 use drave_admin::inspect::topics;
 use drave_base::spelling::nearest;
 use drave_client::{ClientError, Cluster};
-use drave_metadata::state::group_configs::GROUP_CONFIGS;
 use drave_metadata::state::topic_configs::{BROKER_CONFIGS, TOPIC_CONFIGS};
+use kafka_protocol::ResponseError;
 
 use super::doctor;
 use super::explained::client_error;
-use super::output::{causes, print_message};
+use super::output::print_message;
 
 /// For the list of topics.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -27,8 +28,6 @@ pub(crate) async fn print(cluster: &Cluster, error: &anyhow::Error) {
     let missing = client_error(error).and_then(ClientError::missing_topic);
     let hint = if let Some(missing) = missing {
         other_topic(cluster, missing).await
-    } else if let Some(near) = other_config(&causes(error)) {
-        Some(near)
     } else if cluster.is_unreachable() {
         doctor::hint(cluster).await
     } else {
@@ -47,21 +46,20 @@ async fn other_topic(cluster: &Cluster, missing: &str) -> Option<String> {
     Some(format!("did you mean `{near}`?"))
 }
 
-/// Parses the broker's message, which has Kafka's wording. The response has no typed form of it:
-/// INVALID_CONFIG does not identify the config, or distinguish an unknown name from a bad value.
-fn other_config(error: &str) -> Option<String> {
-    let (owner, name) = error.split_once(" config name: ")?;
-    let name = name.split_whitespace().next()?;
-    let near = match owner.rsplit(' ').next()? {
-        "topic" => nearest(name, TOPIC_CONFIGS.iter().map(|it| it.name)),
-        "group" => nearest(name, GROUP_CONFIGS.iter().map(|it| it.name)),
-        _ => nearest(
-            name,
-            TOPIC_CONFIGS
-                .iter()
-                .chain(&*BROKER_CONFIGS)
-                .map(|it| it.broker_name),
-        ),
+/// Suggests a name for a misspelled config, if the broker has refused the configs that a command
+/// has `sent` for `owner`.
+pub(crate) fn print_config(error: Option<&ClientError>, owner: Owner, sent: &[(String, String)]) {
+    if error.and_then(ClientError::code) != Some(ResponseError::InvalidConfig.code()) {
+        return;
+    }
+    let known: Vec<&str> = match owner {
+        Owner::Topic(_) => TOPIC_CONFIGS.iter().map(|it| it.name).collect(),
+        _ => (TOPIC_CONFIGS.iter().chain(&*BROKER_CONFIGS))
+            .map(|it| it.broker_name)
+            .collect(),
     };
-    Some(format!("did you mean `{}`?", near?))
+    let unknown = sent.iter().find(|(name, _)| !known.contains(&&**name));
+    if let Some(near) = unknown.and_then(|(name, _)| nearest(name, known.iter().copied())) {
+        print_message("hint", &format!("did you mean `{near}`?"));
+    }
 }

@@ -12,6 +12,8 @@ use serde_json::json;
 
 use super::Connect;
 use super::configs::key_value;
+use super::explained::client_error;
+use super::hints;
 use super::output::{
     Output, OutputArgs, commas, count, print_done, print_json, print_line, print_list, table,
 };
@@ -221,7 +223,9 @@ async fn create_one(cluster: &Cluster, name: &str, args: &CreateArgs) -> anyhow:
     };
     let exists = match operate::topics::create(cluster, name, &wanted).await {
         Err(error) if args.if_not_exists && error.code() == Some(TOPIC_ALREADY_EXISTS) => true,
-        made => made.map(|()| false)?,
+        made => made.map(|()| false).inspect_err(|error| {
+            hints::print_config(Some(error), configs::Owner::Topic(name), &args.config);
+        })?,
     };
     let partitions = operate::topics::wait_for_leaders(cluster, name).await?;
     let counted = count(partitions, "partition");
@@ -347,7 +351,9 @@ async fn alter(cluster: &Cluster, args: AlterArgs) -> anyhow::Result<()> {
 async fn alter_one(cluster: &Cluster, name: &str, args: &AlterArgs) -> anyhow::Result<()> {
     if !args.config.is_empty() || !args.delete_config.is_empty() {
         let of = configs::Owner::Topic(name);
-        operate::configs::alter(cluster, of, &args.config, &args.delete_config).await?;
+        operate::configs::alter(cluster, of, &args.config, &args.delete_config)
+            .await
+            .inspect_err(|error| hints::print_config(client_error(error), of, &args.config))?;
     }
     if let Some(partitions) = args.partitions {
         operate::topics::add_partitions(cluster, name, partitions).await?;
