@@ -46,7 +46,7 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 const FOLDERS: [&str; 6] = ["src", "crates", "raft", "storage", "tests", "benches"];
 
 /// The source folders of the binary and of the crates between it and `raft/`.
-const BROKER: [&str; 12] = [
+const BROKER: [&str; 13] = [
     "src",
     "crates/admin/src",
     "crates/auth/src",
@@ -58,6 +58,7 @@ const BROKER: [&str; 12] = [
     "crates/groups/src",
     "crates/kafka-server/src",
     "crates/metadata/src",
+    "crates/mirror/src",
     "crates/partition/src",
 ];
 
@@ -98,7 +99,12 @@ fn crates_keep_to_their_layers() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         fs::read_to_string(path.join("Cargo.toml")).expect("a manifest")
     };
-    let above_metadata = ["drave-broker", "drave-groups", "drave-partition"];
+    let above_metadata = [
+        "drave-broker",
+        "drave-groups",
+        "drave-mirror",
+        "drave-partition",
+    ];
     // The benchmark shares no code with the broker, so that one's bug cannot hide the other's.
     let broker = [
         "drave-base",

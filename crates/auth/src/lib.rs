@@ -16,6 +16,7 @@ pub mod accounts;
 pub mod audit;
 pub mod authority;
 pub mod authorizer;
+pub mod client_properties;
 #[cfg(test)]
 #[path = "../../../tests/corpus/mod.rs"]
 mod corpus;

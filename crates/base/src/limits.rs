@@ -78,6 +78,15 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.
 pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
+
+/// Mirrors of a cluster.
+pub const MIRRORS_MAX: usize = 16;
+/// A request that creates or changes a mirror, including its certificates.
+pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
+/// Records in one Fetch response from a mirror's source, if the memory budget allows that many.
+pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
+/// Consecutive offsets that compaction may have removed from a mirror's source.
+pub const MIRROR_GAP_MAX: i64 = 1 << 42;
 /// Maximum size of a change request to the console. A record in it may be base64-encoded or
 /// escaped.
 pub const CONSOLE_CHANGE_BYTES_MAX: usize = 4 * MIB;

@@ -30,6 +30,12 @@ pub const ACKNOWLEDGE_SHARES_EARLY: PlantedBug = PlantedBug::named("acknowledge-
 
 /// A fetch by one member of a share group releases the record locks of all other members.
 pub const FORGET_LOCKS: PlantedBug = PlantedBug::named("forget-locks");
+/// A mirror checks the sequence numbers of imported batches, which have gaps after compaction.
+pub const CHECK_IMPORTED_SEQUENCES: PlantedBug = PlantedBug::named("check-imported-sequences");
+/// A mirror copies group offsets with the source's leader epochs.
+pub const COPY_SOURCE_EPOCHS: PlantedBug = PlantedBug::named("copy-source-epochs");
+/// A promoted partition remembers the source's producers.
+pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported-producers");
 
 /// Crash points after each step of a compaction round.
 pub mod last_step {
@@ -91,6 +97,9 @@ pub fn check() -> anyhow::Result<()> {
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,
         FORGET_LOCKS,
+        CHECK_IMPORTED_SEQUENCES,
+        COPY_SOURCE_EPOCHS,
+        KEEP_IMPORTED_PRODUCERS,
     ];
     let all = [&bugs[..], &last_step::ALL].concat();
     let all: Vec<_> = all.into_iter().map(PlantedBug::name).collect();

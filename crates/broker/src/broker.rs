@@ -11,6 +11,7 @@ use drave_config::Config;
 use drave_groups::Groups;
 use drave_kafka_server::request_metrics::RequestMetrics;
 use drave_metadata::Metadata;
+use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_raft::RaftNode;
 use drave_storage::SharedStore;
@@ -34,6 +35,8 @@ pub struct Broker {
     pub groups: Arc<Groups>,
     /// The transaction coordinator, and this broker's role as a transaction participant.
     pub transactions: Arc<Transactions>,
+    /// Copies topics from other clusters.
+    pub mirrors: Arc<Mirroring>,
     /// The state for authenticating users by password.
     pub accounts: Accounts,
     /// The OAuth provider whose tokens authenticate users; `None` unless configured.

@@ -18,6 +18,7 @@ use drave_metadata::broker::follower_lag;
 use drave_metadata::state::image::Endpoint;
 use drave_metadata::state::names::kafka_uuid;
 use drave_metadata::{Metadata, PersistClusterId};
+use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_partition::disk::Disk;
 use drave_raft::RaftNode;
@@ -105,9 +106,17 @@ async fn assemble(
         groups.clone(),
         partitions.clone(),
     );
+    let (mirrors, mirrors_task) = Mirroring::start(
+        config.clone(),
+        raft.clone(),
+        metadata.clone(),
+        groups.clone(),
+        partitions.clone(),
+    );
     let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);
     let mut tasks = vec![
         groups_task,
+        mirrors_task,
         transactions_upkeep,
         tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
         tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
@@ -123,6 +132,7 @@ async fn assemble(
         partitions,
         groups,
         transactions,
+        mirrors,
         accounts,
         token_provider,
         authorizer,

@@ -212,6 +212,12 @@ impl Connection {
         }
     }
 
+    /// Whether the broker supports this version of a request.
+    pub fn supports<R: Request>(&self, version: i16) -> bool {
+        let range = self.0.supported.versions.get(&R::KEY);
+        range.is_some_and(|(min, max)| (*min..=*max).contains(&version))
+    }
+
     /// Whether the broker has a request.
     pub(super) fn has<R: Request>(&self) -> bool {
         self.version::<R>().is_ok()
@@ -260,7 +266,8 @@ impl Connection {
         self.send_version(request, self.version::<R>()?).await
     }
 
-    async fn send_version<R: Request>(
+    /// Like [`Connection::send`], with a version that the broker [supports](Connection::supports).
+    pub async fn send_version<R: Request>(
         &self,
         request: &R,
         version: i16,

@@ -43,6 +43,18 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
+    /// The stored leader epoch of an offset that a mirror has copied. The source's epochs have no
+    /// meaning here, and a Java consumer waits indefinitely for an epoch that is too high.
+    pub const IMPORTED_EPOCH: i32 = i32::MIN;
+
+    /// The leader epoch for clients.
+    pub fn served_epoch(&self) -> i32 {
+        match self.leader_epoch {
+            Self::IMPORTED_EPOCH => -1,
+            epoch => epoch,
+        }
+    }
+
     fn bytes(&self) -> usize {
         OFFSET_BYTES + self.metadata.len()
     }

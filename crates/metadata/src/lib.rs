@@ -28,6 +28,7 @@ pub mod controller;
 #[cfg(test)]
 #[path = "../../../tests/corpus/mod.rs"]
 mod corpus;
+pub mod mirror_api;
 pub mod peer_calls;
 pub mod placement;
 pub mod state;
@@ -100,6 +101,16 @@ impl SubmitError {
             SubmitError::Unknown => ResponseError::RequestTimedOut,
         };
         Refusal::new(error, self.to_string())
+    }
+}
+
+/// Outcome of a command whose reply has no content.
+pub fn done_or_refusal(outcome: Result<Reply, SubmitError>) -> Result<(), Refusal> {
+    match outcome {
+        Ok(Reply::Done) => Ok(()),
+        Ok(Reply::Refused(refusal)) => Err(refusal),
+        Ok(other) => Err(Refusal::unexpected(&other)),
+        Err(error) => Err(error.refusal()),
     }
 }
 

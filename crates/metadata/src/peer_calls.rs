@@ -53,6 +53,10 @@ pub enum Service {
     LagHistory = 16,
     /// Fetches a broker's disk usage.
     DescribeDisk = 21,
+    /// Fetches the progress of a broker's mirrored partitions.
+    MirrorStatus = 22,
+    /// Stores the group offsets that a mirror has read from its source.
+    MirrorOffsets = 23,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

@@ -208,7 +208,7 @@ impl Appender {
         let mut in_flight: VecDeque<InFlight> = VecDeque::new();
         loop {
             match self.next(in_flight.len()) {
-                Next::Send(batches) => match self.submit(&batches).await {
+                Next::Send(batches) => match self.submit(Self::command_of(&batches)).await {
                     Ok(proposal) => in_flight.push_back(InFlight { proposal, batches }),
                     Err(error) => self.fail(batches, &error),
                 },
@@ -234,14 +234,15 @@ impl Appender {
         }
     }
 
-    async fn submit(
+    /// Proposes an entry with records, subject to `min.insync.replicas`.
+    pub(crate) async fn submit(
         &self,
-        batches: &[QueuedBatch],
+        command: Command,
     ) -> Result<PendingProposal<Reply>, ProposeError> {
         if !self.min_insync.prepare() {
             return Err(ProposeError::NotLeader { leadership: None });
         }
-        self.group.submit(Self::command_of(batches)).await
+        self.group.submit(command).await
     }
 
     fn next(&self, in_flight: usize) -> Next {

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use drave_raft::{COMMAND_TAG_MIN, FormatError, codec};
+use drave_storage::Entry;
 
 use super::compaction::round::Order;
 use super::share::stored::ShareUpdate;
 
-/// Tag of [`Command::Append`]: readers find record batches by it.
+/// Tag of [`Command::Append`].
 pub(crate) const APPEND_TAG: u8 = 16;
 const TRIM_PREFIX_TAG: u8 = 17;
 const BOUND_PRODUCERS_TAG: u8 = 18;
@@ -15,10 +16,19 @@ const CONFIRM_ROUND_TAG: u8 = 20;
 const SHARE_TAG: u8 = 21;
 const WITHHOLD_TAG: u8 = 22;
 const CLEAN_PARTIALLY_TAG: u8 = 23;
+const BEGIN_IMPORT_TAG: u8 = 24;
+const IMPORT_TAG: u8 = 25;
+const END_IMPORT_TAG: u8 = 26;
+
+/// Whether the payload of an entry consists of record batches.
+pub(crate) fn has_batches(entry: &Entry) -> bool {
+    matches!(entry.tag, APPEND_TAG | IMPORT_TAG)
+        || (entry.tag == END_IMPORT_TAG && !entry.payload.is_empty())
+}
 
 const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);
 
-/// Version of all payloads but those of appends, which are plain record batches.
+/// Version of all payloads except plain record batches.
 const VERSION: u8 = 1;
 
 /// A command of the partition's state machine.
@@ -45,6 +55,13 @@ pub(crate) enum Command {
     Share(Vec<ShareUpdate>),
     /// Leaders withhold the records from an offset on from readers, or none any more. Written from level 7 on.
     Withhold { from: Option<i64> },
+    /// Makes an unused log start at `offset` and refuse producers. Written from level 9 on.
+    BeginImport { offset: i64 },
+    /// Record batches whose headers have their final offsets. Written from level 9 on.
+    Import(Bytes),
+    /// Makes the log writable, with an abort marker for each open transaction. Written from level 9
+    /// on.
+    EndImport(Bytes),
 }
 
 /// For [`Command::Withhold`] without an offset.
@@ -55,6 +72,9 @@ impl drave_raft::Command for Command {
         let number = |number: i64| codec::encode(VERSION, &number.to_be_bytes());
         match self {
             Command::Append(batches) => (APPEND_TAG, batches),
+            Command::BeginImport { offset } => (BEGIN_IMPORT_TAG, number(offset)),
+            Command::Import(batches) => (IMPORT_TAG, batches),
+            Command::EndImport(markers) => (END_IMPORT_TAG, markers),
             Command::TrimPrefix { offset } => (TRIM_PREFIX_TAG, number(offset)),
             Command::BoundProducers { producers_max } => {
                 (BOUND_PRODUCERS_TAG, number(producers_max.into()))
@@ -79,6 +99,9 @@ impl drave_raft::Command for Command {
         let number = || codec::decode(VERSION, payload).map(i64::from_be_bytes);
         Ok(match tag {
             APPEND_TAG => Command::Append(payload.clone()),
+            BEGIN_IMPORT_TAG => Command::BeginImport { offset: number()? },
+            IMPORT_TAG => Command::Import(payload.clone()),
+            END_IMPORT_TAG => Command::EndImport(payload.clone()),
             TRIM_PREFIX_TAG => Command::TrimPrefix { offset: number()? },
             BOUND_PRODUCERS_TAG => Command::BoundProducers {
                 producers_max: (number()?.try_into()).map_err(|_| {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::limits::{QUICK_CHECK_PACKED_BYTES_MAX, QUICK_CHECK_UNPACKED_BYTES_MAX};
+use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::TimestampType;
 use drave_protocol::inspect::{self, TimeRange};
 use drave_protocol::keys;
@@ -103,6 +104,23 @@ pub struct Appended {
     pub log_start_offset: i64,
 }
 
+/// Refuses producers of a mirrored topic.
+fn check_writable(topic: &TopicHandle, replica: &Partition) -> Result<(), Refused> {
+    match topic.mirror_phase {
+        None | Some(Phase::Promoted) => Ok(()),
+        // This broker's metadata can be older than the partition's log.
+        Some(Phase::Mirroring) if !replica.has_import_ended() => Err(Refused::because(
+            ResponseError::PolicyViolation,
+            "the topic is a read-only mirror: write to its source, or run `drave mirror promote`",
+        )),
+        // Every client retries this error.
+        Some(_) => Err(Refused::because(
+            ResponseError::NotEnoughReplicas,
+            "the mirrored topic is being promoted",
+        )),
+    }
+}
+
 impl Incoming {
     /// Refuses a batch whose partition is not led here, or has too few replicas for it.
     pub fn new(
@@ -113,6 +131,7 @@ impl Incoming {
         records: Bytes,
     ) -> Result<Incoming, Refused> {
         let (replica, _) = slot.leader()?;
+        check_writable(topic, &replica)?;
         let lacking = partitions.lacking_replicas(&topic.settings, slot, acks == Acks::All);
         if let Some(lacking) = lacking {
             let error = ResponseError::NotEnoughReplicas;

@@ -26,6 +26,7 @@ pub mod fetch_budget;
 pub mod fetch_sessions;
 #[cfg(test)]
 mod fuzz_tests;
+pub mod import;
 pub mod incoming;
 pub mod irreversible;
 pub mod isolation;

@@ -14,6 +14,7 @@ use drave_raft::{Applied, FormatError, StateMachine};
 
 use super::command::Command;
 use super::compaction::round::{Order, Round};
+use super::import::apply::Origin;
 use super::log::keys::{self, Keys};
 use super::log::state::{LogCheckpoint, LogState};
 use super::producers::{BatchRefusal, Producers, Verdict};
@@ -35,6 +36,8 @@ mod version {
     pub(super) const SHARES: u8 = 5;
     /// What is withheld from readers.
     pub(super) const WITHHELD: u8 = 6;
+    /// The import. From this version on, [`WITHHELD`] is optional and part of this field.
+    pub(super) const IMPORT: u8 = 7;
 }
 /// Bound on producers where the log has set none.
 const NO_BOUND: i64 = -1;
@@ -77,6 +80,8 @@ pub(crate) enum Reply {
     Shared(Vec<bool>),
     /// To [`Command::Withhold`].
     Noted,
+    /// To the commands of an import: whether the whole command took effect.
+    Imported(bool),
 }
 
 /// The state machine of one partition.
@@ -111,14 +116,34 @@ impl PartitionMachine {
         }
     }
 
-    fn append(&mut self, shared: &mut Shared, entry: Applied, payload: &[u8]) -> Appended {
+    fn append(
+        &mut self,
+        shared: &mut Shared,
+        entry: Applied,
+        payload: &[u8],
+        origin: Origin,
+    ) -> Appended {
         self.clock = self.clock.max(entry.stamp);
-        let Shared { log, producers, .. } = shared;
+        let Shared {
+            log,
+            producers,
+            import,
+            ..
+        } = shared;
         producers.sweep(self.clock);
         let mut outcomes = Vec::with_capacity(1);
         let mut aborted = Vec::new();
         let accept = |batch: &Batch<'_>, base_offset| {
-            let outcome = match producers.check(batch) {
+            let outcome = match origin.check(
+                import.as_deref_mut(),
+                producers,
+                (batch, base_offset),
+                self.clock,
+            ) {
+                // The remains of a compacted batch must not open a transaction.
+                Verdict::New if origin == Origin::Source && batch.record_count() == 0 => {
+                    BatchOutcome::Appended { base_offset }
+                }
                 Verdict::New => {
                     aborted.extend(producers.record(batch, base_offset, self.clock));
                     BatchOutcome::Appended { base_offset }
@@ -147,6 +172,21 @@ impl PartitionMachine {
             outcomes,
             log_start_offset: log.start_offset(),
         }
+    }
+
+    fn import(&mut self, shared: &mut Shared, entry: Applied, batches: &[u8]) -> bool {
+        let Appended { outcomes, .. } = self.append(shared, entry, batches, Origin::Source);
+        (outcomes.iter()).all(|it| matches!(it, BatchOutcome::Appended { .. }))
+    }
+
+    fn end_import(&mut self, shared: &mut Shared, entry: Applied, markers: &[u8]) -> bool {
+        let ended = shared.plan_end(markers, self.clock.max(entry.stamp));
+        let is_valid = ended.is_some();
+        self.append(shared, entry, markers, Origin::Promotion { is_valid });
+        if let Some(ended) = ended {
+            shared.end_import(ended);
+        }
+        is_valid
     }
 
     /// Begins a round of cleaning. Stores its input, from which this replica runs it in the background.
@@ -178,7 +218,7 @@ impl PartitionMachine {
 
 /// Decodes a checkpoint of any version: the clock and the rest.
 fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::WITHHELD, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::IMPORT, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -191,7 +231,10 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         fields.field(version::ROUNDS)?.unwrap_or_default(),
         fields.field(version::SHARES)?.unwrap_or_default(),
     );
-    let withheld = fields.field(version::WITHHELD)?;
+    let (withheld, import) = match fields.field(version::IMPORT)? {
+        Some(both) => both,
+        None => (fields.field(version::WITHHELD)?, None),
+    };
     fields.finish()?;
     found.clear();
     let shared = Shared {
@@ -200,6 +243,7 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         rounds,
         shares,
         withheld,
+        import,
     };
     Ok((clock, shared))
 }
@@ -213,7 +257,16 @@ impl StateMachine for PartitionMachine {
         let mut shared = view.write();
         self.observe(&mut shared, entry);
         let reply = match command {
-            Command::Append(batches) => Reply::Appended(self.append(&mut shared, entry, &batches)),
+            Command::Append(batches) => {
+                Reply::Appended(self.append(&mut shared, entry, &batches, Origin::Producer))
+            }
+            Command::BeginImport { offset } => {
+                Reply::Imported(shared.begin_import(offset, &mut self.keys))
+            }
+            Command::Import(batches) => Reply::Imported(self.import(&mut shared, entry, &batches)),
+            Command::EndImport(markers) => {
+                Reply::Imported(self.end_import(&mut shared, entry, &markers))
+            }
             Command::TrimPrefix { offset } => {
                 let start_offset = shared.log.trim(offset);
                 shared.shares.trim(start_offset);
@@ -283,6 +336,7 @@ impl StateMachine for PartitionMachine {
         let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
         let bound = producers.bound.map_or(NO_BOUND, i64::from);
         let used = [
+            (version::IMPORT, shared.import.is_some()),
             (version::WITHHELD, shared.withheld.is_some()),
             (version::SHARES, !shared.shares.is_unused()),
             (version::ROUNDS, !shared.rounds.is_empty()),
@@ -299,7 +353,9 @@ impl StateMachine for PartitionMachine {
             .field(version::TRANSACTIONS, &(transactions, aborted_end))
             .field(version::ROUNDS, &shared.rounds)
             .field(version::SHARES, &shared.shares);
-        if let Some(withheld) = &shared.withheld {
+        if shared.import.is_some() {
+            fields = fields.field(version::IMPORT, &(shared.withheld, &shared.import));
+        } else if let Some(withheld) = &shared.withheld {
             fields = fields.field(version::WITHHELD, withheld);
         }
         fields.finish()

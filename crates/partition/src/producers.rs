@@ -37,6 +37,8 @@ pub enum BatchRefusal {
     CoordinatorFenced,
     /// Its bytes are not a batch.
     Malformed,
+    /// The partition is being imported.
+    Importing,
 }
 
 /// Result of the idempotence check.
@@ -245,6 +247,11 @@ impl Producers {
         }
         self.remove_surplus();
         aborted
+    }
+
+    /// Forgets all producers. None may have an open transaction.
+    pub(crate) fn clear(&mut self) {
+        self.remove(self.by_id.keys().copied().collect::<Vec<_>>());
     }
 
     /// Sets the greatest number of producers.

@@ -61,7 +61,9 @@ impl From<BatchError> for Refused {
 impl From<AppendError> for Refused {
     fn from(error: AppendError) -> Refused {
         let code = match error {
-            AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
+            AppendError::NotLeader | AppendError::Refused(BatchRefusal::Importing) => {
+                ResponseError::NotLeaderOrFollower
+            }
             AppendError::TimedOut
             | AppendError::Overloaded
             | AppendError::Refused(BatchRefusal::TooManyTransactions) => {

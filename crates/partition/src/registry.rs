@@ -11,8 +11,10 @@ use arc_swap::ArcSwapOption;
 use drave_config::Config;
 use drave_metadata::audit_topic::is_protected;
 use drave_metadata::state::image::{Image, PARTITION_GROUP_MIN, Topic};
+use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_raft::{GroupId, ReplicaId, Selection};
+use imbl::ordmap::DiffItem;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
@@ -24,6 +26,8 @@ pub struct TopicHandle {
     pub topic: Arc<Topic>,
     /// Only brokers write to it.
     pub is_protected: bool,
+    /// Set if a mirror has created the topic.
+    pub mirror_phase: Option<Phase>,
     /// Effective configs.
     pub settings: TopicSettings,
     /// By partition index.
@@ -158,6 +162,7 @@ impl Registry {
         let handle = |topic: &Arc<Topic>| TopicHandle {
             topic: Arc::clone(topic),
             is_protected: topic.is_internal() || is_protected(config, &topic.name),
+            mirror_phase: image.mirrors.phase(&topic.name, topic.id),
             settings: TopicSettings::of(topic, image, config),
             partitions: slots(topic, open),
         };
@@ -171,6 +176,14 @@ impl Registry {
             }
             if let Some(now) = change.now {
                 registry.insert(handle(now));
+            }
+        }
+        for change in self.image.mirrors.topics.diff(&image.mirrors.topics) {
+            let (DiffItem::Add(name, _)
+            | DiffItem::Update { new: (name, _), .. }
+            | DiffItem::Remove(name, _)) = change;
+            if let Some(topic) = image.topics.get(name) {
+                registry.insert(handle(topic));
             }
         }
         // Those of all brokers and of this one are the defaults of every topic. Others concern none.

@@ -10,6 +10,7 @@ use drave_raft::Applied;
 use drave_storage::Unpoisoned;
 
 use super::compaction::rounds::Rounds;
+use super::import::state::Import;
 use super::isolation::Isolation;
 use super::log::state::LogState;
 use super::producers::Producers;
@@ -30,6 +31,8 @@ pub struct Shared {
     pub shares: SharePartitions,
     /// What any leader withholds from readers.
     pub withheld: Option<HighWatermarkHold>,
+    /// Set if a mirror has written to this log.
+    pub import: Option<Box<Import>>,
 }
 
 impl Shared {

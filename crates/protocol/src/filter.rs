@@ -63,7 +63,7 @@ fn walk<H: Hasher + Clone>(
 }
 
 /// The timestamp of a record: Java's clients calculate with wrapping integers.
-fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
+pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
     if header.is_log_append_time() {
         header.max_timestamp
     } else {

@@ -62,21 +62,26 @@ impl Marker {
         batch.freeze()
     }
 
-    /// Decodes a control batch that [`Marker::encode`] has written; `None` for any other batch.
+    /// Decodes a marker, also one that a log cleaner has rewritten; `None` for any other batch.
     pub fn decode(batch: &Batch<'_>) -> Option<Marker> {
-        let record = batch.bytes.get(HEADER_BYTES..)?;
-        if ATTRIBUTES.of(batch.bytes) & MARKER_ATTRIBUTES != MARKER_ATTRIBUTES
-            || record.len() != RECORD_BYTES
-        {
+        let mut record = batch.bytes.get(HEADER_BYTES..)?;
+        if ATTRIBUTES.of(batch.bytes) & MARKER_ATTRIBUTES != MARKER_ATTRIBUTES {
             return None;
         }
-        let number = |at: usize| i16::from_be_bytes([record[at], record[at + 1]]);
-        let coordinator_epoch = [record[12], record[13], record[14], record[15]];
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let on_key = |part: &[u8]| key.extend_from_slice(part);
+        crate::records::next_with_fields(&mut record, on_key, |part| value.extend_from_slice(part))
+            .ok()?;
+        // Both begin with a version.
+        let (kind, coordinator_epoch) = (
+            *key.get(2..)?.first_chunk()?,
+            *value.get(2..)?.first_chunk()?,
+        );
         Some(Marker {
             producer_id: batch.producer_id(),
             producer_epoch: batch.producer_epoch(),
             coordinator_epoch: i32::from_be_bytes(coordinator_epoch),
-            committed: match number(7) {
+            committed: match i16::from_be_bytes(kind) {
                 ABORT => false,
                 COMMIT => true,
                 _ => return None,

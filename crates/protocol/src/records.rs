@@ -64,6 +64,17 @@ pub fn next_with_fields(
     }
 }
 
+/// Reads the next record, and calls `rest` with its encoded key, value and headers, part by part.
+/// Returns its offset delta and its timestamp delta.
+pub(crate) fn next_raw(from: &mut impl BufRead, rest: impl FnMut(&[u8])) -> io::Result<(i64, i64)> {
+    let start = Start::read(from)?;
+    let left = start.bytes_left;
+    let mut fields = Fields { from, left };
+    let offset_delta = fields.varint()?;
+    fields.visit(fields.left, rest)?;
+    Ok((offset_delta, start.timestamp_delta))
+}
+
 /// The first fields of a record. Those after its timestamp are unread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Start {

@@ -147,6 +147,10 @@ impl Transactions {
         let Some(replica) = self.partitions.partition(topic, partition) else {
             return false;
         };
+        if replica.serving_epoch().is_some() && self.partitions.registry().is_importing(&replica) {
+            // The partition has refused the transaction's records.
+            return true;
+        }
         match replica.end_transaction(marker).await {
             Ok(()) => true,
             // The partition knows a later marker: of this transaction, or of a later epoch.

@@ -93,10 +93,11 @@ impl Coordinator {
 
     /// Finds groups without members that have offsets older than `retention_ms`.
     fn expired_groups(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
+        let image = self.image.borrow().clone();
         let mut term = self.serving().ok()?;
         term.classic.drop_idle();
         term.consumer.drop_idle();
-        let groups = due_groups(&self.state(), &term, now, retention_ms);
+        let groups = due_groups(&self.state(), &term, &image, now, retention_ms);
         (!groups.is_empty()).then_some(Expiry::Groups(ExpireOffsets {
             retention_ms,
             groups,
@@ -105,14 +106,17 @@ impl Coordinator {
 
     /// Finds offsets older than `retention_ms` of topics that their group no longer subscribes to.
     fn expired_topics(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
-        if self.image.borrow().feature_level < UNSUBSCRIBED_EXPIRY {
+        let image = self.image.borrow().clone();
+        if image.feature_level < UNSUBSCRIBED_EXPIRY {
             return None;
         }
         let term = self.serving().ok()?;
         let state = self.state();
         let groups = state.groups.iter().filter_map(|(id, group)| {
             let old = group.topics_with_old_offsets(now, retention_ms);
-            let unused = old.filter(|(_, topic)| is_unsubscribed(&term, id, topic));
+            let unused = old.filter(|(_, topic)| {
+                is_unsubscribed(&term, id, topic) && !is_mirrored(&image, topic, now, retention_ms)
+            });
             let topics: Vec<Uuid> = unused.map(|(topic, _)| *topic).collect();
             (!topics.is_empty()).then(|| Unsubscribed {
                 group: id.clone(),
@@ -160,12 +164,29 @@ impl Coordinator {
 }
 
 /// Ids of the groups for the next [`ExpireOffsets`] command.
-fn due_groups(state: &State, term: &Term, now: i64, retention_ms: i64) -> Vec<String> {
+fn due_groups(
+    state: &State,
+    term: &Term,
+    image: &Image,
+    now: i64,
+    retention_ms: i64,
+) -> Vec<String> {
     let expired = state.groups.iter().filter(|(id, group)| {
         let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
-        group.needs_expiry(now, retention_ms) && !is_live
+        let mut topics = group.offsets.topics.values();
+        group.needs_expiry(now, retention_ms)
+            && !is_live
+            && !topics.any(|it| is_mirrored(image, &it.name, now, retention_ms))
     });
     one_command(expired.map(|(id, _)| id.clone()), String::len)
+}
+
+/// Whether the topic is mirrored, or was within the retention period. Its offsets do not expire.
+fn is_mirrored(image: &Image, topic: &str, now: i64, retention_ms: i64) -> bool {
+    let mirrored = image.mirrors.topics.get(topic);
+    mirrored.is_some_and(|it| {
+        (it.promoted_at_ms).is_none_or(|at| now.saturating_sub(at) < retention_ms)
+    })
 }
 
 /// Takes the items for one expiry command, at least one. The next pass finds the rest.
@@ -238,7 +259,7 @@ mod tests {
             let id = format!("{number}{}", "g".repeat(32_000));
             state.groups.get_or_default(id);
         }
-        let due = due_groups(&state, &Term::default(), 1_000, 1);
+        let due = due_groups(&state, &Term::default(), &Image::default(), 1_000, 1);
         let bytes: usize = due.iter().map(String::len).sum();
         assert!((15 << 20..=16 << 20).contains(&bytes), "{bytes}");
     }

@@ -28,8 +28,8 @@ const CLOCK_JITTER_MS: i64 = 1_000;
 
 /// A fact that a decision relies on.
 pub enum Premise {
-    /// The partition is this Raft group, and its placement, the topic's configs and the brokers'
-    /// default configs are unchanged.
+    /// The partition is this Raft group, and its placement, the topic's configs and mirror phase
+    /// and the brokers' default configs are unchanged.
     Partition {
         /// Topic name.
         topic: String,
@@ -102,6 +102,7 @@ impl Premise {
                         == (is.id, &is.configs, placement)
                         && placement.is_some_and(|placement| placement.group == group.0)
                 }) && before.broker_configs == now.broker_configs
+                    && before.mirrors.topics.get(topic) == now.mirrors.topics.get(topic)
             }
             Premise::GroupConfigs(group) => {
                 before.group_configs.get(group) == now.group_configs.get(group)

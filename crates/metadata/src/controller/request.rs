@@ -73,6 +73,7 @@ impl Request {
                 command,
                 Command::DeleteTopicOnce { .. }
                     | Command::AlterConfigs { .. }
+                    | Command::Mirror { .. }
                     | Command::CreateToken(_)
                     | Command::EndToken { .. }
             ),

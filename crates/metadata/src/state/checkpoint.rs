@@ -42,6 +42,8 @@ mod version {
     pub(super) const ROLES: u8 = 9;
     /// The cluster's secret.
     pub(super) const SECRET: u8 = 10;
+    /// Mirrors.
+    pub(super) const MIRRORS: u8 = 11;
 }
 
 /// Configs by name of their owner.
@@ -87,6 +89,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let tokens: Vec<&Token> = image.tokens.iter().collect();
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
     let version = match image.feature_level {
+        _ if !image.mirrors.by_name.is_empty() => version::MIRRORS,
         _ if image.secret.is_some() => version::SECRET,
         _ if !roles.is_empty() => version::ROLES,
         _ if !tokens.is_empty() => version::TOKENS,
@@ -107,6 +110,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::TOKENS, &tokens)
         .field(version::ROLES, &roles)
         .field(version::SECRET, &image.secret)
+        .field(version::MIRRORS, &image.mirrors)
         .finish()
 }
 
@@ -118,7 +122,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::SECRET, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::MIRRORS, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -141,6 +145,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     image.roles = roles.unwrap_or_default().into();
     let secret: Option<Option<Secret>> = fields.field(version::SECRET)?;
     image.secret = secret.flatten();
+    image.mirrors = fields.field(version::MIRRORS)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -227,6 +232,7 @@ mod format1 {
                 tokens: Default::default(),
                 roles: Default::default(),
                 secret: None,
+                mirrors: Default::default(),
                 cluster_id: old.image.cluster_id,
                 brokers: old.image.brokers.into(),
                 topics: old.image.topics.into_iter().map(topic).collect(),

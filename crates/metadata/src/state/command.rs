@@ -15,6 +15,7 @@ use uuid::Uuid;
 use crate::state::acls::Acl;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{BrokerRegistration, Endpoint, Place, PlacementChange};
+use crate::state::mirror_changes::{MirrorChange, MirrorError};
 use crate::state::tokens::{Secret, Token};
 
 /// Version of the format; anything else is refused.
@@ -136,6 +137,15 @@ pub enum Command {
     },
     /// Sets the cluster's secret, once. From feature level 7 on.
     SetSecret(Secret),
+    /// Creates, changes or deletes a mirror. From feature level 9 on.
+    Mirror {
+        /// The name of the mirror.
+        name: String,
+        /// Its id, so that a late command cannot change a newer mirror of that name.
+        id: Uuid,
+        /// The change.
+        change: Box<MirrorChange>,
+    },
 }
 
 /// A topic with its placement and validated configs.
@@ -220,6 +230,12 @@ impl Refusal {
             ResponseError::UnknownServerError,
             format!("unexpected response from the controller: {reply:?}"),
         )
+    }
+}
+
+impl From<MirrorError> for Refusal {
+    fn from(error: MirrorError) -> Refusal {
+        Refusal::new(error.error(), error.to_string())
     }
 }
 

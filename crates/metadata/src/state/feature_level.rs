@@ -19,12 +19,13 @@
 //! | 6 | dead-letter queues of share groups (KIP-1191) |
 //! | 7 | a new replica id for each reassignment to a broker; log entries that mark records as held back for `min.insync.replicas`; ACLs; broker listeners; delegation tokens; roles and tenants; the cluster's secret |
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
+//! | 9 | mirrors, and imported batches in partitions |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports.
-pub const KNOWN: Levels = Levels { min: 1, max: 8 };
+pub const KNOWN: Levels = Levels { min: 1, max: 9 };
 /// From this level on there are transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// From this level on logs are compacted.
@@ -64,6 +65,8 @@ pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 /// From this level on brokers write packs. Their data directories then refuse earlier releases.
 pub const PACKS: FeatureLevel = FeatureLevel(8);
+/// From this level on there are mirrors.
+pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 

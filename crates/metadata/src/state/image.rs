@@ -16,6 +16,7 @@ use uuid::Uuid;
 use crate::state::acls::Acls;
 use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
+use crate::state::mirrors::Mirrors;
 use crate::state::names::summarize;
 use crate::state::roles::Roles;
 use crate::state::shared_map;
@@ -65,6 +66,9 @@ pub struct Image {
     /// The cluster's secret, known only to brokers. Stored beside the image, from level 7 on.
     #[serde(skip)]
     pub secret: Option<Secret>,
+    /// Stored beside the image, from level 9 on.
+    #[serde(skip)]
+    pub mirrors: Mirrors,
     /// Configs by consumer group. Stored beside the image, from level 4 on.
     #[serde(skip)]
     pub group_configs: OrdMap<String, BTreeMap<String, String>>,

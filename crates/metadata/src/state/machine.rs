@@ -134,6 +134,9 @@ impl MetadataMachine {
                 self.image().tokens.retain(|token| !token.is_over(now_ms));
                 Ok(())
             }
+            Command::Mirror { name, id, change } => {
+                (self.image().change_mirror(&name, id, *change)).map_err(Refusal::from)
+            }
             Command::SetSecret(secret) => {
                 self.image().secret.get_or_insert(secret);
                 Ok(())
@@ -319,6 +322,7 @@ impl MetadataMachine {
             );
         };
         image.topics.remove(&name);
+        image.forget_mirrored(&name, id);
         self.collisions.remove(&names::collision_key(&name));
         Ok(())
     }

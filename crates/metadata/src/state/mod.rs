@@ -14,6 +14,8 @@ pub mod image;
 pub(crate) mod intent;
 pub mod internal_topic;
 pub(crate) mod machine;
+pub mod mirror_changes;
+pub mod mirrors;
 pub(crate) mod moves;
 pub mod names;
 pub mod roles;

@@ -46,7 +46,7 @@ pub(super) fn next_order<R: RaftLog>(
         compacted_bytes: log.prefix_bytes(),
         ..Dirt::default()
     };
-    let Some(end) = end_of_round(log, start, limit, records_max)? else {
+    let Some(mut end) = end_of_round(log, start, limit, records_max)? else {
         return Ok((dirt, None));
     };
     let Some(appended_at) = log.appended_at(start)? else {
@@ -56,6 +56,10 @@ pub(super) fn next_order<R: RaftLog>(
     dirt.uncompacted_bytes = log.bytes_between(start, log.end_before(limit)?)?;
     dirt.age_ms = now_ms.saturating_sub(appended_at);
     let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
+    if is_due && log.may_have_gaps(start) {
+        let (_, enough) = log.count_records(start, log.end_before(limit)?, records_max)?;
+        end = end.max(log.end_before(enough)?);
+    }
     let order = is_due.then(|| Order {
         round: prefix.round + 1,
         end,

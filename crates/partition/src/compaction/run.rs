@@ -152,8 +152,14 @@ impl<R: RaftLog> Job<'_, R> {
     fn read_keys(&self, meter: &mut Meter<'_>) -> Result<KeyMap, ReadError> {
         let mut dirty = self.dirty()?;
         dirty.end = self.round.order.keys_end.unwrap_or(dirty.end);
-        let records = (dirty.end.base_offset - dirty.start.base_offset).max(0);
-        let mut keys = KeyMap::new(records as usize, &self.secret);
+        let records = if self.log.may_have_gaps(dirty.start) {
+            self.log
+                .count_records(dirty.start, dirty.end, usize::MAX)?
+                .0
+        } else {
+            (dirty.end.base_offset - dirty.start.base_offset).max(0) as usize
+        };
+        let mut keys = KeyMap::new(records, &self.secret);
         dirty.visit(|batch| {
             keys.add(&batch);
             meter.add(batch.batch.bytes.len())

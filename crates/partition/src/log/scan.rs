@@ -23,7 +23,7 @@ use super::position::{Offset, Position, RaftIndex};
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 use super::{PartitionLog, ReadError};
-use crate::command::APPEND_TAG;
+use crate::command::has_batches;
 use crate::isolation::Isolation;
 
 /// Where a reader may get batches from.
@@ -73,6 +73,10 @@ impl<R: RaftLog> PartitionLog<R> {
             reached.set(true);
             if batch.base_offset >= end {
                 return ControlFlow::Break(());
+            }
+            // A reader needs a gap batch only to reach the end.
+            if batch.batch.is_gap() && batch.end_offset() < end {
+                return ControlFlow::Continue(());
             }
             visitor(batch)
         };
@@ -143,7 +147,7 @@ impl<R: RaftLog> PartitionLog<R> {
             let read = next..RaftIndex(last.index).next();
             next = read.end;
             let dead = self.dead_batches(read.start, read.end, reach)?;
-            for entry in entries.iter().filter(|entry| entry.tag == APPEND_TAG) {
+            for entry in entries.iter().filter(|entry| has_batches(entry)) {
                 let dead = dead.get(&RaftIndex(entry.index));
                 for (place, batch) in Batches::of(&entry.payload).enumerate() {
                     if dead.is_some_and(|dead| dead.contains(place)) {

@@ -167,6 +167,19 @@ impl LogState {
         appended
     }
 
+    /// Makes a log that has never had a record start at `offset`.
+    pub(crate) fn start_at(&mut self, offset: i64, keys: &mut Keys) {
+        assert_eq!(
+            self.next_offset,
+            Offset(0),
+            "only an unused log can skip offsets"
+        );
+        (self.start_offset, self.next_offset) = (Offset(offset), Offset(offset));
+        // Readers must not count offsets from an earlier entry.
+        self.index
+            .add_point(self.end(), self.latest.timestamp, keys);
+    }
+
     /// Moves the log start offset up to `offset`, at most to the high watermark. Returns the log start offset.
     pub fn trim(&mut self, offset: i64) -> i64 {
         let offset = Offset(offset).min(self.next_offset);

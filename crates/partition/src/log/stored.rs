@@ -8,7 +8,7 @@ use drave_storage::SharedLog;
 use super::ReadError;
 use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
-use crate::command::APPEND_TAG;
+use crate::command::has_batches;
 
 /// Returns the offset after the last record before the entry at `index`. Blocks.
 pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
@@ -21,7 +21,7 @@ pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
         let entries = log.read(next, index, LOG_READ_BYTES_MIN)?;
         let Some(last) = entries.last() else { break };
         next = last.index + 1;
-        for entry in entries.iter().filter(|entry| entry.tag == APPEND_TAG) {
+        for entry in entries.iter().filter(|entry| has_batches(entry)) {
             let dead = log.get(&keys::dead_key(RaftIndex(entry.index)))?;
             let dead = dead.map(|value| super::dead::DeadBatches::decode(&value));
             let dead = dead.transpose()?.unwrap_or_default();

@@ -1,12 +1,15 @@
 //! Queries on the part of a log after its compacted prefix, for scheduling compaction.
 
-use drave_base::limits::LOG_READ_BYTES_MIN;
+use std::ops::ControlFlow;
+
+use drave_base::limits::{CLEANER_READ_BYTES, LOG_READ_BYTES_MIN};
 use drave_storage::{Entry, StorageError};
 
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
+use super::scan::Reach;
 use super::{PartitionLog, ReadError};
-use crate::command::APPEND_TAG;
+use crate::command::has_batches;
 
 impl<R: RaftLog> PartitionLog<R> {
     /// Returns the offset where that part begins, if the log was ever cleaned.
@@ -37,6 +40,32 @@ impl<R: RaftLog> PartitionLog<R> {
         }
     }
 
+    /// Counts the records between two positions, and returns the count with the offset after them.
+    /// Stops before the count exceeds `records_max`. Blocks.
+    pub(crate) fn count_records(
+        &self,
+        from: Position,
+        to: Position,
+        records_max: usize,
+    ) -> Result<(usize, i64), ReadError> {
+        let (mut count, mut end) = (0, from.base_offset);
+        self.scan(from, to.index, Reach::Disk, CLEANER_READ_BYTES, |logged| {
+            let more = count + logged.batch.record_count().max(0) as usize;
+            if more > records_max {
+                return ControlFlow::Break(());
+            }
+            (count, end) = (more, logged.end_offset());
+            ControlFlow::Continue(())
+        })?;
+        Ok((count, end.0))
+    }
+
+    /// Whether the Raft log from this position on can have far fewer records than offsets.
+    pub(crate) fn may_have_gaps(&self, from: Position) -> bool {
+        let shared = self.view.read();
+        (shared.import.as_ref()).is_some_and(|import| from.base_offset.0 < import.sparse_end)
+    }
+
     /// Bytes of the Raft log between two positions. Blocks.
     pub(crate) fn bytes_between(&self, from: Position, to: Position) -> Result<u64, ReadError> {
         let (all, rest) = (
@@ -58,7 +87,7 @@ pub(super) fn first_append(
             return Ok(None);
         };
         next = RaftIndex(last.index).next();
-        let found = entries.into_iter().find(|entry| entry.tag == APPEND_TAG);
+        let found = entries.into_iter().find(has_batches);
         if found.is_some() {
             return Ok(found);
         }

@@ -1,4 +1,4 @@
-//! drave's private extensions of Kafka's protocol: tagged fields and one config resource type.
+//! drave's private extensions of Kafka's protocol: tagged fields and config resource types.
 //!
 //! This file assigns all numbers, and docs/PROTOCOL.md lists them. The tags are far above those
 //! that Kafka may add, and other clients ignore them. Each submodule encodes one field.
@@ -69,3 +69,8 @@ mod tests {
         }
     }
 }
+/// The config resource type of mirrors.
+pub const MIRROR: i8 = 101;
+/// A JSON message about a [`MIRROR`], in the resources of the IncrementalAlterConfigs request and
+/// of the DescribeConfigs request and response.
+pub const MIRROR_MESSAGE: i32 = 7_298;

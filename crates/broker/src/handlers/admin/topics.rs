@@ -12,6 +12,7 @@ use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::{Command, Refusal, TopicCreated};
 use drave_metadata::state::image::Topic;
 use drave_metadata::state::internal_topic::not_writable;
+use drave_metadata::state::mirrors::Phase;
 use drave_metadata::state::topic_configs::{self, TOPIC_CONFIGS};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -441,6 +442,10 @@ async fn add_partitions(
         ));
     };
     audit_topic::check_change(&broker.config, &known.name)?;
+    if (image.mirrors.phase(&known.name, known.id)).is_some_and(|it| it != Phase::Promoted) {
+        let message = "The topic is mirrored: add the partitions in its source.";
+        return Err(Refusal::new(ResponseError::PolicyViolation, message));
+    }
     let added = (total as usize).saturating_sub(known.partitions.len());
     check_mutation(context, added, 3)?;
     let assigned = match &topic.assignments {

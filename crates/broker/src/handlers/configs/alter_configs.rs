@@ -14,7 +14,7 @@ use drave_metadata::state::group_configs::{self, Bounds};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
 use drave_metadata::state::topic_configs::{self, Kind};
-use drave_protocol::extensions::ROLE;
+use drave_protocol::extensions::{MIRROR, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::incremental_alter_configs_response as incremental;
@@ -25,6 +25,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use tracing_subscriber::filter::LevelFilter;
 
+use super::mirrors::{self, Tags};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
@@ -78,6 +79,7 @@ pub(crate) async fn alter_configs(
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
+            tags: &resource.unknown_tagged_fields,
         }
     });
     let outcomes = alter_each(&broker, asked.collect(), true, request.validate_only).await;
@@ -107,6 +109,7 @@ pub(crate) async fn incremental_alter_configs(
             kind: resource.resource_type,
             name: &resource.resource_name,
             operations: configs.collect(),
+            tags: &resource.unknown_tagged_fields,
         }
     });
     let outcomes = alter_each(&broker, asked.collect(), false, request.validate_only).await;
@@ -122,10 +125,11 @@ pub(crate) async fn incremental_alter_configs(
 
 /// A resource in a request, and what is to be done to its configs.
 struct Asked<'a> {
-    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`] or [`ROLE`].
+    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`] or [`MIRROR`].
     kind: i8,
     name: &'a StrBytes,
     operations: Vec<Operation<'a>>,
+    tags: &'a Tags,
 }
 
 impl<'a> Asked<'a> {
@@ -175,6 +179,12 @@ async fn alter(
     if asked.kind == TOPIC {
         let altered = asked.operations.iter().map(|it| (it.name, it.value));
         audit_topic::check_configs(&broker.config, name, altered, replace_all)?;
+    }
+    if asked.kind == MIRROR && !replace_all && !validate_only {
+        return broker
+            .mirrors
+            .act(name, mirrors::message(asked.tags)?)
+            .await;
     }
     if asked.kind == BROKER_LOGGER && !replace_all {
         check_this_broker(broker, name)?;

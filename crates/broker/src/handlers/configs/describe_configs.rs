@@ -14,7 +14,7 @@ use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{
     self, BROKER_CONFIGS, Source, Support, TOPIC_CONFIGS, TopicConfig,
 };
-use drave_protocol::extensions::ROLE;
+use drave_protocol::extensions::{MIRROR, MIRROR_MESSAGE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -36,7 +36,7 @@ use crate::handlers::security::role_configs;
 
 pub(crate) async fn describe_configs(
     broker: Arc<Broker>,
-    _context: Context,
+    context: Context,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = broker.metadata.image();
@@ -49,18 +49,26 @@ pub(crate) async fn describe_configs(
     let resources = distinct_by(request.resources, |resource| {
         (resource.resource_type, resource.resource_name.clone())
     });
-    let results = resources.iter().map(|resource| {
-        let result = DescribeConfigsResult::default()
-            .with_resource_type(resource.resource_type)
-            .with_resource_name(resource.resource_name.clone());
-        match describer.describe(resource) {
-            Ok(configs) => result.with_error_message(None).with_configs(configs),
-            Err(refusal) => result
+    let mut results = Vec::with_capacity(resources.len());
+    for resource in &resources {
+        let result = DescribeConfigsResult::default().with_error_message(None);
+        let described = match resource.resource_type {
+            MIRROR => (super::mirrors::query(&broker, &context, resource).await)
+                .map(|json| result.with_unknown_tagged_field(MIRROR_MESSAGE, json)),
+            _ => (describer.describe(resource)).map(|configs| result.with_configs(configs)),
+        };
+        let result = described.unwrap_or_else(|refusal| {
+            DescribeConfigsResult::default()
                 .with_error_code(refusal.code)
-                .with_error_message(nullable_text(refusal.message)),
-        }
-    });
-    DescribeConfigsResponse::default().with_results(results.collect())
+                .with_error_message(nullable_text(refusal.message))
+        });
+        results.push(
+            result
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone()),
+        );
+    }
+    DescribeConfigsResponse::default().with_results(results)
 }
 
 /// A broker config that only a restart can change.

@@ -3,3 +3,4 @@
 pub(crate) mod alter_configs;
 pub(crate) mod config_resources;
 pub(crate) mod describe_configs;
+pub(super) mod mirrors;

@@ -108,7 +108,7 @@ pub(crate) async fn offset_fetch(
             OffsetFetchResponsePartition::default()
                 .with_partition_index(partition)
                 .with_committed_offset(offset.offset)
-                .with_committed_leader_epoch(offset.leader_epoch)
+                .with_committed_leader_epoch(offset.served_epoch())
                 .with_metadata(Some(text(offset.metadata)))
                 .with_error_code(match context.version {
                     1 => error_code,
@@ -142,7 +142,7 @@ fn group_response(
             OffsetFetchResponsePartitions::default()
                 .with_partition_index(partition)
                 .with_committed_offset(offset.offset)
-                .with_committed_leader_epoch(offset.leader_epoch)
+                .with_committed_leader_epoch(offset.served_epoch())
                 .with_metadata(Some(text(offset.metadata)))
                 .with_error_code(error_code)
         });

@@ -5,7 +5,7 @@
 
 use drave_auth::authorizer::Resource;
 use drave_metadata::state::acls::Operation;
-use drave_protocol::extensions::ROLE;
+use drave_protocol::extensions::{MIRROR, ROLE};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::incremental_alter_configs_response as incremental;
@@ -28,11 +28,11 @@ fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
     }
 }
 
-/// The operation that is asked: with roles as with ACLs, since they say who may do what.
+/// The required operation. Roles and mirrors can grant permissions, so they are treated as ACLs.
 fn operation(of: i8, usual: Operation) -> Operation {
     match (of, usual) {
-        (ROLE, Operation::AlterConfigs) => Operation::Alter,
-        (ROLE, _) => Operation::Describe,
+        (ROLE | MIRROR, Operation::AlterConfigs) => Operation::Alter,
+        (ROLE | MIRROR, _) => Operation::Describe,
         _ => usual,
     }
 }

@@ -185,6 +185,9 @@ async fn write_marker(
 ) -> Result<(), ResponseError> {
     let slot = lookup::partition(registry, topic, partition)?;
     let (replica, _) = slot.leader()?;
+    if registry.is_importing(&replica) {
+        return Err(ResponseError::PolicyViolation);
+    }
     let written = replica.end_transaction(marker).await;
     written.map_err(|error| match error {
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,

@@ -1,0 +1,81 @@
+//! Exposes mirrors as a config resource type; see [`drave_metadata::mirror_api`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use drave_auth::authorizer::Resource;
+use drave_base::limits::MIRROR_REQUEST_BYTES_MAX;
+use drave_metadata::mirror_api::{Action, Query};
+use drave_metadata::state::acls::Operation;
+use drave_metadata::state::command::Refusal;
+use drave_protocol::extensions::MIRROR_MESSAGE;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::broker::Broker;
+use crate::handlers::context::Context;
+
+/// The tagged fields of a resource.
+pub(crate) type Tags = BTreeMap<i32, Bytes>;
+
+/// The error omits the parser's message, which can quote a credential.
+pub(super) fn message<T: DeserializeOwned>(tags: &Tags) -> Result<T, Refusal> {
+    let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
+    let field = tags.get(&MIRROR_MESSAGE).cloned().unwrap_or_default();
+    if field.len() > MIRROR_REQUEST_BYTES_MAX {
+        return Err(invalid(format!(
+            "The mirror request exceeds {MIRROR_REQUEST_BYTES_MAX} bytes."
+        )));
+    }
+    serde_json::from_slice(&field).map_err(|_| {
+        invalid("The mirror request is malformed: use `drave mirror` of this version.".to_owned())
+    })
+}
+
+/// Describes a change for the audit log, without credentials.
+pub(crate) fn audited(tags: &Tags) -> Value {
+    match message(tags) {
+        Ok(Action::Create { settings, .. }) => json!({ "create": settings }),
+        Ok(Action::Update {
+            settings,
+            credentials,
+        }) => json!({ "update": settings, "new_credentials": credentials.is_some() }),
+        Ok(
+            action @ (Action::Pause
+            | Action::Resume
+            | Action::Delete
+            | Action::Promote { .. }
+            | Action::PromoteNow { .. }),
+        ) => json!(action),
+        Err(_) => Value::Null,
+    }
+}
+
+/// Returns the JSON response to a query.
+pub(super) async fn query(
+    broker: &Broker,
+    context: &Context,
+    resource: &DescribeConfigsResource,
+) -> Result<Bytes, Refusal> {
+    let (mirrors, name) = (&broker.mirrors, resource.resource_name.as_str());
+    let response = match message(&resource.unknown_tagged_fields)? {
+        Query::Describe => serde_json::to_vec(&mirrors.describe(name).await?),
+        Query::Verify {
+            topic,
+            partition,
+            from,
+        } => {
+            if !context.rights.may(Operation::Read, Resource::Topic(&topic)) {
+                let message = "Verifying a mirror needs Read on the topic.";
+                return Err(Refusal::new(
+                    ResponseError::TopicAuthorizationFailed,
+                    message,
+                ));
+            }
+            serde_json::to_vec(&mirrors.verify(name, &topic, partition, from).await?)
+        }
+    };
+    Ok(response.expect("the responses contain no maps").into())
+}

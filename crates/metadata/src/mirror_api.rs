@@ -1,0 +1,206 @@
+//! The JSON messages with which clients manage mirrors.
+//!
+//! A mirror is a config resource of type [`drave_protocol::extensions::MIRROR`], and a message is
+//! a tagged field of that resource. IncrementalAlterConfigs carries an [`Action`], and
+//! DescribeConfigs a [`Query`]. Brokers also send the status types to each other: never reorder
+//! their fields.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::state::mirrors::{Credentials, Phase, Promotion, Settings};
+
+/// A change to a mirror. Needs Alter on the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Creates the mirror, without connecting to the source.
+    Create {
+        /// What to copy, and from where.
+        settings: Settings,
+        /// The source's TLS and SASL settings.
+        credentials: Credentials,
+    },
+    /// Replaces the settings. Topics that no longer match remain mirrored.
+    Update {
+        /// All settings.
+        settings: Settings,
+        /// `None` keeps the credentials, which requires the same bootstrap servers.
+        credentials: Option<Credentials>,
+    },
+    /// Stops copying, and cancels a planned promotion.
+    Pause,
+    /// Continues copying.
+    Resume,
+    /// Deletes a mirror whose topics are all promoted or deleted.
+    Delete,
+    /// Begins a planned promotion, which the cluster completes or refuses without the client.
+    Promote {
+        /// Random id, by which the client recognizes [`Description::promotion`].
+        id: Uuid,
+        /// Topic names.
+        topics: Vec<String>,
+        /// How long the source's log end offsets must not advance.
+        quiet_ms: u32,
+        /// How long to wait for zero lag and for open transactions.
+        timeout_ms: u32,
+    },
+    /// Promotes topics without the source, and aborts their open transactions.
+    PromoteNow {
+        /// Topic names.
+        topics: Vec<String>,
+    },
+}
+
+/// A question about a mirror. Needs Describe on the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    /// Returns a list of [`Description`]: of all mirrors if the resource name is empty.
+    Describe,
+    /// Compares a part of a partition with the source, and returns [`Verified`]. Only the
+    /// partition's leader responds. Also needs Read on the topic.
+    Verify {
+        /// Topic name.
+        topic: String,
+        /// Partition index.
+        partition: i32,
+        /// The first offset to compare.
+        from: i64,
+    },
+}
+
+/// The state of a mirror.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Description {
+    /// The name of the mirror.
+    pub name: String,
+    /// The operator's settings.
+    pub settings: Settings,
+    /// Whether the operator has paused the mirror.
+    pub paused: bool,
+    /// The latest planned promotion.
+    pub promotion: Option<Promotion>,
+    /// Time since the controller last finished an attempt to copy topics, configs and group
+    /// offsets; `None` before the first one with these settings.
+    pub synced_ms_ago: Option<u64>,
+    /// The problems of that attempt.
+    pub problems: Vec<Problem>,
+    /// The topics that the mirror has created and that still exist.
+    pub topics: Vec<TopicStatus>,
+}
+
+/// The state of a mirrored topic.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TopicStatus {
+    /// Topic name.
+    pub name: String,
+    /// How far the migration has come.
+    pub phase: Phase,
+    /// By partition index; `None` if no leader has responded.
+    pub partitions: Vec<Option<PartitionStatus>>,
+}
+
+/// The progress of a partition, according to its leader.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PartitionStatus {
+    /// The offset after the last committed record that was copied.
+    pub end_offset: i64,
+    /// The source's last known high watermark; `None` if this leader has not reached the source.
+    pub source_end_offset: Option<i64>,
+    /// The last known number of offsets that are not copied.
+    pub lag_records: Option<i64>,
+    /// Time since the partition last had all of the source's records, or the age of its newest
+    /// record if that is less; 0 while it has all of them.
+    pub lag_ms: Option<u64>,
+    /// Time since the source last responded for this partition.
+    pub contact_ms_ago: Option<u64>,
+    /// The source's open transactions; after the import has ended, those that were aborted.
+    pub transactions: Vec<OpenTransaction>,
+    /// Whether a promotion has ended the import.
+    pub import_ended: bool,
+    /// Why the partition is not being copied.
+    pub problem: Option<Problem>,
+}
+
+/// A transaction without a marker. Persisted in a partition's checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenTransaction {
+    /// The producer id in the source.
+    pub producer_id: i64,
+    /// The offset of its first record.
+    pub first_offset: i64,
+}
+
+/// A fault that keeps a mirror from copying something.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}: {remedy}")]
+pub struct Problem {
+    /// The class of the fault.
+    pub kind: ProblemKind,
+    /// What failed, and on which object.
+    pub message: String,
+    /// What the operator can do.
+    pub remedy: String,
+}
+
+/// The class of a [`Problem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProblemKind {
+    /// The source does not respond, or returns an error.
+    SourceUnavailable,
+    /// The source rejects the credentials, or TLS fails.
+    Authentication,
+    /// The principal lacks a permission in the source.
+    Authorization,
+    /// This cluster cannot store the data at the moment.
+    Local,
+    /// A topic, config or ACL of the source cannot be applied here.
+    Conflict,
+    /// The source topic was deleted.
+    SourceDeleted,
+    /// The source was truncated or recreated.
+    Diverged,
+    /// The source has deleted records that were not copied.
+    RecordsDeleted,
+    /// A source batch is corrupt, too large or in an old format.
+    InvalidBatch,
+}
+
+impl ProblemKind {
+    /// Whether the source's data has stopped the partition, so that waiting is unlikely to help.
+    pub fn stops(self) -> bool {
+        use ProblemKind::{Diverged, InvalidBatch, RecordsDeleted, SourceDeleted};
+        matches!(
+            self,
+            SourceDeleted | Diverged | RecordsDeleted | InvalidBatch
+        )
+    }
+}
+
+/// The result of comparing the offsets `start..next` of a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    /// The requested offset, or the greater of the two log start offsets.
+    pub start: i64,
+    /// Where the next query continues.
+    pub next: i64,
+    /// The end of the copied records. A client stops at the first response's value.
+    pub end: i64,
+    /// Records that are equal on both sides, without transaction markers.
+    pub equal_records: u64,
+    /// Records that compaction has removed from one side only.
+    pub compacted_records: u64,
+    /// The first difference.
+    pub difference: Option<Difference>,
+}
+
+/// An offset at which the mirror and its source differ.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    /// The offset.
+    pub offset: i64,
+    /// How they differ.
+    pub reason: String,
+}

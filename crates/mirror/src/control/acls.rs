@@ -1,0 +1,101 @@
+//! Copies the source's ACLs on mirrored topics, on groups and on transactional ids.
+//!
+//! ACLs on the cluster are not copied, so an administrator of the source does not become one here.
+
+use std::collections::BTreeSet;
+
+use drave_base::limits::ACLS_MAX;
+use drave_metadata::mirror_api::Problem;
+use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
+use drave_metadata::state::mirror_changes::MirrorChange;
+use kafka_protocol::messages::DescribeAclsRequest;
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+
+use super::Control;
+use crate::problems;
+
+/// Kafka's number for "any" in the fields of a filter.
+const ANY_VALUE: i8 = 1;
+
+impl Control<'_> {
+    /// Does nothing once all topics are promoted, so that emptying the source revokes nothing here.
+    pub(super) async fn copy_acls(&self) -> Result<(), Problem> {
+        let (broker, name) = (&self.link.broker, &self.link.name);
+        let image = broker.metadata.image();
+        if !self.link.mirror.settings.acls
+            || !image
+                .mirrors
+                .topics_of(name)
+                .any(|(_, it)| it.phase.follows_source())
+        {
+            return Ok(());
+        }
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(ANY_VALUE)
+            .with_resource_name_filter(None)
+            .with_pattern_type_filter(ANY_VALUE)
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY_VALUE)
+            .with_permission_type(ANY_VALUE);
+        let response = self.source.call(&request).await.map_err(problems::of)?;
+        if response.error_code == kafka_protocol::ResponseError::SecurityDisabled.code() {
+            return Err(problems::conflict(
+                "the source has no authorizer",
+                "turn off the copying of ACLs with `drave mirror update`",
+            ));
+        }
+        problems::check(response.error_code, || "ACLs of the source".to_owned())?;
+        let topics: BTreeSet<&str> = image.mirrors.topics_of(name).map(|it| &**it.0).collect();
+        let all = response
+            .resources
+            .iter()
+            .flat_map(|on| on.acls.iter().filter_map(move |it| acl(on, it)));
+        let wanted: BTreeSet<Acl> = all.filter(|acl| self.is_copied(acl, &topics)).collect();
+        let existing: BTreeSet<Acl> = broker.metadata.image().acls.iter().collect();
+        if existing.union(&wanted).count() > ACLS_MAX {
+            return Err(problems::conflict(
+                format!("the source's ACLs exceed the limit of {ACLS_MAX}"),
+                "delete unused ACLs",
+            ));
+        }
+        let mirror = broker.mirror(name).map_err(problems::local)?;
+        if wanted.is_subset(&existing) && mirror.acls.is_subset(&wanted) {
+            return Ok(());
+        }
+        self.link
+            .change(MirrorChange::SetAcls(wanted))
+            .await
+            .map_err(problems::local)
+    }
+
+    /// Every denial is copied, because a copied prefix or wildcard would otherwise allow more here
+    /// than in the source.
+    fn is_copied(&self, acl: &Acl, topics: &BTreeSet<&str>) -> bool {
+        let (name, is_prefix) = (&*acl.name, acl.pattern == PatternType::Prefixed);
+        let is_general = acl.permission == Permission::Deny || name == ANY;
+        match acl.resource_type {
+            ResourceType::Topic => {
+                let next = topics.range(name..).next();
+                is_general
+                    || next.is_some_and(|it| *it == name || (is_prefix && it.starts_with(name)))
+            }
+            ResourceType::Group => is_general || is_prefix || self.groups.matches(name),
+            ResourceType::TransactionalId => true,
+            _ => false,
+        }
+    }
+}
+
+/// Returns `None` for a resource type or an operation that this cluster does not have.
+fn acl(resource: &DescribeAclsResource, entry: &AclDescription) -> Option<Acl> {
+    Some(Acl {
+        resource_type: ResourceType::by_number(resource.resource_type)?,
+        pattern: PatternType::by_number(resource.pattern_type)?,
+        name: resource.resource_name.to_string(),
+        principal: entry.principal.to_string(),
+        host: entry.host.to_string(),
+        operation: Operation::by_number(entry.operation)?,
+        permission: Permission::by_number(entry.permission_type)?,
+    })
+}

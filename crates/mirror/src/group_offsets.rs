@@ -1,0 +1,114 @@
+//! Stores a source group's offsets at the group's coordinator in this cluster.
+//!
+//! A copied offset replaces an earlier copy, so a reset in the source is followed. It replaces an
+//! offset that was committed here only if it is greater, so a group that has moved is not rewound
+//! while its consumers restart. A group with members is never changed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_groups::classic::Identity;
+use drave_groups::command::{PartitionCommit, TopicCommit};
+use drave_groups::offsets::CommittedOffset;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::image::METADATA_GROUP;
+use drave_metadata::state::mirrors::Phase;
+use drave_raft::FormatError;
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+
+use crate::Mirroring;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Sent between brokers.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct GroupOffsets {
+    /// Fences a deposed controller, whose offsets can be older than the final copy.
+    pub controller_term: u64,
+    pub group: String,
+    pub topics: Vec<TopicCommit>,
+}
+
+impl PeerRequest for GroupOffsets {
+    /// Kafka's error code.
+    type Response = i16;
+    const SERVICE: Service = Service::MirrorOffsets;
+
+    fn refuse(_: Option<FormatError>) -> i16 {
+        ResponseError::NotCoordinator.code()
+    }
+}
+
+pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    peer_calls::serve(
+        &broker.raft,
+        broker,
+        |broker, _, offsets: GroupOffsets| async move {
+            offsets
+                .store(&broker)
+                .await
+                .err()
+                .map_or(0, |error| error.code())
+        },
+    );
+}
+
+impl GroupOffsets {
+    /// Fails with UNKNOWN_MEMBER_ID if the offsets differ and the group has members here.
+    pub(crate) async fn send(&self, broker: &Mirroring) -> Result<(), ResponseError> {
+        let coordinator = broker.groups.leader(&self.group)?;
+        let called = peer_calls::call(&broker.raft, coordinator, self, CALL_TIMEOUT).await;
+        let code = called.map_err(|_| ResponseError::RequestTimedOut)?;
+        ResponseError::try_from_code(code).map_or(Ok(()), Err)
+    }
+
+    async fn store(self, broker: &Mirroring) -> Result<(), ResponseError> {
+        let GroupOffsets {
+            controller_term,
+            group,
+            mut topics,
+        } = self;
+        let index = topics.iter().map(|it| it.metadata_index).max();
+        broker.groups.wait_for_image(index.unwrap_or(0)).await?;
+        let coordinator = broker.groups.coordinator(&group)?;
+        // Unchanged offsets are renewed, so that they do not expire when the mirror is deleted.
+        let renewal = broker.groups.config().offsets_retention / 8;
+        let renewed_before = broker.partitions.now_ms() - renewal.as_millis() as i64;
+        coordinator
+            .read(&group, |state| {
+                for topic in &mut topics {
+                    let known = state.and_then(|it| it.offsets.topics.get(&topic.id));
+                    topic.partitions.retain(|new| {
+                        let old = known.and_then(|it| it.partitions.get(&new.partition));
+                        old.is_none_or(|old| replaces(new, old, renewed_before))
+                    });
+                }
+            })
+            .await?;
+        if broker.raft.leadership(METADATA_GROUP).map(|it| it.term) != Some(controller_term) {
+            return Err(ResponseError::NotController);
+        }
+        let image = broker.metadata.image();
+        topics.retain(|it| {
+            !it.partitions.is_empty()
+                && image
+                    .mirrors
+                    .phase(&it.name, it.id)
+                    .is_some_and(Phase::follows_source)
+        });
+        if topics.is_empty() {
+            return Ok(());
+        }
+        coordinator
+            .commit(&group, &Identity::default(), -1, true, topics)
+            .await
+    }
+}
+
+fn replaces(new: &PartitionCommit, old: &CommittedOffset, renewed_before: i64) -> bool {
+    if old.leader_epoch != CommittedOffset::IMPORTED_EPOCH {
+        return new.offset > old.offset;
+    }
+    (new.offset, &new.metadata) != (old.offset, &old.metadata) || old.stamp < renewed_before
+}

@@ -1,0 +1,106 @@
+//! The faults of a mirror, each with its remedy.
+
+use std::fmt::Display;
+
+use drave_client::ClientError;
+use drave_metadata::mirror_api::{Problem, ProblemKind};
+use kafka_protocol::ResponseError;
+
+const START_AGAIN: &str = "delete the local topic to mirror it again, or keep its records with `drave mirror promote --now`";
+const NEW_CREDENTIALS: &str =
+    "correct the client properties with `drave mirror update --mirror-config`";
+
+fn new(kind: ProblemKind, message: impl Display, remedy: &str) -> Problem {
+    Problem {
+        kind,
+        message: message.to_string(),
+        remedy: remedy.to_owned(),
+    }
+}
+
+/// Classifies a failed request to the source.
+pub(crate) fn of(error: ClientError) -> Problem {
+    use ResponseError::*;
+    let needs = match error.code().and_then(ResponseError::try_from_code) {
+        Some(TopicAuthorizationFailed) => "Read and DescribeConfigs on the topic",
+        Some(GroupAuthorizationFailed) => "Describe on the group",
+        Some(ClusterAuthorizationFailed) => "Describe on the cluster",
+        Some(SaslAuthenticationFailed | UnsupportedSaslMechanism | IllegalSaslState) => {
+            return authentication(error);
+        }
+        _ if error.tls_fault().is_some() => return authentication(error),
+        _ => return unavailable(error),
+    };
+    let remedy = format!("in the source, grant the mirror's principal {needs}");
+    new(ProblemKind::Authorization, error, &remedy)
+}
+
+/// Converts an error code of the source.
+pub(crate) fn check(code: i16, about: impl FnOnce() -> String) -> Result<(), Problem> {
+    drave_client::check(code, about, None).map_err(of)
+}
+
+pub(crate) fn authentication(message: impl Display) -> Problem {
+    new(ProblemKind::Authentication, message, NEW_CREDENTIALS)
+}
+
+pub(crate) fn unavailable(message: impl Display) -> Problem {
+    let remedy = "check that the source is healthy, that every broker reaches its advertised \
+                  addresses, and that security.protocol matches its listener";
+    new(ProblemKind::SourceUnavailable, message, remedy)
+}
+
+pub(crate) fn local(message: impl Display) -> Problem {
+    new(
+        ProblemKind::Local,
+        message,
+        "check this cluster with `drave doctor`",
+    )
+}
+
+pub(crate) fn conflict(message: impl Display, remedy: &str) -> Problem {
+    new(ProblemKind::Conflict, message, remedy)
+}
+
+pub(crate) fn source_deleted(end: i64) -> Problem {
+    let message = format!("the source topic no longer exists, and the copy ends at offset {end}");
+    let remedy = "delete the local topic, or keep its records with `drave mirror promote --now`";
+    new(ProblemKind::SourceDeleted, message, remedy)
+}
+
+pub(crate) fn diverged(message: impl Display) -> Problem {
+    new(ProblemKind::Diverged, message, START_AGAIN)
+}
+
+pub(crate) fn truncated(source_end: i64, end: i64) -> Problem {
+    diverged(format!(
+        "the source was truncated to offset {source_end}, and the copy ends at offset {end}"
+    ))
+}
+
+pub(crate) fn records_deleted(end: i64, source_start: i64) -> Problem {
+    let message = format!(
+        "the source deleted offsets {end} to {} before they were mirrored",
+        source_start - 1
+    );
+    new(ProblemKind::RecordsDeleted, message, START_AGAIN)
+}
+
+pub(crate) fn invalid_batch(offset: i64, fault: impl Display) -> Problem {
+    let remedy = "move the source partition's leadership to an intact replica, or delete the \
+                  batch there with DeleteRecords and then delete the local topic";
+    new(
+        ProblemKind::InvalidBatch,
+        format!("the source batch at offset {offset} {fault}"),
+        remedy,
+    )
+}
+
+/// Kafka before 3.9 can compact away the last batch of a partition. That looks the same as a source
+/// that cannot read its records, so the mirror does not skip the offsets.
+pub(crate) fn no_records(end: i64, source_end: i64) -> Problem {
+    let message =
+        format!("the source returns no records at offset {end}, below its end offset {source_end}");
+    let remedy = "if compaction has removed them, produce one record to the source partition";
+    new(ProblemKind::SourceUnavailable, message, remedy)
+}

@@ -1,0 +1,106 @@
+//! Validates fetched batches and combines them into Raft entries, without decompressing them. Pure.
+
+use bytes::Bytes;
+use drave_base::limits::{APPEND_ENTRY_BYTES_MAX, FETCH_BYTES_MAX, MIRROR_GAP_MAX};
+use drave_metadata::mirror_api::Problem;
+use drave_partition::import::state::Fingerprint;
+use drave_protocol::batch_layout::{
+    BATCH_LENGTH, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, PATCHED_BYTES,
+};
+use drave_protocol::batches::{Batch, Batches};
+use drave_protocol::gap;
+use drave_protocol::marker::Marker;
+
+use crate::problems;
+
+/// Leaves room for the offsets of producers after a promotion.
+pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
+
+/// Splits a response for `offset` into whole, valid batches, and the fault that follows them. A
+/// response may end within a batch.
+pub(super) fn split(mut records: &[u8], mut offset: i64) -> (Vec<Batch<'_>>, Option<Problem>) {
+    let mut batches = Vec::new();
+    while records.len() > PATCHED_BYTES {
+        let batch = match first(records, offset) {
+            Ok(Some(batch)) => batch,
+            Ok(None) => break,
+            Err(problem) => return (batches, Some(problem)),
+        };
+        let gap = batch.base_offset() - offset;
+        if gap > MIRROR_GAP_MAX || (gap < 0 && !batches.is_empty()) {
+            // The checksum does not cover base offsets, so the previous one may be the wrong one.
+            let fault = format!("has the base offset {}", batch.base_offset());
+            batches.pop();
+            return (batches, Some(problems::invalid_batch(offset, fault)));
+        }
+        records = &records[batch.bytes.len()..];
+        if gap + batch.offset_count() > 0 {
+            offset = batch.base_offset() + batch.offset_count();
+            batches.push(batch);
+        }
+    }
+    (batches, None)
+}
+
+fn first(records: &[u8], offset: i64) -> Result<Option<Batch<'_>>, Problem> {
+    let fault = |fault: &str| problems::invalid_batch(offset, fault);
+    let size = BATCH_LENGTH.of(records).max(0) as usize + LENGTH_OVERHEAD;
+    match MAGIC.of(records) {
+        magic @ (0 | 1) => {
+            return Err(fault(&format!(
+                "has the unsupported message format v{magic}"
+            )));
+        }
+        2 if size > FETCH_BYTES_MAX => {
+            return Err(fault(&format!(
+                "has {size} bytes, and the limit is {FETCH_BYTES_MAX}"
+            )));
+        }
+        2 if size >= HEADER_BYTES && size > records.len() => return Ok(None),
+        2 => {}
+        _ => return Err(fault("is corrupt: unknown message format")),
+    }
+    let batch = Batches::of(records).next().filter(Batch::is_sound);
+    let batch = batch.ok_or_else(|| fault("is corrupt: wrong length or checksum"))?;
+    let is_marker = batch.is_control() && batch.is_transactional() && batch.record_count() > 0;
+    if !(0..=OFFSET_MAX).contains(&batch.base_offset())
+        || !(0..=batch.offset_count()).contains(&batch.record_count().into())
+        || (is_marker && Marker::decode(&batch).is_none())
+    {
+        return Err(fault("is corrupt: invalid header or transaction marker"));
+    }
+    Ok(Some(batch))
+}
+
+/// Whether the source still has the batch that was imported last, or a compacted form of it.
+pub(super) fn is_same(imported: &Fingerprint, found: &Fingerprint, is_compacted: bool) -> bool {
+    let place = |it: &Fingerprint| (it.base_offset, it.end_offset, it.leader_epoch);
+    // A log cleaner removes records, or only adds a delete horizon.
+    let is_cleaned = found.record_count != imported.record_count
+        || (is_compacted && found.timestamp == imported.timestamp);
+    place(imported) == place(found) && (imported.crc == found.crc || is_cleaned)
+}
+
+/// Copies ascending batches from `next` on into entries with consecutive offsets. A slice would
+/// keep its whole response in the tail cache.
+pub(super) fn entries(mut batches: &[Batch<'_>], mut next: i64) -> Vec<Bytes> {
+    let mut entries = Vec::new();
+    while let [first, others @ ..] = batches {
+        let (mut count, mut bytes) = (1, first.bytes.len());
+        for batch in others {
+            if bytes + count * HEADER_BYTES + batch.bytes.len() > APPEND_ENTRY_BYTES_MAX {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + batch.bytes.len());
+        }
+        let mut entry = Vec::with_capacity(bytes);
+        for batch in &batches[..count] {
+            gap::fill(next..batch.base_offset(), &mut entry);
+            entry.extend_from_slice(batch.bytes);
+            next = batch.base_offset() + batch.offset_count();
+        }
+        entries.push(entry.into_boxed_slice().into());
+        batches = &batches[count..];
+    }
+    entries
+}

@@ -1,0 +1,312 @@
+//! Fetches from one source broker, and imports each response while the next one arrives.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_client::Connection;
+use drave_metadata::mirror_api::{Problem, ProblemKind};
+use drave_metadata::state::mirrors::Phase;
+use drave_partition::import::leader::ImportError;
+use drave_partition::irreversible::Trim;
+use drave_partition::{Partition, Partitions};
+use drave_raft::{GroupId, ProposeError};
+use futures_util::future::{join, join_all};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use super::Shared;
+use super::cursor::{Assigned, Cursor, Step};
+use super::pace::{Backoff, Budget};
+use crate::source::{self, Bound, Fetched};
+use crate::{TICK, problems};
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// A deletion waits this long for the controller, and is repeated with the next response.
+const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
+/// The least time between two requests without records, if the source does not wait.
+const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// After this many empty responses, a partition that lags is reported.
+const EMPTY_RESPONSES_MAX: u32 = 20;
+
+struct Tracked {
+    assigned: Assigned,
+    cursor: Option<Cursor>,
+    backoff: Backoff,
+    /// When it last received records. The source fills a response in the order of the request.
+    served_at: Option<Instant>,
+    empty_responses: u32,
+}
+
+struct Fetcher {
+    shared: Arc<Shared>,
+    leader: i32,
+    budget: Budget,
+    /// Cursors are valid only for this connection: a new one may reach a restarted broker.
+    connection: Option<Connection>,
+    partitions: BTreeMap<GroupId, Tracked>,
+    fetch_at: Instant,
+}
+
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    leader: i32,
+    mut assignment: watch::Receiver<Vec<Assigned>>,
+) {
+    let broker = shared.link.broker.clone();
+    let budget = broker.budget.clone();
+    let mut fetcher = Fetcher {
+        shared,
+        leader,
+        budget,
+        connection: None,
+        partitions: BTreeMap::new(),
+        fetch_at: Instant::now(),
+    };
+    let mut steps: Vec<(Arc<Partition>, Step)> = Vec::new();
+    while let Ok(has_changed) = assignment.has_changed() {
+        if has_changed {
+            fetcher.adopt(&assignment.borrow_and_update());
+        }
+        let commits = steps
+            .drain(..)
+            .map(|(replica, step)| commit(&broker.partitions, replica, step));
+        let (committed, fetched) = join(join_all(commits), fetcher.fetch()).await;
+        for (group, outcome) in committed {
+            fetcher.report(group, outcome.map_err(problems::local));
+        }
+        match fetched {
+            Ok((groups, fetched)) => {
+                let is_idle = fetched.bytes == 0 && fetched.throttle.is_zero();
+                for (group, data) in groups.into_iter().zip(fetched.partitions) {
+                    steps.extend(fetcher.receive(group, data, is_idle).await);
+                }
+            }
+            Err(problem) => {
+                fetcher.connection = None;
+                for group in Vec::from_iter(fetcher.partitions.keys().copied()) {
+                    fetcher.report(group, Err(problem.clone()));
+                }
+            }
+        }
+    }
+}
+
+impl Fetcher {
+    fn adopt(&mut self, assignment: &[Assigned]) {
+        let mut before = std::mem::take(&mut self.partitions);
+        for assigned in assignment {
+            let group = assigned.replica.group();
+            let kept = before.remove(&group).filter(|it| {
+                (it.assigned.epoch, &it.assigned.remote) == (assigned.epoch, &assigned.remote)
+            });
+            let tracked = kept.unwrap_or_else(|| Tracked {
+                assigned: assigned.clone(),
+                cursor: None,
+                backoff: Backoff::default(),
+                served_at: None,
+                empty_responses: 0,
+            });
+            self.partitions.insert(group, tracked);
+        }
+    }
+
+    fn report(&mut self, group: GroupId, outcome: Result<(), Problem>) {
+        let Some(tracked) = self.partitions.get_mut(&group) else {
+            return;
+        };
+        match &outcome {
+            Ok(()) => tracked.backoff = Backoff::default(),
+            Err(problem) => {
+                tracked.cursor = None;
+                tracked.backoff.fail();
+                if problem.kind != ProblemKind::Local {
+                    self.shared.is_layout_stale.store(true, Ordering::Relaxed);
+                }
+            }
+        }
+        self.shared
+            .link
+            .progress
+            .set_problem(&tracked.assigned.replica, outcome.err());
+    }
+
+    /// Fetches the partitions that are not backing off. Returns them in the order of the response.
+    async fn fetch(&mut self) -> Result<(Vec<GroupId>, Fetched), Problem> {
+        if self.fetch_at > Instant::now() {
+            sleep_until(self.fetch_at).await;
+        }
+        if !self.partitions.values().any(|it| it.backoff.is_over()) {
+            sleep(TICK).await;
+            return Ok(Default::default());
+        }
+        let leader = match &self.connection {
+            Some(connection) => connection.clone(),
+            None => {
+                let source = self.shared.source.with_own_connections();
+                self.connection
+                    .insert(source.broker(self.leader).await.map_err(problems::of)?)
+                    .clone()
+            }
+        };
+        self.place_cursors(&leader).await?;
+        let mut ready = Vec::from_iter(&self.partitions);
+        ready.sort_by_key(|(_, it)| it.served_at);
+        let (groups, wanted): (Vec<_>, Vec<_>) = (ready.into_iter())
+            .filter_map(|(group, it)| {
+                Some((
+                    *group,
+                    (&it.assigned.remote, it.cursor.as_ref()?.fetch_offset()),
+                ))
+            })
+            .unzip();
+        let Shared { rate, link, .. } = &*self.shared;
+        let (bytes_max, sent_at) = (
+            self.budget.fetch_bytes().min(rate.fetch_bytes()),
+            Instant::now(),
+        );
+        let fetched = source::fetch(&leader, &wanted, bytes_max).await?;
+        link.progress
+            .fetched_bytes
+            .fetch_add(fetched.bytes as u64, Ordering::Relaxed);
+        self.fetch_at = (Instant::now() + fetched.throttle).max(match fetched.bytes {
+            0 => sent_at + IDLE_INTERVAL,
+            bytes => rate.spend(bytes, sent_at),
+        });
+        Ok((groups, fetched))
+    }
+
+    async fn place_cursors(&mut self, leader: &Connection) -> Result<(), Problem> {
+        let (mut groups, mut remotes) = (Vec::new(), Vec::new());
+        for (group, tracked) in &mut self.partitions {
+            if tracked.cursor.is_none() && tracked.backoff.is_over() {
+                tracked.cursor = Cursor::at_end(&tracked.assigned.replica);
+                if tracked.cursor.is_none() {
+                    groups.push(*group);
+                    remotes.push(&tracked.assigned.remote);
+                }
+            }
+        }
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let starts = source::offsets(leader, &remotes, Bound::Start).await?;
+        for (group, start) in groups.into_iter().zip(starts) {
+            match start.and_then(Cursor::at_start) {
+                Ok(cursor) => {
+                    self.partitions
+                        .entry(group)
+                        .and_modify(|it| it.cursor = Some(cursor));
+                }
+                Err(problem) => self.report(group, Err(problem)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what a partition has to commit.
+    async fn receive(
+        &mut self,
+        group: GroupId,
+        data: Option<PartitionData>,
+        is_idle: bool,
+    ) -> Option<(Arc<Partition>, Step)> {
+        let (data, tracked, link) = (data?, self.partitions.get_mut(&group)?, &self.shared.link);
+        let (
+            cursor,
+            Assigned {
+                replica, remote, ..
+            },
+        ) = (tracked.cursor.as_mut()?, &tracked.assigned);
+        let registry = link.broker.partitions.registry();
+        let is_compacted = registry
+            .by_name(&replica.topic)?
+            .settings
+            .compaction
+            .is_some();
+        let source = (self.connection.as_ref()?, remote);
+        let step = cursor.advance(source, &data, is_compacted, is_idle).await;
+        let is_behind = data.high_watermark > cursor.next;
+        // Zero lag is reported only for a confirmed copy.
+        if data.error_code == 0 && (is_behind || matches!(step, Ok(Some(_)))) {
+            link.progress
+                .observe(replica, data.high_watermark, cursor.next);
+        }
+        let is_empty = is_idle && is_behind;
+        tracked.empty_responses = if is_empty {
+            tracked.empty_responses + 1
+        } else {
+            0
+        };
+        let outcome = match step {
+            Ok(Some(step))
+                if step.begin.is_some()
+                    || !step.entries.is_empty()
+                    || step.start > replica.view.log_start_offset() =>
+            {
+                tracked.served_at = Some(Instant::now());
+                return Some((replica.clone(), step));
+            }
+            Ok(_) if tracked.empty_responses > EMPTY_RESPONSES_MAX => {
+                let problem = problems::no_records(cursor.next, data.high_watermark);
+                link.progress.set_problem(replica, Some(problem));
+                return None;
+            }
+            Ok(Some(_)) if !is_behind => Ok(()),
+            Ok(_) => return None,
+            Err(problem) => Err(problem),
+        };
+        self.report(group, outcome);
+        None
+    }
+}
+
+async fn commit(
+    partitions: &Partitions,
+    replica: Arc<Partition>,
+    step: Step,
+) -> (GroupId, Result<(), ImportError>) {
+    let outcome = timeout(COMMIT_TIMEOUT, import(partitions, &replica, step)).await;
+    (
+        replica.group(),
+        outcome.unwrap_or(Err(ProposeError::Unknown.into())),
+    )
+}
+
+async fn import(
+    partitions: &Partitions,
+    replica: &Partition,
+    step: Step,
+) -> Result<(), ImportError> {
+    let registry = partitions.registry();
+    let topic = registry.by_name(&replica.topic);
+    let topic = topic.filter(|it| it.mirror_phase.is_some_and(Phase::follows_source));
+    let slot = topic
+        .and_then(|it| it.partition(replica.index))
+        .ok_or(ImportError::Outdated)?;
+    let appended = async {
+        let mut pending = Vec::new();
+        if let Some(offset) = step.begin {
+            pending.push(replica.begin_import(offset).await?);
+        }
+        for entry in step.entries {
+            partitions.admit_import(slot, entry.len())?;
+            pending.push(replica.import(entry).await?);
+        }
+        for entry in pending {
+            entry.committed().await?;
+        }
+        Ok(())
+    }
+    .await;
+    // Also on a full disk, where the deletion frees space.
+    if step.start > replica.view.log_start_offset() {
+        let decision = replica.decide(Trim { offset: step.start }, registry.image());
+        if let Ok(Ok(trim)) = timeout(TRIM_TIMEOUT, partitions.confirm(decision)).await {
+            replica.delete_before(trim, COMMIT_TIMEOUT).await?;
+        }
+    }
+    appended
+}

@@ -1,0 +1,193 @@
+//! Collects the progress of a mirror from the partition leaders and the controller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drave_metadata::mirror_api::{Description, PartitionStatus, Problem, TopicStatus};
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::command::Refusal;
+use drave_metadata::state::mirror_changes::MirrorError;
+use drave_partition::Partition;
+use drave_raft::FormatError;
+use futures_util::future::{BoxFuture, join_all};
+use kafka_protocol::ResponseError;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::Mirroring;
+use crate::progress::Observed;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// An older response of the source does not prove that a partition is still caught up.
+const FRESH: Duration = Duration::from_secs(3);
+
+/// One broker's part of a mirror. Sent between brokers.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct LocalStatus {
+    /// Bytes of batches that this process has fetched.
+    pub fetched_bytes: u64,
+    /// On the controller, the age in ms and the problems of its latest pass.
+    pub sync: Option<(u64, Vec<Problem>)>,
+    /// The partitions that the broker leads, by topic.
+    pub topics: BTreeMap<String, Vec<Led>>,
+}
+
+/// A partition on its leader. Sent between brokers.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Led {
+    group: u64,
+    leader_epoch: i32,
+    /// Its progress.
+    pub status: PartitionStatus,
+}
+
+/// Holds the name of a mirror.
+#[derive(Serialize, Deserialize)]
+struct Request(String);
+
+impl PeerRequest for Request {
+    type Response = LocalStatus;
+    const SERVICE: Service = Service::MirrorStatus;
+
+    fn refuse(_: Option<FormatError>) -> LocalStatus {
+        LocalStatus::default()
+    }
+}
+
+pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    peer_calls::serve(
+        &broker.raft,
+        broker,
+        |broker, _, Request(name)| async move { broker.local_status(&name) },
+    );
+}
+
+impl Mirroring {
+    /// Returns this broker's part of a mirror, without any request.
+    pub fn local_status(&self, name: &str) -> LocalStatus {
+        let Ok(mirror) = self.mirror(name) else {
+            return LocalStatus::default();
+        };
+        let (progress, now_ms) = (self.progress_of(&mirror), self.partitions.now_ms());
+        let registry = self.partitions.registry();
+        let topics = registry
+            .image()
+            .mirrors
+            .topics_of(name)
+            .filter_map(|(name, topic)| {
+                let slots = registry.by_id(&topic.id)?.partitions.iter();
+                let led =
+                    slots
+                        .filter_map(|slot| slot.leader().ok())
+                        .map(|(replica, leader_epoch)| Led {
+                            group: replica.group().0,
+                            leader_epoch,
+                            status: partition_status(&replica, progress.of(&replica), now_ms),
+                        });
+                Some((name.clone(), led.collect()))
+            });
+        let sync = self.controller_term().and(progress.sync());
+        LocalStatus {
+            fetched_bytes: progress.fetched_bytes.load(Ordering::Relaxed),
+            sync: sync.map(|(at, problems)| (ms_since(at), problems)),
+            topics: topics.collect(),
+        }
+    }
+
+    /// Describes one mirror, or all mirrors if `name` is empty.
+    pub fn describe<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<Description>, Refusal>> {
+        Box::pin(async move {
+            if !self.metadata.has_caught_up() {
+                let message = "this broker has not caught up with the cluster's metadata";
+                return Err(Refusal::new(ResponseError::LeaderNotAvailable, message));
+            }
+            if !name.is_empty() {
+                return Ok(vec![self.gather(name).await?]);
+            }
+            let image = self.metadata.image();
+            let all = join_all(image.mirrors.by_name.keys().map(|name| self.gather(name)));
+            Ok(all.await.into_iter().flatten().collect())
+        })
+    }
+
+    pub(crate) async fn gather(&self, name: &str) -> Result<Description, MirrorError> {
+        let image = self.metadata.image();
+        let mirror = image
+            .mirrors
+            .by_name
+            .get(name)
+            .ok_or(MirrorError::Unknown)?;
+        let request = Request(name.to_owned());
+        let brokers: Vec<u32> = image.brokers_here().map(|it| it.replica.broker).collect();
+        let calls = (brokers.into_iter())
+            .map(|id| peer_calls::call(&self.raft, id, &request, CALL_TIMEOUT));
+        let (mut all, mut sync) = (Vec::new(), None);
+        for status in join_all(calls).await.into_iter().flatten() {
+            sync = sync.or(status.sync);
+            all.extend(status.topics.into_values().flatten());
+        }
+        // The newest leader's status replaces that of a deposed one.
+        all.sort_by_key(|led| led.leader_epoch);
+        let mut by_group = BTreeMap::new();
+        by_group.extend(all.into_iter().map(|led| (led.group, led.status)));
+        let topics = image.mirrors.topics_of(name).filter_map(|(name, topic)| {
+            let placements = image.topic_by_id(&topic.id)?.partitions.iter();
+            let partitions = placements.map(|it| by_group.remove(&it.group)).collect();
+            Some(TopicStatus {
+                name: name.clone(),
+                phase: topic.phase,
+                partitions,
+            })
+        });
+        let (synced_ms_ago, problems) = sync.unzip();
+        Ok(Description {
+            name: name.to_owned(),
+            settings: mirror.settings.clone(),
+            paused: mirror.is_paused,
+            promotion: mirror.promotion.clone(),
+            synced_ms_ago,
+            problems: problems.unwrap_or_default(),
+            topics: topics.collect(),
+        })
+    }
+}
+
+fn partition_status(replica: &Partition, observed: Observed, now_ms: i64) -> PartitionStatus {
+    let shared = replica.view.read();
+    let import = shared.import.as_deref();
+    let ended = import.and_then(|it| it.ended.as_ref());
+    let end_offset = ended.map_or(shared.log.next_offset(), |it| it.offset);
+    let (source_end_offset, contact) = observed.end.unzip();
+    let lag_records = source_end_offset.map(|end| end.saturating_sub(end_offset).max(0));
+    let newest = import.and_then(|it| it.last).filter(|it| it.timestamp >= 0);
+    let age_ms = newest.map(|it| (now_ms - it.timestamp).max(0) as u64);
+    let lag_ms = match contact {
+        _ if ended.is_some() => None,
+        Some(at) if lag_records == Some(0) && at.elapsed() < FRESH => Some(0),
+        _ => observed
+            .caught_up_at
+            .map(ms_since)
+            .into_iter()
+            .chain(age_ms)
+            .min(),
+    };
+    PartitionStatus {
+        end_offset,
+        source_end_offset,
+        lag_records,
+        lag_ms,
+        contact_ms_ago: contact.map(ms_since),
+        transactions: ended.map_or_else(|| shared.open_transactions(), |it| it.aborted.clone()),
+        import_ended: ended.is_some(),
+        problem: observed.problem.filter(|_| ended.is_none()),
+    }
+}
+
+fn ms_since(at: Instant) -> u64 {
+    at.elapsed().as_millis() as u64
+}

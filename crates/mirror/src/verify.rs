@@ -1,0 +1,252 @@
+//! Compares a mirrored partition with its source, one range of offsets at a time.
+//!
+//! Identical batches are not decompressed. All others are compared by the digests of their records,
+//! because each cluster compacts on its own schedule.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_client::Connection;
+use drave_metadata::mirror_api::{Difference, Problem, ProblemKind, Verified};
+use drave_metadata::state::command::Refusal;
+use drave_metadata::state::mirror_changes::MirrorError;
+use drave_partition::Partition;
+use drave_partition::import::state::Fingerprint;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::ReadError;
+use drave_partition::log::read::ReadRange;
+use drave_protocol::batch_layout::PATCHED_BYTES;
+use drave_protocol::batches::{Batch, Batches};
+use drave_protocol::record_digests;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use tokio::time::{Instant, sleep};
+
+use crate::source::{self, Bound, Layout, Remote};
+use crate::{Mirroring, problems};
+
+/// A query returns after this long, and the client continues with another one.
+const QUERY_TIME: Duration = Duration::from_secs(2);
+const READ_BYTES: usize = 2 << 20;
+
+/// Which records compaction can have removed.
+#[derive(Clone, Copy)]
+struct Compacted {
+    in_source: bool,
+    here_before: i64,
+}
+
+impl Mirroring {
+    /// Compares a partition that this broker leads with its source, from offset `from` on.
+    pub fn verify<'a>(
+        &'a self,
+        name: &'a str,
+        topic: &'a str,
+        index: i32,
+        from: i64,
+    ) -> BoxFuture<'a, Result<Verified, Refusal>> {
+        Box::pin(async move {
+            let (mirror, registry) = (self.mirror(name)?, self.partitions.registry());
+            let unknown = || MirrorError::UnknownTopic(topic.to_owned());
+            let mirrored = registry
+                .image()
+                .mirrors
+                .topics
+                .get(topic)
+                .filter(|it| it.mirror == name)
+                .ok_or_else(unknown)?;
+            let known = registry.by_id(&mirrored.id).ok_or_else(unknown)?;
+            let led = known.partition(index).ok_or_else(unknown)?.leader();
+            let (replica, _) =
+                led.map_err(|error| Refusal::new(error, "this broker is not the leader"))?;
+            let ended = replica
+                .view
+                .read()
+                .import
+                .as_ref()
+                .and_then(|it| Some(it.ended.as_ref()?.offset));
+            let end = ended.unwrap_or(i64::MAX).min(replica.view.high_watermark());
+            let start = from.max(replica.view.log_start_offset());
+            let mut verified = Verified {
+                start,
+                next: start,
+                end,
+                ..Verified::default()
+            };
+            let compared = async {
+                let source = source::client(name, &mirror)?;
+                let layout = Layout::read(&source, Some(&[topic])).await?;
+                let remote = layout.find(topic, mirrored.source_id, index, end)?;
+                let leader = source.broker(remote.leader).await.map_err(problems::of)?;
+                let is_compacted = known.settings.compaction.is_some();
+                self.compare_ranges((&leader, &remote), &replica, is_compacted, &mut verified)
+                    .await
+            };
+            match compared.await {
+                Ok(()) => {}
+                Err(Problem { kind, message, .. }) if kind.stops() => {
+                    verified.difference = Some(Difference {
+                        offset: verified.next,
+                        reason: message,
+                    });
+                }
+                Err(problem) => {
+                    let error = match problem.kind {
+                        ProblemKind::SourceUnavailable => ResponseError::NetworkException,
+                        _ => ResponseError::UnknownServerError,
+                    };
+                    return Err(Refusal::new(error, problem.to_string()));
+                }
+            }
+            Ok(verified)
+        })
+    }
+
+    async fn compare_ranges(
+        &self,
+        (leader, remote): (&Connection, &Remote),
+        replica: &Arc<Partition>,
+        in_source: bool,
+        verified: &mut Verified,
+    ) -> Result<(), Problem> {
+        let source_end = source::offset(leader, remote, Bound::End).await?;
+        verified.start = verified
+            .start
+            .max(source::offset(leader, remote, Bound::Start).await?);
+        verified.next = verified.start;
+        let started = Instant::now();
+        while verified.next < verified.end
+            && verified.difference.is_none()
+            && started.elapsed() < QUERY_TIME
+        {
+            let offset = verified.next;
+            if offset >= source_end {
+                return Err(problems::truncated(source_end, verified.end));
+            }
+            let mut fetched = source::fetch(leader, &[(remote, offset)], READ_BYTES).await?;
+            sleep(fetched.throttle.min(5 * QUERY_TIME)).await;
+            // After a deletion on either side, the next query starts at the new log start offset.
+            let is_retained = |code| code != ResponseError::OffsetOutOfRange.code();
+            let Some(data) = fetched
+                .partitions
+                .remove(0)
+                .filter(|it| is_retained(it.error_code))
+            else {
+                break;
+            };
+            remote.check(data.error_code)?;
+            let theirs = data.records.unwrap_or_default();
+            let Some(end) = end_of(&theirs).filter(|end| *end > offset) else {
+                if fetched.throttle.is_zero() {
+                    return Err(problems::no_records(offset, source_end));
+                }
+                break;
+            };
+            let (replica, mut result) = (replica.clone(), verified.clone());
+            let compared = self.partitions.run_blocking(move || {
+                let isolation = Isolation::ReadUncommitted;
+                let range = ReadRange {
+                    offset,
+                    bytes_max: 2 * READ_BYTES,
+                    at_least_one: true,
+                    isolation,
+                };
+                let ours = replica.log.read(range)?.chunks.concat();
+                let sparse_end = replica.view.read().import.as_ref().map(|it| it.sparse_end);
+                // The source's replicas also compact independently of each other.
+                let here_before = replica
+                    .log
+                    .compacted_offset()
+                    .max(sparse_end.filter(|_| in_source))
+                    .unwrap_or(0);
+                result.next = end.min(end_of(&ours).unwrap_or(offset)).min(result.end);
+                let compacted = Compacted {
+                    in_source,
+                    here_before,
+                };
+                result.difference = compare(
+                    [&theirs, &ours],
+                    offset..result.next,
+                    compacted,
+                    &mut result,
+                )
+                .err();
+                Ok(result)
+            });
+            match compared.await {
+                Ok(result) => *verified = result,
+                Err(ReadError::OutOfRange { .. }) => break,
+                Err(error) => return Err(problems::local(error)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn end_of(records: &[u8]) -> Option<i64> {
+    Some(Fingerprint::of(&Batches::of(records).last()?).end_offset)
+}
+
+/// Compares the source's batches with the local ones within `range`, and counts their records.
+fn compare(
+    sides: [&[u8]; 2],
+    range: Range<i64>,
+    compacted: Compacted,
+    counts: &mut Verified,
+) -> Result<(), Difference> {
+    let mut pairs: BTreeMap<i64, [Option<Batch<'_>>; 2]> = BTreeMap::new();
+    for (side, records) in sides.into_iter().enumerate() {
+        for batch in Batches::of(records).take_while(|it| it.base_offset() < range.end) {
+            pairs.entry(batch.base_offset()).or_default()[side] = Some(batch);
+        }
+    }
+    let differs = |offset, reason: &str| Difference {
+        offset,
+        reason: reason.to_owned(),
+    };
+    for (base_offset, pair) in pairs {
+        let weight = u64::from(!pair.iter().flatten().any(Batch::is_control));
+        if let [Some(theirs), Some(ours)] = pair {
+            if base_offset >= range.start
+                && theirs.bytes[PATCHED_BYTES..] == ours.bytes[PATCHED_BYTES..]
+            {
+                counts.equal_records += weight * ours.record_count() as u64;
+                continue;
+            }
+            if ours.record_count() > 0
+                && theirs.record_count() > 0
+                && (theirs.producer_id(), theirs.offset_count())
+                    != (ours.producer_id(), ours.offset_count())
+            {
+                return Err(differs(base_offset.max(range.start), "the batches differ"));
+            }
+        }
+        let mut digests: BTreeMap<i64, [Option<u64>; 2]> = BTreeMap::new();
+        for (side, batch) in pair.iter().enumerate() {
+            let Some(batch) = batch else { continue };
+            let records = record_digests::of(batch.bytes)
+                .ok()
+                .filter(|_| batch.is_sound());
+            let corrupt = [
+                "the source's batch is corrupt",
+                "the copied batch is corrupt",
+            ][side];
+            for (offset, digest) in records.ok_or_else(|| differs(base_offset, corrupt))? {
+                digests.entry(offset).or_default()[side] = Some(digest);
+            }
+        }
+        for (offset, digests) in digests.into_iter().filter(|it| range.contains(&it.0)) {
+            match digests {
+                [theirs, ours] if theirs == ours => counts.equal_records += weight,
+                [None, _] if compacted.in_source => counts.compacted_records += weight,
+                [_, None] if offset < compacted.here_before => counts.compacted_records += weight,
+                [None, _] => return Err(differs(offset, "the source lacks the record")),
+                [_, None] => return Err(differs(offset, "the mirror lacks the record")),
+                _ => return Err(differs(offset, "the records differ")),
+            }
+        }
+    }
+    Ok(())
+}
