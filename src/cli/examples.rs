@@ -76,6 +76,22 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("cluster forget-broker", &["drave cluster forget-broker 2"]),
     ("cluster upgrade status", &["drave cluster upgrade status"]),
     ("cluster upgrade finalize", &["drave cluster upgrade finalize"]),
+    ("mirror create", &[
+        "drave mirror create old --from kafka-1:9092 --topics 'orders.*'",
+        "drave mirror create old --from kafka-1:9092 --acls --rate 104857600",
+    ]),
+    ("mirror update", &["drave mirror update old --topics 'orders.*|payments' --no-rate"]),
+    ("mirror list", &["drave mirror list"]),
+    ("mirror describe", &["drave mirror describe old --partitions", "drave mirror describe old --wait"]),
+    ("mirror verify", &["drave mirror verify old"]),
+    ("mirror promote", &[
+        "drave mirror promote old",
+        "drave mirror promote old --topics 'orders.*' --quiet-period 30",
+        "drave mirror promote primary --now",
+    ]),
+    ("mirror pause", &["drave mirror pause old"]),
+    ("mirror resume", &["drave mirror resume old"]),
+    ("mirror delete", &["drave mirror delete old", "drave mirror delete trial --delete-topics"]),
     ("group list", &["drave group list"]),
     ("group describe", &["drave group describe billing"]),
     ("group reset-offsets", &[

@@ -19,8 +19,8 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use drave_base::{planted_bugs, version};
 use drave_cli::profile::Profile;
 use drave_cli::{
-    acl, bench, cert, client, cluster, config, consume, doctor, group, output, produce, producers,
-    profile, quota, tenant, topic, transactions, unsafe_change, up, user,
+    acl, bench, cert, client, cluster, config, consume, doctor, group, mirror, output, produce,
+    producers, profile, quota, tenant, topic, transactions, unsafe_change, up, user,
 };
 
 /// A replicated log service that speaks Kafka's protocol.
@@ -70,6 +70,9 @@ enum Command {
     /// Show cluster status, and configure, rebalance, decommission and upgrade brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Mirror topics from another cluster with the same offsets, for migration or disaster recovery
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     /// Diagnose connection and cluster problems, and suggest fixes
     Doctor(doctor::DoctorArgs),
     /// List, describe and delete consumer groups, and reset their offsets
@@ -151,6 +154,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
         // Returns an exit code of its own.
         Command::Cluster(command) => return client(cluster::run(command)),
+        Command::Mirror(command) => return client(mirror::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
         Command::Server(args) => return server::run(args),
         Command::Config(command) => config::run(command),

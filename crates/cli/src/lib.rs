@@ -21,6 +21,7 @@ pub mod group;
 mod hints;
 mod local_cluster;
 mod members;
+pub mod mirror;
 pub mod output;
 pub mod produce;
 pub mod producers;

@@ -21,11 +21,11 @@ use super::output::{
 use super::{Connect, waiting};
 
 /// Partitions that are compared or repaired at the same time.
-const CONCURRENT_PARTITIONS: usize = 4;
+pub(crate) const CONCURRENT_PARTITIONS: usize = 4;
 /// The exit status if a difference remains.
-const EXIT_DIFFERENT: u8 = 3;
+pub(crate) const EXIT_DIFFERENT: u8 = 3;
 /// The exit status if no difference was found, but not every replica was compared.
-const EXIT_INCOMPLETE: u8 = 4;
+pub(crate) const EXIT_INCOMPLETE: u8 = 4;
 
 /// Arguments of `drave cluster verify`.
 #[derive(Args)]

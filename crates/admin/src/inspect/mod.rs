@@ -8,6 +8,7 @@ pub mod groups;
 pub mod health;
 pub mod json_fields;
 pub mod json_record;
+pub mod mirrors;
 pub mod moving;
 pub mod next_steps;
 pub mod overview;

@@ -3,6 +3,7 @@
 pub mod balance;
 pub mod configs;
 pub mod group_offsets;
+pub mod mirrors;
 pub mod reassignments;
 pub mod records;
 pub mod topics;

@@ -1,0 +1,246 @@
+//! `drave mirror list` and `drave mirror describe`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use drave_admin::inspect::mirrors::{self, Lag, State, Summary, faults, following};
+use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
+use drave_metadata::state::mirrors::Verdict;
+use tokio::time::Instant;
+
+use super::session::{MirrorArgs, Session, progress_bar, show_lag};
+use crate::Connect;
+use crate::output::{Output, OutputArgs, print_json, print_line, print_list, printable, table};
+
+/// Arguments of `drave mirror describe`.
+#[derive(Args)]
+pub struct DescribeArgs {
+    /// Show each partition
+    #[arg(long)]
+    partitions: bool,
+    /// Show a progress bar until the mirror has caught up; fails after --timeout without progress
+    #[arg(long)]
+    wait: bool,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+}
+
+pub(super) async fn list(connect: Connect, output: OutputArgs) -> anyhow::Result<()> {
+    let all = connect
+        .run(async |cluster| Ok(mirrors::describe(cluster, "").await?))
+        .await?;
+    let header = ["MIRROR", "SOURCE", "STATE", "TOPICS", "LAG"];
+    print_list(
+        output,
+        &Vec::from_iter(all.iter().map(Summary::of)),
+        &header,
+        |it| {
+            vec![
+                it.description.name.clone(),
+                it.description.settings.bootstrap.clone(),
+                it.state.to_string(),
+                it.description.topics.len().to_string(),
+                total_lag(it),
+            ]
+        },
+    )
+}
+
+pub(super) async fn run(args: DescribeArgs) -> anyhow::Result<()> {
+    let session = args.mirror.session();
+    let mirror = if args.wait {
+        catch_up(&session).await?
+    } else {
+        session.describe().await?
+    };
+    print(session.output, &mirror, args.partitions)
+}
+
+/// Whether an event of this age has happened after `time`.
+pub(super) fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
+    ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
+}
+
+/// Waits until every partition has the records that its source had at the previous poll. The
+/// partitions of a busy source never have zero lag at the same instant.
+async fn catch_up(session: &Session) -> anyhow::Result<Description> {
+    let (name, started, bar) = (&session.name, Instant::now(), progress_bar());
+    let mut targets = BTreeMap::new();
+    let (mut copied_max, mut progressed) = (0, started);
+    let caught_up = session.poll(|mirror| {
+        let (summary, faults) = (Summary::of(mirror), faults(mirror));
+        ensure!(
+            summary.state != State::Paused,
+            "mirror {name} is paused: run `drave mirror resume {name}`"
+        );
+        if let Some(fault) = faults.iter().find(|it| it.problem.kind.stops()) {
+            bail!("mirror {name} cannot catch up: {fault}");
+        }
+        show_lag(&bar, summary.lag);
+        let mut is_done = is_after(mirror.synced_ms_ago, started)
+            && (faults.is_empty() || !mirror.topics.is_empty());
+        let mut copied = 0;
+        for topic in following(mirror) {
+            for (index, status) in topic.partitions.iter().enumerate() {
+                let status = status.clone().unwrap_or_default();
+                let is_current =
+                    status.problem.is_none() && is_after(status.contact_ms_ago, started);
+                let target = status.source_end_offset.filter(|_| is_current);
+                let previous = targets
+                    .insert((topic.name.clone(), index), target)
+                    .flatten();
+                is_done &= previous.is_some_and(|end| status.end_offset >= end);
+                copied += i128::from(status.end_offset);
+            }
+        }
+        if copied > copied_max {
+            (copied_max, progressed) = (copied, Instant::now());
+        }
+        if !is_done && progressed.elapsed() >= session.timeout {
+            let why = faults
+                .first()
+                .map_or(format!("the lag is {}", summary.lag), ToString::to_string);
+            bail!(
+                "mirror {name} has made no progress for {} s: {why}",
+                session.timeout.as_secs_f64()
+            );
+        }
+        Ok(is_done || summary.state == State::Promoted)
+    });
+    caught_up.await
+}
+
+pub(super) fn print(
+    output: OutputArgs,
+    mirror: &Description,
+    partitions: bool,
+) -> anyhow::Result<()> {
+    let summary = Summary::of(mirror);
+    if output.output == Output::Json {
+        return print_json(&summary);
+    }
+    for (label, value) in facts(&summary) {
+        print_line(&format!("{label:<16}{}", printable(&value)))?;
+    }
+    let body = match summary.state {
+        _ if !mirror.topics.is_empty() && partitions => partition_table(mirror),
+        _ if !mirror.topics.is_empty() => topic_table(mirror),
+        State::Mirroring => {
+            "The source has no matching topics that the mirror may describe.".to_owned()
+        }
+        _ => "No topics are mirrored yet.".to_owned(),
+    };
+    print_line(&format!("\n{body}"))?;
+    let faults = faults(mirror);
+    if !faults.is_empty() {
+        print_line("\nProblems:")?;
+    }
+    faults
+        .iter()
+        .try_for_each(|fault| print_line(&printable(&format!("  {fault}"))))
+}
+
+fn facts(summary: &Summary) -> Vec<(&'static str, String)> {
+    let (mirror, settings) = (summary.description, &summary.description.settings);
+    let or_all = |pattern: &str| if pattern.is_empty() { "all" } else { pattern }.to_owned();
+    let mut facts = vec![
+        ("Mirror", mirror.name.clone()),
+        ("Source", settings.bootstrap.clone()),
+        ("State", summary.state.to_string()),
+        ("Lag", total_lag(summary)),
+        ("Topics", or_all(&settings.topics)),
+    ];
+    facts.extend(settings.exclude_topics.clone().map(|it| ("Excluded", it)));
+    facts.push(("Groups", or_all(&settings.groups)));
+    facts.extend(settings.acls.then(|| ("ACLs", "copied".to_owned())));
+    facts.extend(
+        settings
+            .bytes_per_second
+            .map(|it| ("Rate limit", format!("{it} bytes/s"))),
+    );
+    if summary.state != State::Promoted
+        && let Some(promotion) = &mirror.promotion
+        && let Some(Verdict::Refused { reason }) = &promotion.verdict
+    {
+        facts.push(("Last promotion", format!("refused: {reason}")));
+    }
+    facts
+}
+
+fn total_lag(summary: &Summary) -> String {
+    match summary.state {
+        State::Promoted => "-".to_owned(),
+        State::Paused | State::Failing if summary.lag.lag_records.is_some() => {
+            format!("{} (last known)", summary.lag)
+        }
+        _ => summary.lag.to_string(),
+    }
+}
+
+fn or_unknown(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "unknown".to_owned(), |it| it.to_string())
+}
+
+/// The state and the two lag cells of some partitions of a topic.
+fn status_cells(topic: &TopicStatus, partitions: &[Option<PartitionStatus>]) -> Vec<String> {
+    let phase = format!("{:?}", topic.phase).to_lowercase();
+    if !topic.phase.follows_source() {
+        return vec![phase, "-".to_owned(), "-".to_owned()];
+    }
+    let problems = partitions
+        .iter()
+        .filter_map(|it| it.as_ref()?.problem.as_ref());
+    let state = match problems.map(|it| it.kind.stops()).max() {
+        Some(true) => "stopped",
+        Some(false) => "retrying",
+        None if partitions.contains(&None) => "no leader",
+        None => &phase,
+    };
+    let lag = Lag::of(partitions);
+    let seconds = lag.lag_seconds.map(|it| format!("{it:.1}"));
+    vec![
+        state.to_owned(),
+        or_unknown(lag.lag_records),
+        or_unknown(seconds),
+    ]
+}
+
+fn topic_table(mirror: &Description) -> String {
+    let rows = mirror.topics.iter().map(|topic| {
+        let cells = vec![topic.name.clone(), topic.partitions.len().to_string()];
+        [cells, status_cells(topic, &topic.partitions)].concat()
+    });
+    table(
+        &["TOPIC", "PARTITIONS", "STATE", "LAG", "LAG SECONDS"],
+        rows,
+    )
+    .trim_fmt()
+}
+
+fn partition_table(mirror: &Description) -> String {
+    let mut rows = Vec::new();
+    for topic in &mirror.topics {
+        for (index, status) in topic.partitions.iter().enumerate() {
+            let mut cells = vec![topic.name.clone(), index.to_string()];
+            cells.extend(status_cells(topic, std::slice::from_ref(status)));
+            let status = status.as_ref();
+            cells.push(or_unknown(status.map(|it| it.end_offset)));
+            cells.push(or_unknown(status.and_then(|it| it.source_end_offset)));
+            cells.extend(status.and_then(|it| Some(it.problem.clone()?.message)));
+            rows.push(cells);
+        }
+    }
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "STATE",
+        "LAG",
+        "LAG SECONDS",
+        "END",
+        "SOURCE END",
+        "PROBLEM",
+    ];
+    table(&header, rows).trim_fmt()
+}

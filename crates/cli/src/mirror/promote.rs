@@ -1,0 +1,298 @@
+//! `drave mirror promote`: starts a promotion and reports its outcome.
+//!
+//! The cluster completes or refuses a promotion without the client, so the command can be
+//! interrupted and repeated.
+
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use drave_admin::inspect::mirrors::{Lag, following};
+use drave_metadata::mirror_api::{Action, Description, OpenTransaction, TopicStatus};
+use drave_metadata::state::mirrors::{Phase, Verdict};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::session::{
+    MirrorArgs, Selection, Session, confirm, listed, names, progress_bar, show_lag,
+};
+use crate::output::{Output, count, print_json, print_line, print_message, table};
+use crate::unsafe_change::UnsafeChange;
+
+const CONTINUES: &str = "the promotion continues in the cluster: repeat the command to follow it";
+
+/// Arguments of `drave mirror promote`.
+#[derive(Args)]
+pub struct PromoteArgs {
+    #[command(flatten)]
+    selection: Selection,
+    /// How long the source topics must receive no records
+    #[arg(long = "quiet-period", default_value = "5", value_name = "SECONDS", value_parser = millis)]
+    quiet_ms: u32,
+    /// How long to wait for zero lag and for open transactions to end
+    #[arg(long = "wait-timeout", default_value = "300", value_name = "SECONDS", value_parser = millis)]
+    timeout_ms: u32,
+    /// Promote without the source, for disaster recovery: records that were not copied are lost, and
+    /// open transactions are aborted
+    #[arg(long)]
+    now: bool,
+    /// Do not ask for confirmation of --now on a terminal
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+}
+
+fn millis(text: &str) -> Result<u32, String> {
+    let seconds = text
+        .parse::<f64>()
+        .ok()
+        .filter(|it| (0.0..=86_400.0).contains(it));
+    let ms = seconds.map(|it| (it * 1000.0) as u32);
+    ms.ok_or_else(|| "expected 0 to 86400 seconds".to_owned())
+}
+
+#[derive(Serialize)]
+struct Aborted<'a> {
+    topic: &'a str,
+    partition: usize,
+    #[serde(flatten)]
+    transaction: OpenTransaction,
+}
+
+pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
+    let session = args.mirror.session();
+    let before = session.describe().await?;
+    let selected = names(args.selection.of(&before)?);
+    let (lag, warnings) = if args.now {
+        (
+            force(&session, &args, &before, &selected).await?,
+            Vec::new(),
+        )
+    } else {
+        (None, plan(&session, &args, &before, &selected).await?)
+    };
+    let after = wait_until_writable(&session, &selected).await?;
+    let (old, new): (Vec<_>, Vec<_>) =
+        among(&before, &selected).partition(|it| it.phase == Phase::Promoted);
+    let (old, new, remaining) = (names(old), names(new), names(following(&after)));
+    let aborted = aborted(among(&after, &selected));
+    if session.output.output == Output::Json {
+        return print_json(&json!({
+            "name": session.name,
+            "promoted": new,
+            "already_promoted": old,
+            "still_mirrored": remaining,
+            "last_known_lag": lag,
+            "aborted_transactions": aborted,
+            "warnings": warnings,
+            "problems": after.problems,
+        }));
+    }
+    for (label, topics) in [
+        ("Promoted and writable", new),
+        ("Already promoted", old),
+        ("Still mirrored and read-only", remaining),
+    ] {
+        if !topics.is_empty() {
+            print_line(&format!("{label}: {}.", listed(&topics)))?;
+        }
+    }
+    if args.now || !aborted.is_empty() {
+        print_aborted(&aborted)?;
+    }
+    let problems = after.problems.iter().map(ToString::to_string);
+    for warning in warnings
+        .iter()
+        .cloned()
+        .chain(problems.filter(|it| !warnings.contains(it)))
+    {
+        print_message("warning", &warning);
+    }
+    Ok(())
+}
+
+fn among<'a>(mirror: &'a Description, names: &[String]) -> impl Iterator<Item = &'a TopicStatus> {
+    mirror.topics.iter().filter(|it| names.contains(&it.name))
+}
+
+/// The selected topics whose promotion is not decided.
+fn undecided<'a>(mirror: &'a Description, selected: &[String]) -> Vec<&'a TopicStatus> {
+    among(mirror, selected)
+        .filter(|it| it.phase.follows_source())
+        .collect()
+}
+
+/// Returns the last known lag, unless all topics were promoted before.
+async fn force(
+    session: &Session,
+    args: &PromoteArgs,
+    mirror: &Description,
+    selected: &[String],
+) -> anyhow::Result<Option<Lag>> {
+    let topics = undecided(mirror, selected);
+    if topics.is_empty() {
+        return Ok(None);
+    }
+    let lag = Lag::of(topics.iter().flat_map(|it| &it.partitions));
+    let text = format!("Last known lag: {lag}. The source may have received more records since.");
+    match session.output.output {
+        Output::Table => print_line(&text)?,
+        Output::Json => print_message("note", &text),
+    }
+    let topics = names(topics);
+    if !args.yes {
+        confirm(&format!(
+            "Promote {} without the missing records? This cannot be undone.",
+            listed(&topics)
+        ))?;
+    }
+    session.act(Action::PromoteNow { topics }).await?;
+    Ok(Some(lag))
+}
+
+/// Follows a promotion that is in progress, then starts one for the topics that it has left.
+/// Returns the warnings.
+async fn plan(
+    session: &Session,
+    args: &PromoteArgs,
+    mirror: &Description,
+    selected: &[String],
+) -> anyhow::Result<Vec<String>> {
+    let (mut topics, mut warnings) = (undecided(mirror, selected), Vec::new());
+    let (quiet_ms, timeout_ms) = (args.quiet_ms, args.timeout_ms);
+    let limit = Duration::from_millis((quiet_ms + timeout_ms).into()) + session.timeout;
+    if let Some(promotion) = &mirror.promotion {
+        let draining = names(topics.extract_if(.., |it| it.phase == Phase::Draining));
+        if !draining.is_empty() {
+            print_message(
+                "note",
+                "following the promotion that is already in progress",
+            );
+            warnings = verdict(session, promotion.id, &draining, limit).await?;
+        } else if topics.is_empty()
+            && let Some(Verdict::Accepted { warnings }) = &promotion.verdict
+        {
+            // An interrupted command has not printed them.
+            return Ok(warnings.clone());
+        }
+    }
+    if !topics.is_empty() {
+        let (id, topics) = (Uuid::new_v4(), names(topics));
+        let action = Action::Promote {
+            id,
+            topics: topics.clone(),
+            quiet_ms,
+            timeout_ms,
+        };
+        session.act(action).await?;
+        warnings.extend(verdict(session, id, &topics, limit).await?);
+    }
+    Ok(warnings)
+}
+
+/// Returns the warnings of an accepted promotion, and fails for a refused one.
+async fn verdict(
+    session: &Session,
+    id: Uuid,
+    topics: &[String],
+    limit: Duration,
+) -> anyhow::Result<Vec<String>> {
+    let (started, bar) = (Instant::now(), progress_bar());
+    let verdict_in =
+        |mirror: &Description| mirror.promotion.clone().filter(|it| it.id == id)?.verdict;
+    let decided = session.poll(|mirror| {
+        let left = undecided(mirror, topics);
+        show_lag(&bar, Lag::of(left.iter().flat_map(|it| &it.partitions)));
+        let is_decided = left.is_empty() || verdict_in(mirror).is_some();
+        ensure!(
+            is_decided || started.elapsed() < limit,
+            "no decision after {} s",
+            limit.as_secs()
+        );
+        Ok(is_decided)
+    });
+    let mirror = decided
+        .await
+        .inspect_err(|_| print_message("note", CONTINUES))?;
+    match verdict_in(&mirror) {
+        Some(Verdict::Accepted { warnings }) => Ok(warnings),
+        Some(Verdict::Refused { reason }) => bail!(UnsafeChange(format!(
+            "the promotion of {} was refused: {reason}",
+            listed(topics)
+        ))),
+        None => Ok(vec![
+            "a later promotion has replaced the report of this one".to_owned(),
+        ]),
+    }
+}
+
+/// Also waits for every leader's status, which lists the aborted transactions.
+async fn wait_until_writable(
+    session: &Session,
+    selected: &[String],
+) -> anyhow::Result<Description> {
+    let (mut left_min, mut progressed) = (usize::MAX, Instant::now());
+    let writable = session.poll(|mirror| {
+        ensure!(
+            among(mirror, selected).count() == selected.len(),
+            "a topic was deleted during the promotion"
+        );
+        let left = names(
+            among(mirror, selected)
+                .filter(|it| it.phase != Phase::Promoted || it.partitions.contains(&None)),
+        );
+        if left.len() < left_min {
+            (left_min, progressed) = (left.len(), Instant::now());
+        }
+        ensure!(
+            left.is_empty() || progressed.elapsed() < session.timeout,
+            "still waiting for the leaders of {}: see `drave cluster health`",
+            listed(&left)
+        );
+        Ok(left.is_empty())
+    });
+    writable
+        .await
+        .inspect_err(|_| print_message("note", CONTINUES))
+}
+
+fn aborted<'a>(topics: impl Iterator<Item = &'a TopicStatus>) -> Vec<Aborted<'a>> {
+    let mut aborted = Vec::new();
+    for topic in topics {
+        for (partition, status) in topic.partitions.iter().enumerate() {
+            let ended = status.iter().filter(|it| it.import_ended);
+            aborted.extend(ended.flat_map(|it| &it.transactions).map(|it| Aborted {
+                topic: &topic.name,
+                partition,
+                transaction: *it,
+            }));
+        }
+    }
+    aborted
+}
+
+fn print_aborted(aborted: &[Aborted]) -> anyhow::Result<()> {
+    if aborted.is_empty() {
+        return print_line("No transactions were aborted.");
+    }
+    let rows = aborted.iter().map(|it| {
+        vec![
+            it.topic.to_owned(),
+            it.partition.to_string(),
+            it.transaction.producer_id.to_string(),
+            it.transaction.first_offset.to_string(),
+        ]
+    });
+    let rows = table(
+        &["TOPIC", "PARTITION", "SOURCE PRODUCER ID", "FIRST OFFSET"],
+        rows,
+    )
+    .trim_fmt();
+    print_line(&format!(
+        "Aborted {}:\n{rows}",
+        count(aborted.len(), "open transaction")
+    ))
+}

@@ -1,0 +1,160 @@
+//! The arguments, requests and terminal interaction that the mirror commands share.
+
+use std::io::{IsTerminal, Write};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use drave_admin::{inspect, operate};
+use drave_base::pattern::Pattern;
+use drave_client::Cluster;
+use drave_metadata::mirror_api::{Action, Description, TopicStatus};
+use drave_metadata::state::names::summarize;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use crate::output::{OutputArgs, count, printable};
+use crate::{Connect, unsafe_change, waiting};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Arguments of every command for one mirror.
+#[derive(Args)]
+pub struct MirrorArgs {
+    /// Name of the mirror
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+impl MirrorArgs {
+    pub(super) fn session(&self) -> Session {
+        Session {
+            name: self.name.clone(),
+            cluster: self.connect.cluster(),
+            timeout: self.connect.timeout,
+            output: self.output,
+        }
+    }
+}
+
+/// The client of one mirror.
+pub(super) struct Session {
+    pub name: String,
+    pub cluster: Cluster,
+    /// Limits each step, not the whole command.
+    pub timeout: Duration,
+    pub output: OutputArgs,
+}
+
+impl Session {
+    pub(super) async fn act(&self, action: Action) -> anyhow::Result<()> {
+        let work = async {
+            let outcome = operate::mirrors::act(&self.cluster, &self.name, &action).await;
+            outcome.map_err(unsafe_change::or_other)
+        };
+        waiting::with_timeout(&self.cluster, self.timeout, work).await
+    }
+
+    pub(super) async fn describe(&self) -> anyhow::Result<Description> {
+        let work = async {
+            let mut found = inspect::mirrors::describe(&self.cluster, &self.name).await?;
+            found
+                .pop()
+                .context("the broker has not described the mirror")
+        };
+        waiting::with_timeout(&self.cluster, self.timeout, work).await
+    }
+
+    /// Describes the mirror until `is_done` returns true or fails.
+    pub(super) async fn poll(
+        &self,
+        mut is_done: impl FnMut(&Description) -> anyhow::Result<bool>,
+    ) -> anyhow::Result<Description> {
+        loop {
+            let mirror = self.describe().await?;
+            if is_done(&mirror)? {
+                return Ok(mirror);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Option `--topics` of the commands that act on mirrored topics.
+#[derive(Args)]
+pub(super) struct Selection {
+    /// Only the mirror's topics whose whole name matches; all by default
+    #[arg(long, value_name = "REGEX", value_parser = pattern)]
+    topics: Option<Arc<Pattern>>,
+}
+
+impl Selection {
+    /// Fails if no topic is selected.
+    pub(super) fn of<'a>(&self, mirror: &'a Description) -> anyhow::Result<Vec<&'a TopicStatus>> {
+        let mut topics = Vec::from_iter(&mirror.topics);
+        topics.retain(|topic| {
+            self.topics
+                .as_ref()
+                .is_none_or(|it| it.matches(&topic.name))
+        });
+        let name = &mirror.name;
+        ensure!(
+            !topics.is_empty(),
+            "mirror {name} has no matching topics: see `drave mirror describe {name}`"
+        );
+        Ok(topics)
+    }
+}
+
+pub(super) fn pattern(text: &str) -> Result<Arc<Pattern>, String> {
+    let parsed = Pattern::parse(text).map(Arc::new);
+    parsed.map_err(|_| "expected a regular expression, such as 'orders.*'".to_owned())
+}
+
+pub(super) fn names<'a>(topics: impl IntoIterator<Item = &'a TopicStatus>) -> Vec<String> {
+    topics.into_iter().map(|it| it.name.clone()).collect()
+}
+
+/// Formats `5 topics (a, b, c, …)`.
+pub(super) fn listed(topics: &[String]) -> String {
+    let (number, first) = summarize(topics.iter().cloned());
+    format!("{} ({first})", count(number, "topic"))
+}
+
+/// A bar that is drawn only on a terminal, and disappears when it is dropped.
+pub(super) fn progress_bar() -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {percent}%, {elapsed}, {wide_msg}");
+    ProgressBar::new(1)
+        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
+        .with_finish(ProgressFinish::AndClear)
+}
+
+/// Shows how much of the greatest lag so far has been copied.
+pub(super) fn show_lag(bar: &ProgressBar, lag: inspect::mirrors::Lag) {
+    if let Some(left) = lag.lag_records.map(i64::unsigned_abs) {
+        let total = bar.length().unwrap_or(1).max(left);
+        bar.set_length(total);
+        bar.set_position(total - left);
+    }
+    bar.set_message(format!("lag: {lag}"));
+}
+
+/// On a terminal, fails unless the operator agrees.
+pub(super) fn confirm(question: &str) -> anyhow::Result<()> {
+    if !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    write!(std::io::stderr(), "{} [y/N] ", printable(question))?;
+    let mut reply = String::new();
+    std::io::stdin().read_line(&mut reply)?;
+    ensure!(
+        matches!(&*reply.trim().to_lowercase(), "y" | "yes"),
+        "cancelled: nothing was changed"
+    );
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! `drave mirror create` and `drave mirror update`.
+
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use drave_metadata::mirror_api::Action;
+use drave_metadata::state::mirrors::{Credentials, Settings};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::describe;
+use super::session::{MirrorArgs, Session, pattern};
+use crate::output::{Output, causes, print_json, print_line, print_message};
+use crate::profile::addresses;
+
+/// How long a command waits for the controller's first attempt to reach the source.
+const FIRST_PASS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Arguments of `drave mirror create`.
+#[derive(Args)]
+pub struct CreateArgs {
+    /// Bootstrap brokers of the source cluster, as a comma-separated list of HOST:PORT
+    #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
+    from: String,
+    #[command(flatten)]
+    options: Options,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+}
+
+/// Arguments of `drave mirror update`.
+#[derive(Args)]
+pub struct UpdateArgs {
+    /// New bootstrap brokers of the source cluster; a mirror with credentials needs --mirror-config
+    /// again
+    #[arg(long, value_name = "HOST:PORT", value_parser = addresses)]
+    from: Option<String>,
+    #[command(flatten)]
+    options: Options,
+    /// Stop copying ACLs
+    #[arg(long, conflicts_with = "acls")]
+    no_acls: bool,
+    /// Remove the rate limit
+    #[arg(long, conflicts_with = "rate")]
+    no_rate: bool,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+}
+
+#[derive(Args)]
+struct Options {
+    /// Client properties file with the TLS and SASL settings for the source cluster
+    #[arg(long, value_name = "FILE", value_parser = crate::command_config::portable)]
+    mirror_config: Option<Credentials>,
+    /// Copy the topics whose whole name matches; a new mirror copies all by default
+    #[arg(long, value_name = "REGEX", value_parser = regex)]
+    topics: Option<String>,
+    /// Leave out the topics whose whole name matches
+    #[arg(long, value_name = "REGEX", value_parser = regex)]
+    exclude_topics: Option<String>,
+    /// Copy the offsets of the consumer groups whose whole ID matches; a new mirror copies all by
+    /// default
+    #[arg(long, value_name = "REGEX", value_parser = regex)]
+    groups: Option<String>,
+    /// Also copy ACLs
+    #[arg(long)]
+    acls: bool,
+    /// Limit the rate at which the whole cluster fetches from the source
+    #[arg(long, value_name = "BYTES_PER_SECOND", value_parser = value_parser!(u64).range(1..))]
+    rate: Option<u64>,
+}
+
+fn regex(text: &str) -> Result<String, String> {
+    pattern(text).map(|_| text.to_owned())
+}
+
+impl Options {
+    fn apply(self, from: Option<String>, old: Settings) -> (Settings, Option<Credentials>) {
+        let settings = Settings {
+            bootstrap: from.unwrap_or(old.bootstrap),
+            topics: self.topics.unwrap_or(old.topics),
+            exclude_topics: (self.exclude_topics.or(old.exclude_topics))
+                .filter(|it| !it.is_empty()),
+            groups: self.groups.unwrap_or(old.groups),
+            acls: self.acls || old.acls,
+            bytes_per_second: self.rate.or(old.bytes_per_second),
+        };
+        (settings, self.mirror_config)
+    }
+}
+
+pub(super) async fn create(args: CreateArgs) -> anyhow::Result<()> {
+    let (session, started) = (args.mirror.session(), Instant::now());
+    let (settings, credentials) = args.options.apply(Some(args.from), Settings::default());
+    let credentials = credentials.unwrap_or_default();
+    session
+        .act(Action::Create {
+            settings,
+            credentials,
+        })
+        .await?;
+    report(&session, "Created", started).await
+}
+
+pub(super) async fn update(args: UpdateArgs) -> anyhow::Result<()> {
+    let session = args.mirror.session();
+    let mut old = session.describe().await?.settings;
+    old.acls &= !args.no_acls;
+    old.bytes_per_second.take_if(|_| args.no_rate);
+    let (settings, credentials) = args.options.apply(args.from, old);
+    let started = Instant::now();
+    session
+        .act(Action::Update {
+            settings,
+            credentials,
+        })
+        .await?;
+    report(&session, "Updated", started).await
+}
+
+/// Prints the result of the first pass after `started`. The change has succeeded in any case.
+async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Result<()> {
+    let (name, is_json) = (&session.name, session.output.output == Output::Json);
+    if !is_json {
+        print_line(&format!("{done} mirror {name}.\n"))?;
+    }
+    let deadline = Instant::now() + FIRST_PASS_TIMEOUT.min(session.timeout);
+    let first_pass = session.poll(|mirror| {
+        Ok(mirror.paused
+            || describe::is_after(mirror.synced_ms_ago, started)
+            || Instant::now() >= deadline)
+    });
+    match first_pass.await {
+        Ok(mirror) => return describe::print(session.output, &mirror, false),
+        Err(error) => print_message(
+            "note",
+            &format!("the mirror's state is unknown: {}", causes(&error)),
+        ),
+    }
+    if is_json {
+        print_json(&json!({ "name": name }))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! `drave mirror verify`: has each partition's leader compare its records with the source.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::Args;
+use drave_admin::inspect::mirrors;
+use drave_client::{ClientError, Cluster};
+use drave_metadata::mirror_api::{Difference, Query, Verified};
+use futures_util::future::join_all;
+use indicatif::ProgressBar;
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::session::{MirrorArgs, Selection, Session, progress_bar};
+use crate::output::{Output, causes, count, print_json, print_line, printable};
+use crate::verify::{CONCURRENT_PARTITIONS, EXIT_DIFFERENT, EXIT_INCOMPLETE};
+
+/// The length of one partition on the progress bar.
+const STEPS: u64 = 1000;
+/// The pause after a response without progress.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Arguments of `drave mirror verify`.
+#[derive(Args)]
+pub struct VerifyArgs {
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    mirror: MirrorArgs,
+}
+
+#[derive(Default, Serialize)]
+struct Report {
+    partitions: usize,
+    equal: usize,
+    different: usize,
+    incomplete: usize,
+    equal_records: u64,
+    compacted_records: u64,
+    /// The partitions that differ, or whose comparison has failed.
+    findings: Vec<Compared>,
+}
+
+#[derive(Default, Serialize)]
+struct Compared {
+    topic: String,
+    partition: i32,
+    equal_records: u64,
+    compacted_records: u64,
+    difference: Option<Difference>,
+    error: Option<String>,
+}
+
+pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
+    let session = args.mirror.session();
+    let mut queue = Vec::new();
+    for topic in args.selection.of(&session.describe().await?)? {
+        queue.extend(
+            (0..topic.partitions.len() as i32).map(|partition| Compared {
+                topic: topic.name.clone(),
+                partition,
+                ..Compared::default()
+            }),
+        );
+    }
+    let (partitions, bar) = (queue.len(), progress_bar());
+    bar.set_length(partitions as u64 * STEPS);
+    let queue = Mutex::new(queue.into_iter());
+    let workers = (0..CONCURRENT_PARTITIONS).map(|_| work(&session, || queue.lock().next(), &bar));
+    let compared = join_all(workers).await;
+    drop(bar);
+    let report = Report::new(partitions, compared.into_iter().flatten());
+    match session.output.output {
+        Output::Json => print_json(&report)?,
+        Output::Table => report.print()?,
+    }
+    Ok(match (report.different, report.incomplete) {
+        (1.., _) => ExitCode::from(EXIT_DIFFERENT),
+        (_, 1..) => ExitCode::from(EXIT_INCOMPLETE),
+        _ => ExitCode::SUCCESS,
+    })
+}
+
+/// Stops at its first failure, so that a lost source does not cost a timeout for every partition.
+async fn work(
+    session: &Session,
+    next: impl Fn() -> Option<Compared>,
+    bar: &ProgressBar,
+) -> Vec<Compared> {
+    // A broker responds to the requests of one connection in order.
+    let cluster = session.cluster.with_own_connections();
+    let mut done: Vec<Compared> = Vec::new();
+    while done.last().is_none_or(|it| it.error.is_none())
+        && let Some(mut partition) = next()
+    {
+        let outcome = compare(session, &cluster, &mut partition, bar).await;
+        partition.error = outcome.err().map(|error| causes(&error));
+        done.push(partition);
+    }
+    done
+}
+
+async fn compare(
+    session: &Session,
+    cluster: &Cluster,
+    compared: &mut Compared,
+    bar: &ProgressBar,
+) -> anyhow::Result<()> {
+    let (topic, partition) = (&compared.topic, compared.partition);
+    let (mut from, mut range, mut shown, mut progressed) = (0, None, 0, Instant::now());
+    loop {
+        bar.set_message(printable(&format!("{topic}-{partition}")));
+        let attempt = || request(cluster, &session.name, topic, partition, from);
+        let verified = cluster.retry(session.timeout, attempt).await?;
+        let (start, end) = *range.get_or_insert((verified.start, verified.end));
+        compared.equal_records += verified.equal_records;
+        compared.compacted_records += verified.compacted_records;
+        compared.difference = verified.difference;
+        if compared.difference.is_some() || verified.next >= end {
+            bar.inc(STEPS - shown);
+            return Ok(());
+        }
+        if verified.next > from {
+            (from, progressed) = (verified.next, Instant::now());
+            let share = (from - start) as f64 / (end - start) as f64;
+            let steps = ((share * STEPS as f64) as u64).clamp(shown, STEPS);
+            bar.inc(steps - shown);
+            shown = steps;
+        } else {
+            ensure!(
+                progressed.elapsed() < session.timeout,
+                "no progress at offset {from} within --timeout"
+            );
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn request(
+    cluster: &Cluster,
+    mirror: &str,
+    topic: &str,
+    partition: i32,
+    from: i64,
+) -> Result<Verified, ClientError> {
+    let leaders = cluster.leaders(topic, false).await?;
+    let topic = topic.to_owned();
+    let Some(leader @ 0..) = leaders.get(partition as usize).copied() else {
+        return Err(ClientError::NoLeader {
+            topic,
+            partition,
+            down: Vec::new(),
+        });
+    };
+    let query = Query::Verify {
+        topic,
+        partition,
+        from,
+    };
+    mirrors::query(cluster, &cluster.broker(leader).await?, mirror, &query).await
+}
+
+impl Report {
+    fn new(partitions: usize, compared: impl Iterator<Item = Compared>) -> Report {
+        let mut report = Report {
+            partitions,
+            ..Report::default()
+        };
+        for partition in compared {
+            report.equal_records += partition.equal_records;
+            report.compacted_records += partition.compacted_records;
+            report.different += usize::from(partition.difference.is_some());
+            if partition.difference.is_some() || partition.error.is_some() {
+                report.findings.push(partition);
+            } else {
+                report.equal += 1;
+            }
+        }
+        report.incomplete = partitions - report.equal - report.different;
+        report
+            .findings
+            .sort_by_key(|it| (it.topic.clone(), it.partition));
+        report
+    }
+
+    fn print(&self) -> anyhow::Result<()> {
+        for Compared {
+            topic,
+            partition,
+            difference,
+            error,
+            ..
+        } in &self.findings
+        {
+            if let Some(Difference { offset, reason }) = difference {
+                print_line(&format!(
+                    "{topic}-{partition}: first difference at offset {offset}: {reason}"
+                ))?;
+            }
+            if let Some(error) = error {
+                print_line(&format!("{topic}-{partition}: not verified: {error}"))?;
+            }
+        }
+        if self.compacted_records > 0 {
+            let records = count(self.compacted_records as usize, "record");
+            print_line(&format!(
+                "Compaction has removed {records} from one side only."
+            ))?;
+        }
+        let partitions = count(self.partitions, "partition");
+        let Report {
+            equal,
+            different,
+            incomplete,
+            ..
+        } = *self;
+        print_line(&if equal == self.partitions {
+            let records = count(self.equal_records as usize, "record");
+            format!("Verified {records} in {partitions}: no differences.")
+        } else {
+            format!(
+                "{partitions}: {equal} equal, {different} different, {incomplete} not verified."
+            )
+        })
+    }
+}
