@@ -199,9 +199,17 @@ impl Scanner<'_> {
 
     fn add_batches(&mut self, records: &[u8]) {
         let before = self.next;
+        let import = self
+            .replica
+            .view
+            .read()
+            .import
+            .as_ref()
+            .map(|it| it.sparse_end);
+        let gaps_end = self.compacted_end.max(import.unwrap_or(0));
         for batch in Batches::of(records) {
             let base_offset = batch.base_offset();
-            self.next = self.next.max(base_offset.min(self.compacted_end));
+            self.next = self.next.max(base_offset.min(gaps_end));
             self.add(base_offset, unreadable("a read skips these offsets"));
             if self.is_done() {
                 return;

@@ -24,8 +24,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Sent between brokers.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct GroupOffsets {
-    /// Fences a deposed controller, whose offsets can be older than the final copy.
-    pub controller_term: u64,
+    pub mirror: String,
+    /// The controller's term and its count of copies. A delayed copy must not replace a later one.
+    pub copy: (u64, u64),
     pub group: String,
     pub topics: Vec<TopicCommit>,
 }
@@ -65,12 +66,20 @@ impl GroupOffsets {
 
     async fn store(self, broker: &Mirroring) -> Result<(), ResponseError> {
         let GroupOffsets {
-            controller_term,
+            mirror,
+            copy,
             group,
             mut topics,
         } = self;
         let index = topics.iter().map(|it| it.metadata_index).max();
         broker.groups.wait_for_image(index.unwrap_or(0)).await?;
+        let mirror = broker.mirror(&mirror).map_err(|error| error.error())?;
+        let progress = broker.progress_of(&mirror);
+        if *progress.newest_copy.read().await < copy {
+            let mut newest = progress.newest_copy.write().await;
+            *newest = copy.max(*newest);
+        }
+        let newest = progress.newest_copy.read().await;
         let coordinator = broker.groups.coordinator(&group)?;
         // Unchanged offsets are renewed, so that they do not expire when the mirror is deleted.
         let renewal = broker.groups.config().offsets_retention / 8;
@@ -86,7 +95,8 @@ impl GroupOffsets {
                 }
             })
             .await?;
-        if broker.raft.leadership(METADATA_GROUP).map(|it| it.term) != Some(controller_term) {
+        let term = broker.raft.leadership(METADATA_GROUP).map(|it| it.term);
+        if *newest != copy || term != Some(copy.0) {
             return Err(ResponseError::NotController);
         }
         let image = broker.metadata.image();

@@ -86,6 +86,13 @@ pub(crate) fn records_deleted(end: i64, source_start: i64) -> Problem {
     new(ProblemKind::RecordsDeleted, message, START_AGAIN)
 }
 
+pub(crate) fn marker_removed(first_offset: i64) -> Problem {
+    let message = format!(
+        "the source compacted the transaction at offset {first_offset} before its outcome was mirrored"
+    );
+    new(ProblemKind::RecordsDeleted, message, START_AGAIN)
+}
+
 pub(crate) fn invalid_batch(offset: i64, fault: impl Display) -> Problem {
     let remedy = "move the source partition's leadership to an intact replica, or delete the \
                   batch there with DeleteRecords and then delete the local topic";

@@ -17,6 +17,10 @@ pub(crate) type SyncReport = (Instant, Vec<Problem>);
 #[derive(Default)]
 pub(crate) struct Progress {
     pub fetched_bytes: AtomicU64,
+    /// How often this broker has begun to copy the group offsets.
+    pub offset_copies: AtomicU64,
+    /// The controller term and number of the newest copy received. Read-locked while one is stored.
+    pub newest_copy: tokio::sync::RwLock<(u64, u64)>,
     partitions: Mutex<BTreeMap<GroupId, Observed>>,
     sync: Mutex<Option<SyncReport>>,
 }
@@ -54,6 +58,10 @@ impl Progress {
         let known = &mut partitions.entry(replica.group()).or_default().problem;
         let (topic, partition) = (&replica.topic, replica.index);
         match &problem {
+            // Only a success proves that a stopped partition can continue.
+            Some(new) if !new.kind.stops() && known.as_ref().is_some_and(|it| it.kind.stops()) => {
+                return;
+            }
             Some(new) if known.as_ref().is_some_and(|it| it.kind == new.kind) => {}
             Some(error) if error.kind.stops() => {
                 warn!(topic, partition, %error, "a mirrored partition has stopped")

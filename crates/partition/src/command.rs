@@ -57,7 +57,8 @@ pub(crate) enum Command {
     Withhold { from: Option<i64> },
     /// Makes an unused log start at `offset` and refuse producers. Written from level 9 on.
     BeginImport { offset: i64 },
-    /// Record batches whose headers have their final offsets. Written from level 9 on.
+    /// Record batches whose headers have their final offsets, and then the CRC of the batch that
+    /// precedes them, 0 if there is none. Written from level 9 on.
     Import(Bytes),
     /// Makes the log writable, with an abort marker for each open transaction. Written from level 9
     /// on.
@@ -148,7 +149,22 @@ mod tests {
         for (start, end, state) in spans {
             records.set(Span { start, end }, state);
         }
-        let golden: [(Command, u8, &[u8]); 9] = [
+        let golden: [(Command, u8, &[u8]); 12] = [
+            (
+                Command::BeginImport { offset: 258 },
+                24,
+                &[1, 0, 0, 0, 0, 0, 0, 1, 2],
+            ),
+            (
+                Command::Import(Bytes::from_static(b"batches")),
+                25,
+                b"batches",
+            ),
+            (
+                Command::EndImport(Bytes::from_static(b"batches")),
+                26,
+                b"batches",
+            ),
             (
                 Command::Clean(Order {
                     round: 2,
@@ -221,7 +237,7 @@ mod tests {
             let encoded = command.clone().encode();
             assert_eq!((encoded.0, &encoded.1[..]), (tag, bytes));
             assert_eq!(Command::decode(tag, &encoded.1), Ok(command));
-            assert!(tag == APPEND_TAG || Command::decode(tag, &encoded.1.slice(..8)).is_err());
+            assert!(bytes == b"batches" || Command::decode(tag, &encoded.1.slice(..8)).is_err());
         }
         let batches = Bytes::new();
         assert_eq!(Command::decode(99, &batches), Err(FormatError::Tag(99)));

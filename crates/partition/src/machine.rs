@@ -174,15 +174,21 @@ impl PartitionMachine {
         }
     }
 
-    fn import(&mut self, shared: &mut Shared, entry: Applied, batches: &[u8]) -> bool {
-        let Appended { outcomes, .. } = self.append(shared, entry, batches, Origin::Source);
+    fn import(&mut self, shared: &mut Shared, entry: Applied, payload: &[u8]) -> bool {
+        let (batches, origin) = shared.split_import(payload);
+        let Appended { outcomes, .. } = self.append(shared, entry, batches, origin);
         (outcomes.iter()).all(|it| matches!(it, BatchOutcome::Appended { .. }))
     }
 
     fn end_import(&mut self, shared: &mut Shared, entry: Applied, markers: &[u8]) -> bool {
         let ended = shared.plan_end(markers, self.clock.max(entry.stamp));
         let is_valid = ended.is_some();
-        self.append(shared, entry, markers, Origin::Promotion { is_valid });
+        let origin = if is_valid {
+            Origin::Promotion
+        } else {
+            Origin::Outdated
+        };
+        self.append(shared, entry, markers, origin);
         if let Some(ended) = ended {
             shared.end_import(ended);
         }

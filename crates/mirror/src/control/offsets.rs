@@ -1,6 +1,7 @@
 //! Reads the committed offsets of the source's groups, and clamps them to the copied records.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use drave_base::planted_bugs;
 use drave_client::{Connection, str_bytes};
@@ -50,6 +51,8 @@ enum Outcome {
 struct Targets<'a> {
     by_name: BTreeMap<&'a str, (Uuid, &'a TopicStatus)>,
     metadata_index: u64,
+    /// Counts the copies of this broker.
+    number: u64,
     /// An offset in an open transaction is an error.
     is_final: bool,
 }
@@ -73,6 +76,11 @@ impl Control<'_> {
         let targets = Targets {
             by_name: by_name.collect(),
             metadata_index: image.applied_index,
+            number: self
+                .link
+                .progress
+                .offset_copies
+                .fetch_add(1, Ordering::Relaxed),
             is_final,
         };
         let mut copied = Copied::default();
@@ -102,6 +110,12 @@ impl Control<'_> {
             }
         }
         copied
+    }
+
+    /// Adds the listed groups to the next copy, whose own list could miss one of them.
+    pub(super) async fn remember_groups(&mut self, layout: &Layout) {
+        let groups = self.list_groups(layout, &mut Vec::new()).await;
+        self.known_groups = groups.into_keys().collect();
     }
 
     /// Whether ListGroups silently omits the groups that the mirror may not describe.
@@ -195,7 +209,8 @@ impl Control<'_> {
             return Ok(Outcome::Unrelated);
         }
         let offsets = GroupOffsets {
-            controller_term: self.term,
+            mirror: self.link.name.clone(),
+            copy: (self.term, targets.number),
             group: group.to_owned(),
             topics,
         };

@@ -122,6 +122,7 @@ impl Control<'_> {
         for topic in &topics {
             check_copied(topic, &quiet.latest)?;
         }
+        self.remember_groups(&layout).await;
         quiet.require(period)?;
         let copied_at = Instant::now();
         self.copy_acls().await?;

@@ -8,13 +8,15 @@ use drave_protocol::batch_layout::{
     BATCH_LENGTH, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, PATCHED_BYTES,
 };
 use drave_protocol::batches::{Batch, Batches};
-use drave_protocol::gap;
 use drave_protocol::marker::Marker;
+use drave_protocol::{gap, unpack};
 
 use crate::problems;
 
 /// Leaves room for the offsets of producers after a promotion.
 pub(super) const OFFSET_MAX: i64 = i64::MAX / 2;
+/// A record without key, value and headers. Compaction allocates memory by the record count.
+const RECORD_BYTES_MIN: u64 = 7;
 
 /// Splits a response for `offset` into whole, valid batches, and the fault that follows them. A
 /// response may end within a batch.
@@ -65,6 +67,8 @@ fn first(records: &[u8], offset: i64) -> Result<Option<Batch<'_>>, Problem> {
     let is_marker = batch.is_control() && batch.is_transactional() && batch.record_count() > 0;
     if !(0..=OFFSET_MAX).contains(&batch.base_offset())
         || !(0..=batch.offset_count()).contains(&batch.record_count().into())
+        || batch.record_count() as u64 > unpack::bytes_max(size) / RECORD_BYTES_MIN
+        || (batch.is_control() && batch.record_count() > 1)
         || (is_marker && Marker::decode(&batch).is_none())
     {
         return Err(fault("is corrupt: invalid header or transaction marker"));
@@ -83,7 +87,7 @@ pub(super) fn is_same(imported: &Fingerprint, found: &Fingerprint, is_compacted:
 
 /// Copies ascending batches from `next` on into entries with consecutive offsets. A slice would
 /// keep its whole response in the tail cache.
-pub(super) fn entries(mut batches: &[Batch<'_>], mut next: i64) -> Vec<Bytes> {
+pub(super) fn entries(mut batches: &[Batch<'_>], mut next: i64, mut last_crc: u32) -> Vec<Bytes> {
     let mut entries = Vec::new();
     while let [first, others @ ..] = batches {
         let (mut count, mut bytes) = (1, first.bytes.len());
@@ -93,12 +97,14 @@ pub(super) fn entries(mut batches: &[Batch<'_>], mut next: i64) -> Vec<Bytes> {
             }
             (count, bytes) = (count + 1, bytes + batch.bytes.len());
         }
-        let mut entry = Vec::with_capacity(bytes);
+        let mut entry = Vec::with_capacity(bytes + size_of_val(&last_crc));
         for batch in &batches[..count] {
             gap::fill(next..batch.base_offset(), &mut entry);
             entry.extend_from_slice(batch.bytes);
             next = batch.base_offset() + batch.offset_count();
         }
+        entry.extend(last_crc.to_be_bytes());
+        last_crc = Fingerprint::of(&batches[count - 1]).crc;
         entries.push(entry.into_boxed_slice().into());
         batches = &batches[count..];
     }

@@ -14,7 +14,7 @@ use drave_partition::import::state::Fingerprint;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
-use super::batches;
+use super::{batches, markers};
 use crate::problems;
 use crate::source::{self, Bound, Remote};
 
@@ -31,6 +31,10 @@ pub(super) struct Cursor {
     /// The offset after the fetched batches, which may not be committed yet.
     pub next: i64,
     has_begun: bool,
+    /// The CRC of the batch before `next`, or 0.
+    last_crc: u32,
+    /// A log start offset of the source beyond `next`. Nothing is lost if it is in the next batch.
+    start: i64,
     /// The last imported batch, until the source has confirmed it.
     unconfirmed: Option<Fingerprint>,
 }
@@ -57,6 +61,8 @@ impl Cursor {
         Ok(Cursor {
             next,
             has_begun: false,
+            last_crc: 0,
+            start: 0,
             unconfirmed: None,
         })
     }
@@ -68,25 +74,34 @@ impl Cursor {
         Some(Cursor {
             next: shared.log.next_offset(),
             has_begun: true,
+            last_crc: unconfirmed.map_or(0, |it| it.crc),
+            start: 0,
             unconfirmed,
         })
     }
 
     pub(super) fn fetch_offset(&self) -> i64 {
-        self.next - i64::from(self.unconfirmed.is_some())
+        self.start
+            .max(self.next - i64::from(self.unconfirmed.is_some()))
     }
 
     /// Processes the response for [`Cursor::fetch_offset`]. Returns `None` while the source has not
     /// confirmed the copy. `is_idle` means that the source had no records for any partition.
+    /// A compacted source can have removed the markers that were written before the time `horizon`.
     pub(super) async fn advance(
         &mut self,
-        (leader, remote): (&Connection, &Remote),
+        leader: &Connection,
+        Assigned {
+            replica, remote, ..
+        }: &Assigned,
         data: &PartitionData,
-        is_compacted: bool,
+        horizon: Option<i64>,
         is_idle: bool,
     ) -> Result<Option<Step>, Problem> {
+        let is_compacted = horizon.is_some();
         match ResponseError::try_from_code(data.error_code) {
-            None if data.high_watermark >= self.next && data.log_start_offset <= self.next => {}
+            None if data.high_watermark >= self.next
+                && data.log_start_offset <= self.next.max(self.start) => {}
             None | Some(ResponseError::OffsetOutOfRange) => {
                 return self.diagnose(leader, remote).await.map(|()| None);
             }
@@ -100,6 +115,10 @@ impl Cursor {
         let mut new = &valid[..];
         let first = new.first().map(Fingerprint::of);
         match (self.unconfirmed, first) {
+            (_, Some(found)) if self.start > self.next && found.base_offset != self.next => {
+                return Err(problems::records_deleted(self.next, self.start));
+            }
+            (_, None) if self.start > self.next => return fault.map_or(Ok(None), Err),
             (Some(last), Some(found)) if found.base_offset < self.next => {
                 if !batches::is_same(&last, &found, is_compacted) {
                     return Err(replaced(last.base_offset));
@@ -123,15 +142,18 @@ impl Cursor {
                 return Ok(None);
             }
         }
+        if let Some(horizon) = horizon {
+            markers::check((leader, remote), replica, new, horizon).await?;
+        }
         let step = Step {
             begin: (!self.has_begun).then_some(self.next),
-            entries: batches::entries(new, self.next),
+            entries: batches::entries(new, self.next, self.last_crc),
             start: data.log_start_offset,
         };
         self.has_begun = true;
-        self.next = new
-            .last()
-            .map_or(self.next, |it| Fingerprint::of(it).end_offset);
+        if let Some(last) = new.last().map(Fingerprint::of) {
+            (self.next, self.last_crc) = (last.end_offset, last.crc);
+        }
         Ok(Some(step))
     }
 
@@ -142,6 +164,8 @@ impl Cursor {
         let end = source::offset(leader, remote, Bound::End).await?;
         if !self.has_begun {
             *self = Cursor::at_start(start)?;
+        } else if start > self.next && start < end {
+            self.start = start;
         } else if start > self.next {
             return Err(problems::records_deleted(self.next, start));
         } else if end < self.next {

@@ -142,6 +142,12 @@ impl Fetcher {
             sleep(TICK).await;
             return Ok(Default::default());
         }
+        // The source would close a connection whose SASL session has expired.
+        if self.connection.take_if(|it| !it.is_reusable()).is_some() {
+            self.partitions.values_mut().for_each(|it| it.cursor = None);
+            // Pending entries must be committed before the cursors are rebuilt.
+            return Ok(Default::default());
+        }
         let leader = match &self.connection {
             Some(connection) => connection.clone(),
             None => {
@@ -214,20 +220,14 @@ impl Fetcher {
         is_idle: bool,
     ) -> Option<(Arc<Partition>, Step)> {
         let (data, tracked, link) = (data?, self.partitions.get_mut(&group)?, &self.shared.link);
-        let (
-            cursor,
-            Assigned {
-                replica, remote, ..
-            },
-        ) = (tracked.cursor.as_mut()?, &tracked.assigned);
+        let (cursor, assigned @ Assigned { replica, .. }) =
+            (tracked.cursor.as_mut()?, &tracked.assigned);
         let registry = link.broker.partitions.registry();
-        let is_compacted = registry
-            .by_name(&replica.topic)?
-            .settings
-            .compaction
-            .is_some();
-        let source = (self.connection.as_ref()?, remote);
-        let step = cursor.advance(source, &data, is_compacted, is_idle).await;
+        let compaction = registry.by_name(&replica.topic)?.settings.compaction;
+        let horizon = compaction.map(|it| link.broker.partitions.now_ms() - it.delete_retention_ms);
+        let step = cursor
+            .advance(self.connection.as_ref()?, assigned, &data, horizon, is_idle)
+            .await;
         let is_behind = data.high_watermark > cursor.next;
         // Zero lag is reported only for a confirmed copy.
         if data.error_code == 0 && (is_behind || matches!(step, Ok(Some(_)))) {

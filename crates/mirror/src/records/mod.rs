@@ -6,6 +6,7 @@
 mod batches;
 mod cursor;
 mod fetcher;
+mod markers;
 pub(crate) mod pace;
 
 use std::collections::{BTreeMap, BTreeSet};

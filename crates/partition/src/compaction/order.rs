@@ -58,7 +58,7 @@ pub(super) fn next_order<R: RaftLog>(
     let is_due = dirt.is_due(&configs) || (is_space_low && dirt.is_due_early(&configs));
     if is_due && log.may_have_gaps(start) {
         let (_, enough) = log.count_records(start, log.end_before(limit)?, records_max)?;
-        end = end.max(log.end_before(enough)?);
+        end = log.end_before(enough)?;
     }
     let order = is_due.then(|| Order {
         round: prefix.round + 1,

@@ -21,9 +21,9 @@ pub(crate) enum Origin {
     Producer,
     Source,
     /// An abort marker at the end of an import.
-    Promotion {
-        is_valid: bool,
-    },
+    Promotion,
+    /// An import command that was computed from another state of the log.
+    Outdated,
 }
 
 impl Origin {
@@ -53,7 +53,7 @@ impl Origin {
                 }
                 Verdict::New
             }
-            (Origin::Promotion { is_valid: true }, _) => Verdict::New,
+            (Origin::Promotion, _) => Verdict::New,
             _ => Verdict::Refused(BatchRefusal::Importing),
         }
     }
@@ -89,6 +89,16 @@ impl Shared {
             self.import = Some(Box::default());
         }
         is_unused
+    }
+
+    /// Separates an import's batches from the CRC of their predecessor. Offsets alone could join
+    /// the batches from before and after a truncation of the source.
+    pub(crate) fn split_import<'a>(&self, payload: &'a [u8]) -> (&'a [u8], Origin) {
+        let last = self.import.as_ref().and_then(|it| it.last);
+        match payload.strip_suffix(&last.map_or(0, |it| it.crc).to_be_bytes()) {
+            Some(batches) => (batches, Origin::Source),
+            None => (payload, Origin::Outdated),
+        }
     }
 
     /// The open transactions, ordered by producer id.

@@ -63,7 +63,8 @@ impl Partition {
         self.submit_import(Command::BeginImport { offset }).await
     }
 
-    /// Submits validated batches with consecutive offsets.
+    /// Submits validated batches with consecutive offsets, followed by the big-endian CRC of the
+    /// last imported batch, or by 0.
     pub async fn import(&self, batches: Bytes) -> Result<PendingImport, ImportError> {
         self.submit_import(Command::Import(batches)).await
     }

@@ -52,7 +52,8 @@ struct Search {
 impl Search {
     /// Visits a batch that was appended at `appended_at` at the latest.
     fn visit(&mut self, logged: &LogBatch<'_>, appended_at: i64) -> ControlFlow<()> {
-        if logged.end_offset() <= self.end {
+        // A gap expires with the batch after it: a consumer within the gap has missed nothing.
+        if logged.end_offset() <= self.end || logged.batch.is_gap() {
             return ControlFlow::Continue(());
         }
         let time = match logged.batch.timestamp_max() {

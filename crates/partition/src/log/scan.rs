@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 
 use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
 use drave_base::planted_bugs;
+use drave_protocol::batch_layout::HEADER_BYTES;
 use drave_protocol::batches::Batches;
 use drave_storage::Entry;
 
@@ -155,7 +156,7 @@ impl<R: RaftLog> PartitionLog<R> {
                     }
                     let ends_read = reach == Reach::Disk
                         && entry.index == last.index
-                        && batch.start + batch.bytes.len() == entry.payload.len();
+                        && batch.start + batch.bytes.len() + HEADER_BYTES > entry.payload.len();
                     let visited = LogBatch {
                         base_offset,
                         leader_epoch: epoch_of(entry.term),

@@ -143,7 +143,7 @@ impl LogState {
                 continue;
             }
             appended.live_bytes += batch.bytes.len();
-            if batch.timestamp_max() > self.latest.timestamp {
+            if batch.timestamp_max() > self.latest.timestamp && batch.record_count() > 0 {
                 self.latest = Latest {
                     timestamp: batch.timestamp_max(),
                     base_offset: self.next_offset,

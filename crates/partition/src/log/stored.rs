@@ -3,12 +3,13 @@
 
 use drave_base::limits::LOG_READ_BYTES_MIN;
 use drave_protocol::batches::Batches;
+use drave_raft::Command as _;
 use drave_storage::SharedLog;
 
 use super::ReadError;
 use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
-use crate::command::has_batches;
+use crate::command::{Command, has_batches};
 
 /// Returns the offset after the last record before the entry at `index`. Blocks.
 pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
@@ -21,7 +22,15 @@ pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
         let entries = log.read(next, index, LOG_READ_BYTES_MIN)?;
         let Some(last) = entries.last() else { break };
         next = last.index + 1;
-        for entry in entries.iter().filter(|entry| has_batches(entry)) {
+        for entry in &entries {
+            if let Ok(Command::BeginImport { offset }) = Command::decode(entry.tag, &entry.payload)
+                && base_offset == Offset(0)
+            {
+                base_offset = Offset(offset);
+            }
+            if !has_batches(entry) {
+                continue;
+            }
             let dead = log.get(&keys::dead_key(RaftIndex(entry.index)))?;
             let dead = dead.map(|value| super::dead::DeadBatches::decode(&value));
             let dead = dead.transpose()?.unwrap_or_default();

@@ -96,7 +96,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
         let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
         let mut visitor = |batch: LogBatch<'_>| {
-            if batch.end_offset() > start_offset {
+            if batch.end_offset() > start_offset && batch.batch.record_count() > 0 {
                 timestamp_max = timestamp_max.max(batch.batch.timestamp_max());
             }
             ControlFlow::Continue(())

@@ -41,22 +41,28 @@ impl<R: RaftLog> PartitionLog<R> {
     }
 
     /// Counts the records between two positions, and returns the count with the offset after them.
-    /// Stops before the count exceeds `records_max`. Blocks.
+    /// Stops after the entry with which the count reaches `records_max`. Blocks.
     pub(crate) fn count_records(
         &self,
         from: Position,
         to: Position,
         records_max: usize,
     ) -> Result<(usize, i64), ReadError> {
-        let (mut count, mut end) = (0, from.base_offset);
-        self.scan(from, to.index, Reach::Disk, CLEANER_READ_BYTES, |logged| {
-            let more = count + logged.batch.record_count().max(0) as usize;
-            if more > records_max {
-                return ControlFlow::Break(());
-            }
-            (count, end) = (more, logged.end_offset());
-            ControlFlow::Continue(())
-        })?;
+        let (mut count, mut end, mut last) = (0, from.base_offset, None);
+        self.scan_entries(
+            from,
+            to.index,
+            Reach::Disk,
+            CLEANER_READ_BYTES,
+            |entry, logged| {
+                if last.replace(entry.index) != Some(entry.index) && count >= records_max.max(1) {
+                    return ControlFlow::Break(());
+                }
+                count += logged.batch.record_count().max(0) as usize;
+                end = logged.end_offset();
+                ControlFlow::Continue(())
+            },
+        )?;
         Ok((count, end.0))
     }
 

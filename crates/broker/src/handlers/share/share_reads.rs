@@ -226,7 +226,7 @@ fn batches(
         if Marker::decode(&batch).is_some_and(|marker| !marker.committed) {
             aborting.remove(&batch.producer_id());
         }
-        let is_readable = !batch.is_control() && !is_aborted;
+        let is_readable = !batch.is_control() && !is_aborted && batch.record_count() > 0;
         let place = batch.start..batch.start + batch.bytes.len();
         (FetchedBatch { span, is_readable }, place)
     });

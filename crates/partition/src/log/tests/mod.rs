@@ -1,6 +1,7 @@
 //! Tests of the log: appended batches are read back by offset, and nothing else is.
 
 mod expiry;
+mod imports;
 mod model;
 pub(crate) mod purges;
 pub(crate) mod replica;
