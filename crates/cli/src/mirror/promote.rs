@@ -136,8 +136,20 @@ async fn force(
     if topics.is_empty() {
         return Ok(None);
     }
-    let lag = Lag::of(topics.iter().flat_map(|it| &it.partitions));
-    let text = format!("Last known lag: {lag}. The source may have received more records since.");
+    let partitions = || topics.iter().flat_map(|it| &it.partitions);
+    let lag = Lag::of(partitions());
+    let (known, unknown): (Vec<_>, Vec<_>) =
+        partitions().partition(|it| Lag::of([*it]).lag_records.is_some());
+    let shown = if known.is_empty() || unknown.is_empty() {
+        lag.to_string()
+    } else {
+        format!(
+            "{}, and unknown in {}",
+            Lag::of(known),
+            count(unknown.len(), "partition")
+        )
+    };
+    let text = format!("Last known lag: {shown}. The source may have received more records since.");
     match session.output.output {
         Output::Table => print_line(&text)?,
         Output::Json => print_message("note", &text),

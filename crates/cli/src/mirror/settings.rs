@@ -126,9 +126,9 @@ async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Resu
     }
     let deadline = Instant::now() + FIRST_PASS_TIMEOUT.min(session.timeout);
     let first_pass = session.poll(|mirror| {
-        Ok(mirror.paused
-            || describe::is_after(mirror.synced_ms_ago, started)
-            || Instant::now() >= deadline)
+        let is_synced = describe::is_after(mirror.synced_ms_ago, started);
+        let is_electing = mirror.topics.iter().any(|it| it.partitions.contains(&None));
+        Ok(mirror.paused || (is_synced && !is_electing) || Instant::now() >= deadline)
     });
     match first_pass.await {
         Ok(mirror) => return describe::print(session.output, &mirror, false),
