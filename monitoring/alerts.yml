@@ -226,3 +226,23 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has not completed a scrub pass for {{ $value | humanizeDuration }}"
           runbook_url: docs/RUNBOOKS.md#dravescruboverdue
+
+      # Per cluster, so that a leader change does not restart the wait.
+      - alert: DraveMirrorFailing
+        expr: sum by (job, mirror) (drave_mirror_failing_partitions + drave_mirror_problems unless drave_mirror_paused == 1) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot copy some or all of its source"
+          runbook_url: docs/RUNBOOKS.md#dravemirrorfailing
+
+      # Also for a paused mirror: the source's retention continues.
+      - alert: DraveMirrorBehind
+        expr: max by (job, mirror) (drave_mirror_lag_seconds) > 300
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          runbook_url: docs/RUNBOOKS.md#dravemirrorbehind

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { chromium } from 'playwright-core';
 
-const { DRAVE, PORT, SHOTS, CHROMIUM, DATA } = process.env;
+const { DRAVE, PORT, SHOTS, CHROMIUM, DATA, SOURCE } = process.env;
 const bootstrap = ['--bootstrap', `127.0.0.1:${PORT}`];
 const site = `http://localhost:${Number(PORT) + 2}/`;
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
@@ -22,6 +22,12 @@ const lines = Array.from({ length: 2000 }, (_, at) => `k${at % 50}:{"order":${at
 drave(['produce', 'orders', '--key-separator', ':'], `${lines.join('\n')}\n`);
 drave(['topic', 'create', 'clicks', '--partitions', '120']);
 drave(['group', 'reset-offsets', hostile, '--topic', 'orders', '--to-earliest']);
+// A mirror that copies one topic, and reports a conflict for another.
+for (const topic of ['invoices', 'orders']) {
+  execFileSync(DRAVE, ['topic', 'create', topic, '--bootstrap', SOURCE]);
+  execFileSync(DRAVE, ['produce', topic, '--bootstrap', SOURCE], { input: 'record\n'.repeat(100) });
+}
+drave(['mirror', 'create', 'old', '--from', SOURCE]);
 // A group that reads, but more slowly than is written.
 const load = spawn(DRAVE, ['produce', 'payments', ...bootstrap], { stdio: ['pipe', 'ignore', 'ignore'] });
 let payments = 0;
@@ -73,6 +79,7 @@ const VIEWS = {
   records: ['#/topics/orders/records', 'found'],
   groups: ['#/groups', 'billing'],
   group: ['#/groups/ledger', 'Consumer lag (time)'],
+  mirrors: ['#/mirrors', '100%'],
   broker: ['#/brokers/2', 'Default configs'],
 };
 

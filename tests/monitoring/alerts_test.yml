@@ -234,3 +234,31 @@ tests:
           - { labels: '{alertname="DraveScrubOverdue", instance="b"}', value: 1 }
     alert_rule_test:
       - { alertname: DraveCorruptionFound, eval_time: 7h, exp_alerts: [] }
+
+  - name: mirrors with a brief fault, a stopped partition, a conflict and a pause
+    interval: 1m
+    input_series:
+      - { series: 'drave_mirror_failing_partitions{job="drave", instance="a", mirror="brief"}', values: 0x27 3x3 }
+      - { series: 'drave_mirror_problems{job="drave", instance="a", mirror="brief"}', values: 0x30 }
+      - { series: 'drave_mirror_paused{job="drave", instance="a", mirror="brief"}', values: 0x30 }
+      - { series: 'drave_mirror_lag_seconds{job="drave", instance="a", mirror="brief"}', values: 0x27 400x3 }
+      - { series: 'drave_mirror_failing_partitions{job="drave", instance="a", mirror="stopped"}', values: 1x30 }
+      - { series: 'drave_mirror_problems{job="drave", instance="a", mirror="stopped"}', values: 0x30 }
+      - { series: 'drave_mirror_paused{job="drave", instance="a", mirror="stopped"}', values: 0x30 }
+      - { series: 'drave_mirror_lag_seconds{job="drave", instance="a", mirror="stopped"}', values: 0+60x30 }
+      - { series: 'drave_mirror_failing_partitions{job="drave", instance="a", mirror="conflict"}', values: 0x30 }
+      - { series: 'drave_mirror_problems{job="drave", instance="a", mirror="conflict"}', values: 1x30 }
+      - { series: 'drave_mirror_paused{job="drave", instance="a", mirror="conflict"}', values: 0x30 }
+      - { series: 'drave_mirror_lag_seconds{job="drave", instance="a", mirror="conflict"}', values: 0x30 }
+      - { series: 'drave_mirror_failing_partitions{job="drave", instance="a", mirror="paused"}', values: 1x30 }
+      - { series: 'drave_mirror_problems{job="drave", instance="a", mirror="paused"}', values: 1x30 }
+      - { series: 'drave_mirror_paused{job="drave", instance="a", mirror="paused"}', values: 1x30 }
+      - { series: 'drave_mirror_lag_seconds{job="drave", instance="a", mirror="paused"}', values: 0+60x30 }
+    promql_expr_test:
+      - expr: count by (alertname, mirror) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="DraveMirrorFailing", mirror="stopped"}', value: 1 }
+          - { labels: '{alertname="DraveMirrorFailing", mirror="conflict"}', value: 1 }
+          - { labels: '{alertname="DraveMirrorBehind", mirror="stopped"}', value: 1 }
+          - { labels: '{alertname="DraveMirrorBehind", mirror="paused"}', value: 1 }

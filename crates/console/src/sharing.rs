@@ -39,6 +39,7 @@ pub(crate) enum Question {
     Groups,
     Group(String),
     Lag,
+    Mirrors,
 }
 
 impl Question {

@@ -6,6 +6,7 @@
 //! on this broker, the brokers of the cluster and the committed offsets.
 
 pub mod collectors;
+mod mirrors;
 pub mod process;
 mod samples;
 pub mod scrape;

@@ -7,6 +7,7 @@ use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_protocol::api_versions;
 use drave_protocol::cleaning_status::CleaningStatus;
 
+use super::mirrors::MirrorMetrics;
 use super::snapshot::{GroupLag, PartitionMetrics, Snapshot};
 use super::summed::label;
 use super::types::{Sample, Value};
@@ -56,6 +57,17 @@ pub(super) fn per_lag(
         Some(Sample { labels, value })
     };
     now.lags.iter().filter_map(sample).collect()
+}
+
+pub(super) fn per_mirror(
+    now: &Snapshot,
+    value: fn(&MirrorMetrics) -> Option<Value<'static>>,
+) -> Vec<Sample<'_>> {
+    let sample = |mirror: &MirrorMetrics| {
+        let labels = vec![Cow::Owned(mirror.name.clone())];
+        value(mirror).map(|value| Sample { labels, value })
+    };
+    now.mirrors.iter().filter_map(sample).collect()
 }
 
 pub(super) fn one(value: Value<'_>) -> Vec<Sample<'_>> {

@@ -15,6 +15,7 @@ use drave_protocol::cleaning_status::CleaningStatus;
 use drave_storage::{DiskSpace, StoreActivity};
 
 use super::collectors::ScrubMetrics;
+use super::mirrors::MirrorMetrics;
 use super::process::Process;
 use crate::broker::Broker;
 use crate::lag::Lag;
@@ -53,6 +54,7 @@ pub(crate) struct Snapshot {
     pub lags: Vec<GroupLag>,
     /// Records that this broker has written to dead-letter queues, and those that it has dropped.
     pub dead_letters: [(&'static str, u64); 2],
+    pub mirrors: Vec<MirrorMetrics>,
     pub process: Process,
     /// Replicas on this broker that are still being rebuilt; `None` until the broker is registered.
     pub replicas_catching_up: Option<u32>,
@@ -182,6 +184,7 @@ impl Snapshot {
                 [("written", &counts.written), ("dropped", &counts.dropped)]
                     .map(|(outcome, count)| (outcome, count.load(Ordering::Relaxed)))
             },
+            mirrors: MirrorMetrics::all(broker),
             process: Process::this(),
             ..Snapshot::default()
         };

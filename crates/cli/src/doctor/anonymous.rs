@@ -13,7 +13,7 @@ use drave_protocol::report::Files;
 use regex::{Captures, Regex};
 
 /// Labels and fields, and what their values are names of.
-const NAMED: [(&str, &str); 18] = [
+const NAMED: [(&str, &str); 19] = [
     ("topic", "topic"),
     ("topics", "topic"),
     ("member", "client"),
@@ -32,6 +32,7 @@ const NAMED: [(&str, &str); 18] = [
     ("listen", "host"),
     ("file", "file"),
     ("rack", "rack"),
+    ("mirror", "mirror"),
 ];
 
 /// Settings whose values are numbers or words of ours; of others only the names are told.
@@ -54,6 +55,10 @@ static FIELD: LazyLock<Regex> = LazyLock::new(|| {
 static PATH: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r#"([\s="(])\.{0,2}(?:/[^\s"/,:)]+){2,}"#).expect("the pattern is valid")
 });
+/// The error in a log line about a mirror. It can name hosts, topics and groups of the source.
+static MIRROR_ERROR: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?m)^(.*?mirror.*?\b(?:error|verdict)=).*$").expect("the pattern is valid")
+});
 /// What may be an address: [`IpAddr`] decides.
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
@@ -68,12 +73,15 @@ pub(super) struct KnownNames {
     pub(super) hosts: Vec<String>,
     /// The user that the client authenticated as.
     pub(super) user: Option<String>,
+    pub(super) mirrors: Vec<String>,
 }
 
 pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
     for (name, text) in files.iter_mut() {
         if name.ends_with("settings.toml") {
             *text = text.lines().map(|line| setting(line) + "\n").collect();
+        } else if name.ends_with("log.txt") {
+            *text = MIRROR_ERROR.replace_all(text, "${1}…").into_owned();
         }
     }
     let names = names(files, known);
@@ -115,7 +123,8 @@ fn names(files: &Files, known: &KnownNames) -> HashMap<String, String> {
     }
     let hosts = known.hosts.iter().map(|host| (host, "host"));
     let user = known.user.iter().map(|user| (user, "user"));
-    for (value, kind) in hosts.chain(user) {
+    let mirrors = known.mirrors.iter().map(|mirror| (mirror, "mirror"));
+    for (value, kind) in hosts.chain(user).chain(mirrors) {
         if let Some(name) = name_in(value, true) {
             // JSON files contain the escaped form.
             found.insert((name.replace('\\', "\\\\").replace('"', "\\\""), kind));
@@ -214,6 +223,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn errors_of_a_mirror_do_not_name_its_source() {
+        let line = "WARN retrying mirror=\"legacy\" error=kafka.example:9092: can't connect\n";
+        let mut files = Files::from([("log.txt".to_owned(), line.to_owned())]);
+        anonymize(&mut files, &KnownNames::default());
+        assert_eq!(
+            files["log.txt"],
+            "WARN retrying mirror=\"mirror-1\" error=…\n"
+        );
+    }
+
+    #[test]
     fn names_are_replaced_everywhere_by_the_same_ones() {
         let text = |text: &str| text.to_owned();
         let mut files = Files::from([
@@ -269,6 +289,7 @@ b{group="say \"boo\""} 2"#;
         let known = KnownNames {
             hosts: vec!["alpha.example".to_owned(), "beta.example".to_owned()],
             user: Some("dora".to_owned()),
+            ..KnownNames::default()
         };
         anonymize(&mut files, &known);
         let all = format!("{} {}", files["log.txt"], files["metrics.txt"]);
@@ -297,6 +318,7 @@ b{group="say \"boo\""} 2"#;
         let known = KnownNames {
             hosts: Vec::new(),
             user: Some(user.to_owned()),
+            ..KnownNames::default()
         };
         anonymize(&mut files, &known);
         let text = &files["doctor.json"];

@@ -8,6 +8,7 @@ mod advice;
 mod anonymous;
 mod bundle;
 mod machines;
+mod mirrors;
 mod port;
 
 use std::path::PathBuf;
@@ -92,6 +93,7 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let mut found = examine(&cluster).await;
     if found.advice.is_none() {
         examine_health(&cluster, &mut found).await;
+        examine_mirrors(&cluster, &mut found).await;
     }
     let code = ExitCode::from(u8::from(found.advice.is_some()));
     let said = json!({ "checks": found.checks, "advice": found.advice });
@@ -308,6 +310,14 @@ async fn who_answers(connection: &Connection, ids: &[u32]) -> Option<u32> {
         }
     }
     None
+}
+
+async fn examine_mirrors(cluster: &Cluster, found: &mut Examination) {
+    for mirror in mirrors::describe(cluster).await.unwrap_or_default() {
+        let (finding, advice) = mirrors::check(&mirror);
+        found.note(format!("mirror {}", mirror.name), finding, advice);
+        found.names.mirrors.push(mirror.name);
+    }
 }
 
 /// What a client that has connected would still miss.

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod groups;
+mod mirrors;
 mod topics;
 
 use axum::http::HeaderValue;
@@ -34,6 +35,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/v1/groups/{group}", get(groups::describe))
         .route("/api/v1/groups/{group}/lag", get(groups::lag))
         .route("/api/v1/lag", get(groups::furthest_behind))
+        .route("/api/v1/mirrors", get(mirrors::list))
         .route("/api/{*path}", get(nothing))
 }
 

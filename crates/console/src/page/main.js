@@ -4,6 +4,7 @@
 import { useAnswer } from './ask.js';
 import { Broker, HEALTH, Overview } from './cluster.js';
 import { Group, Groups } from './groups.js';
+import { Mirrors } from './mirrors.js';
 import { Problem, address } from './parts.js';
 import { html, render, useEffect, useRef, useState } from './vendor/preact.js';
 import { Records } from './records.js';
@@ -26,6 +27,7 @@ function viewOf({ path }) {
   const [kind, name, part] = path;
   if (kind === 'topics') return !name ? Topics : part === 'records' ? Records : Topic;
   if (kind === 'groups') return name ? Group : Groups;
+  if (kind === 'mirrors') return Mirrors;
   if (kind === 'brokers' && name) return Broker;
   return Overview;
 }
@@ -35,6 +37,7 @@ const MENU = [
   ['Overview', []],
   ['Topics', ['topics']],
   ['Groups', ['groups']],
+  ['Mirrors', ['mirrors']],
 ];
 
 function Page() {
@@ -54,7 +57,7 @@ function Page() {
     if (shown.current !== place) document.getElementById('content').focus();
     shown.current = place;
   }, [place]);
-  const menu = ['topics', 'groups'].find((kind) => kind === route.path[0]);
+  const menu = ['topics', 'groups', 'mirrors'].find((kind) => kind === route.path[0]);
   const { answer } = known;
   return html`
     <a class="skip" href="#content" onClick=${(event) => {
