@@ -1,21 +1,19 @@
-//! `--command-config`: the security settings of a client, from a properties file for Kafka's tools
-//! or a configuration file for librdkafka. Settings that do not concern security are ignored.
+//! `--command-config` and `--mirror-config`: a properties file for Kafka's tools, or a configuration
+//! file for librdkafka. [`client_properties`] interprets the settings.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
-use drave_base::jaas;
+use drave_auth::client_properties::{self, Properties};
 use drave_base::java_properties::{self, ParseError, Property};
-use drave_client::{Account, SaslMechanism, Security};
-use drave_tls::{
-    Connector, Identity, Keystore, Protocols, Secret, ServerCheck, Source, Trust, Truststore,
-};
+use drave_client::Security;
+use drave_metadata::state::mirrors::Credentials;
 
 use super::config_providers;
 
 /// Settings that only librdkafka has. Its files have no escapes, so a backslash in them is literal.
-const LITERAL_KEYS: [&str; 5] = [
+const LITERAL_KEYS: [&str; 7] = [
+    "https.ca.location",
+    "sasl.oauthbearer.client.secret",
     "sasl.username",
     "sasl.password",
     "ssl.ca.location",
@@ -25,13 +23,20 @@ const LITERAL_KEYS: [&str; 5] = [
 
 /// Reads the file that `--command-config` names.
 pub(crate) fn read(file: &str) -> Result<Security, String> {
-    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    security(&parse(&bytes).map_err(|error| error.to_string())?)
+    security(&load(file)?)
+}
+
+/// Reads the file that `--mirror-config` names, and the stores that it refers to.
+pub(crate) fn portable(file: &str) -> Result<Credentials, String> {
+    let portable = client_properties::portable(&load(file)?, &resolve);
+    portable
+        .map(Credentials)
+        .map_err(|error| format!("{error:#}"))
 }
 
 /// Builds the connection security from client settings, under Kafka's or librdkafka's names.
 pub(crate) fn security(settings: &BTreeMap<String, String>) -> Result<Security, String> {
-    (Settings(settings).security()).map_err(|error| format!("{error:#}"))
+    client_properties::local_security(settings, &resolve).map_err(|error| format!("{error:#}"))
 }
 
 fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
@@ -53,157 +58,19 @@ fn parse(bytes: &[u8]) -> Result<BTreeMap<String, String>, ParseError> {
     Ok(properties.into_iter().map(pair).collect())
 }
 
-struct Settings<'a>(&'a BTreeMap<String, String>);
+fn load(file: &str) -> Result<Properties, String> {
+    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
+    parse(&bytes).map_err(|error| error.to_string())
+}
 
-impl Settings<'_> {
-    /// Returns the first of these settings that is not empty, with its placeholders resolved.
-    fn get(&self, names: &[&str]) -> anyhow::Result<Option<String>> {
-        for name in names {
-            let value = config_providers::resolve(self.0, name, &|it| std::env::var(it).ok());
-            let value = value.with_context(|| name.to_string())?;
-            if !value.is_empty() {
-                return Ok(Some(value));
-            }
-        }
-        Ok(None)
-    }
-
-    fn security(&self) -> anyhow::Result<Security> {
-        let protocol = self.get(&["security.protocol"])?;
-        // An empty value may be an unset template variable, and must not turn TLS off.
-        let default = (!self.0.contains_key("security.protocol")).then_some("PLAINTEXT");
-        let protocol = protocol.as_deref().or(default).unwrap_or_default();
-        let (has_tls, has_sasl) = match &*protocol.trim().to_uppercase() {
-            "PLAINTEXT" => (false, false),
-            "SSL" => (true, false),
-            "SASL_PLAINTEXT" => (false, true),
-            "SASL_SSL" => (true, true),
-            _ => bail!(
-                "security.protocol is `{protocol}`: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"
-            ),
-        };
-        let tls = has_tls.then(|| self.connector()).transpose()?;
-        let account = has_sasl.then(|| self.account()).transpose()?;
-        Ok(Security::new(tls, account))
-    }
-
-    fn connector(&self) -> anyhow::Result<Connector> {
-        let versions = self.get(&["ssl.enabled.protocols"])?.unwrap_or_default();
-        let suites = self.get(&["ssl.cipher.suites"])?.unwrap_or_default();
-        let protocols = Protocols::parse(&versions, &suites)?;
-        let (trust, identity) = (Arc::new(self.trust()?), self.identity()?);
-        Ok(Connector::new(
-            trust,
-            self.hostname_check(),
-            identity.as_ref(),
-            &protocols,
-        ))
-    }
-
-    /// Java turns the check off with an empty value, librdkafka with `none`.
-    fn hostname_check(&self) -> ServerCheck {
-        match self.0.get("ssl.endpoint.identification.algorithm") {
-            Some(it) if it.is_empty() || it.eq_ignore_ascii_case("none") => ServerCheck::AnyHost,
-            _ => ServerCheck::Host,
-        }
-    }
-
-    fn secret(&self, name: &str) -> anyhow::Result<Option<Secret>> {
-        Ok(self.get(&[name])?.map(Secret::new))
-    }
-
-    /// Returns the first of these settings with PEM text, or else with a path.
-    fn source(&self, inline: &[&'static str], files: &[&str]) -> anyhow::Result<Option<Source>> {
-        for name in inline {
-            if let Some(text) = self.secret(name)? {
-                return Ok(Some(Source::Inline(name, text)));
-            }
-        }
-        Ok(self.get(files)?.map(|path| Source::File(path.into())))
-    }
-
-    fn trust(&self) -> anyhow::Result<Trust> {
-        let crls = self.source(&[], &["ssl.crl.location"])?;
-        let inline = ["ssl.truststore.certificates", "ssl.ca.pem"];
-        let source = self.source(&inline, &["ssl.truststore.location", "ssl.ca.location"])?;
-        // `probe` is librdkafka's word for the system's CAs.
-        let Some(source) = source.filter(|it| *it != Source::File("probe".into())) else {
-            ensure!(
-                crls.is_none(),
-                "ssl.crl.location needs ssl.truststore.location or ssl.ca.location"
-            );
-            let trust = Trust::system();
-            ensure!(
-                !trust.is_empty(),
-                "the system has no CA certificates: set ssl.truststore.location or ssl.ca.location"
-            );
-            return Ok(trust);
-        };
-        let password = self.secret("ssl.truststore.password")?;
-        Ok(Trust::load(
-            &Truststore { source, password },
-            crls.as_ref(),
-        )?)
-    }
-
-    /// Java keeps the key and the certificates in one file, librdkafka in one or two.
-    fn identity(&self) -> anyhow::Result<Option<Identity>> {
-        let inline = ["ssl.keystore.key", "ssl.key.pem"];
-        let key = self.source(&inline, &["ssl.key.location", "ssl.keystore.location"])?;
-        let inline = ["ssl.keystore.certificate.chain", "ssl.certificate.pem"];
-        let chain = self.source(
-            &inline,
-            &["ssl.keystore.location", "ssl.certificate.location"],
-        )?;
-        let Some(source) = key.or_else(|| chain.clone()) else {
-            return Ok(None);
-        };
-        let keystore = Keystore {
-            chain: chain.filter(|it| *it != source),
-            source,
-            password: self.secret("ssl.keystore.password")?,
-            key_password: self.secret("ssl.key.password")?,
-        };
-        Ok(Some(keystore.load()?))
-    }
-
-    fn account(&self) -> anyhow::Result<Account> {
-        let name = self.get(&["sasl.mechanism", "sasl.mechanisms"])?;
-        let name = name.context("sasl.mechanism is missing")?;
-        let mechanism = SaslMechanism::by_name(name.trim()).with_context(|| {
-            format!("sasl.mechanism is {name}: use SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN")
-        })?;
-        let mut options = self.jaas_options()?;
-        let is_token = (options.get("tokenauth")).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-        let mut credential = |name: &str| {
-            let value = self.get(&[&format!("sasl.{name}")])?;
-            let missing = || format!("set sasl.{name}, or {name} in sasl.jaas.config");
-            value.or_else(|| options.remove(name)).with_context(missing)
-        };
-        Ok(Account {
-            user: credential("username")?,
-            password: credential("password")?,
-            mechanism: if is_token {
-                mechanism.by_token()
-            } else {
-                mechanism
-            },
-        })
-    }
-
-    fn jaas_options(&self) -> anyhow::Result<BTreeMap<String, String>> {
-        let Some(text) = self.get(&["sasl.jaas.config"])? else {
-            return Ok(BTreeMap::new());
-        };
-        match &jaas::parse(&text).context("sasl.jaas.config")?[..] {
-            [module] => Ok(module.options.clone()),
-            _ => bail!("sasl.jaas.config has several login modules: a client needs exactly one"),
-        }
-    }
+fn resolve(settings: &Properties, name: &str) -> anyhow::Result<String> {
+    let variable = |name: &str| std::env::var(name).ok();
+    Ok(config_providers::resolve(settings, name, &variable)?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use drave_client::Cluster as Client;
@@ -242,8 +109,11 @@ mod tests {
             ),
         ] {
             let settings = parse(format!("# C:\\kafka\\\n{SCRAM}{text}").as_bytes()).unwrap();
-            let account = Settings(&settings).account().unwrap();
-            assert_eq!((&*account.user, &*account.password), ("al", password));
+            let account = client_properties::portable(&settings, &resolve).unwrap();
+            assert_eq!(
+                (&*account["sasl.username"], &*account["sasl.password"]),
+                ("al", password)
+            );
         }
     }
 
@@ -279,13 +149,19 @@ mod tests {
     fn only_an_explicit_setting_turns_the_hostname_check_off() {
         let key = "ssl.endpoint.identification.algorithm";
         for (text, expected) in [
-            (String::new(), ServerCheck::Host),
-            (format!("{key}=https"), ServerCheck::Host),
-            (format!("{key}="), ServerCheck::AnyHost),
-            (format!("{key}=none"), ServerCheck::AnyHost),
+            (String::new(), None),
+            (format!("{key}=https"), None),
+            (format!("{key}="), Some("none")),
+            (format!("{key}=none"), Some("none")),
         ] {
-            let settings = parse(text.as_bytes()).unwrap();
-            assert_eq!(Settings(&settings).hostname_check(), expected, "{text}");
+            let ca = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/fixtures/ca.pem");
+            let text = format!("security.protocol=SSL\nssl.ca.location={ca}\n{text}");
+            let portable = client_properties::portable(&parse(text.as_bytes()).unwrap(), &resolve);
+            assert_eq!(
+                portable.unwrap().get(key).map(String::as_str),
+                expected,
+                "{text}"
+            );
         }
     }
 

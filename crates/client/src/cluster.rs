@@ -163,7 +163,7 @@ impl Cluster {
     /// Returns the open connection to an address, or connects.
     pub async fn connection(&self, address: &str) -> Result<Connection, ClientError> {
         let open = self.0.connections.lock().get(address).cloned();
-        if let Some(connection) = open.filter(|connection| !connection.is_lost()) {
+        if let Some(connection) = open.filter(Connection::is_reusable) {
             return Ok(connection);
         }
         self.connect(address).await
@@ -190,13 +190,12 @@ impl Cluster {
             .is_unreachable
             .store(is_unreachable, Ordering::Relaxed);
         let connection = connected?;
-        if let Some(account) = &security.account {
-            log_in(&connection, account, CONNECT_TIMEOUT).await?;
+        if let Some(sasl) = &security.sasl {
+            log_in(&connection, sasl, CONNECT_TIMEOUT).await?;
         }
-        self.0
-            .connections
-            .lock()
-            .insert(address.to_owned(), connection.clone());
+        let mut connections = self.0.connections.lock();
+        connections.retain(|_, it| !it.is_lost());
+        connections.insert(address.to_owned(), connection.clone());
         Ok(connection)
     }
 

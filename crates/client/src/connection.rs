@@ -2,9 +2,9 @@
 //!
 //! Two tasks own the socket. One takes requests from a bounded queue and writes them; the other
 //! reads responses and passes each to the oldest pending request. When either fails, all
-//! pending requests fail at once.
+//! pending requests fail at once, and the socket is closed.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -12,18 +12,17 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
-};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::error::ClientError;
+use super::response_guard::decode;
 use super::security::{Security, handshake_failed};
-use super::socket::{InFlight, Outgoing, lost, read_responses, write_requests};
+use super::socket::{InFlight, Outgoing, lost, serve};
 use super::waits::{Wait, Waits};
 
 /// Requests that may queue for the socket before `send` waits.
@@ -55,6 +54,14 @@ struct Inner {
     waiting: Arc<InFlight>,
     supported: Supported,
     waits: Arc<Waits>,
+    /// Shortly before the SASL session expires.
+    replace_at: Mutex<Option<Instant>>,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.waiting.dropped.notify_one();
+    }
 }
 
 /// What a broker supports.
@@ -78,34 +85,12 @@ pub struct PendingResponse<R> {
 impl<R: Decodable + HeaderVersion> PendingResponse<R> {
     /// Waits for the response. A timeout closes the connection.
     pub async fn answer(self, timeout: Duration) -> Result<R, ClientError> {
-        let mut bytes = self.connection.0.answer(self.answer, timeout).await?;
-        decode(&mut bytes, self.version).map_err(|reason| ClientError::Malformed {
+        let bytes = self.connection.0.answer(self.answer, timeout).await?;
+        decode(&bytes, self.version).map_err(|reason| ClientError::Malformed {
             address: self.connection.address().to_owned(),
             reason,
         })
     }
-}
-
-fn decode<R: Decodable + HeaderVersion>(bytes: &mut Bytes, version: i16) -> Result<R, String> {
-    let explain = |error: anyhow::Error| format!("{error:#}");
-    ResponseHeader::decode(bytes, R::header_version(version)).map_err(explain)?;
-    R::decode(bytes, version).map_err(explain)
-}
-
-/// Spawns the two tasks of a socket.
-fn serve(
-    (read, write): (
-        impl AsyncRead + Unpin + Send + 'static,
-        impl AsyncWrite + Unpin + Send + 'static,
-    ),
-    queue: mpsc::Receiver<Outgoing>,
-    waiting: &Arc<InFlight>,
-    address: &str,
-) {
-    let address = address.to_owned();
-    let (written, unread) = (waiting.clone(), Arc::downgrade(waiting));
-    tokio::spawn(write_requests(write, queue, written, address.clone()));
-    tokio::spawn(read_responses(read, unread, address));
 }
 
 async fn connect_socket(address: &str) -> Result<TcpStream, ClientError> {
@@ -158,7 +143,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Connection, ClientError> {
         let (outgoing, queue) = mpsc::channel(REQUESTS_QUEUED_MAX);
-        let waiting = Arc::new(InFlight(Mutex::new(Ok(VecDeque::new()))));
+        let waiting = Arc::new(InFlight::new());
         if let Some(dial) = &security.dial {
             let stream = dial(address).map_err(|error| unreachable(address, error))?;
             serve(tokio::io::split(stream), queue, &waiting, address);
@@ -178,6 +163,7 @@ impl Connection {
             waiting,
             supported: Supported::default(),
             waits,
+            replace_at: Mutex::new(None),
         };
         inner.supported = inner.ask_versions(timeout).await?;
         Ok(Connection(Arc::new(inner)))
@@ -190,7 +176,21 @@ impl Connection {
 
     /// Whether the connection is closed or has failed.
     pub fn is_lost(&self) -> bool {
-        self.0.waiting.0.lock().is_err()
+        self.0.waiting.requests.lock().is_err()
+    }
+
+    /// Records the lifetime of the SASL session, after which the broker closes the connection.
+    pub(super) fn begin_session(&self, lifetime: Duration) {
+        *self.0.replace_at.lock() = Instant::now().checked_add(lifetime.mul_f64(0.85));
+    }
+
+    /// Whether the connection is open, and its SASL session is not about to expire. A connection
+    /// with pending requests is kept, because requests on a new one could overtake them.
+    pub fn is_reusable(&self) -> bool {
+        let is_expiring = (self.0.replace_at.lock()).is_some_and(|at| at <= Instant::now());
+        let is_queued = self.0.outgoing.capacity() < REQUESTS_QUEUED_MAX;
+        let requests = self.0.waiting.requests.lock();
+        (requests.as_ref()).is_ok_and(|sent| !is_expiring || is_queued || !sent.is_empty())
     }
 
     /// Highest version of a request that client and broker support.
@@ -403,7 +403,7 @@ impl Inner {
     }
 
     fn failure(&self) -> ClientError {
-        match &*self.waiting.0.lock() {
+        match &*self.waiting.requests.lock() {
             Err(error) => error.clone(),
             Ok(_) => lost(&self.address, &std::io::Error::other("closed")),
         }
@@ -419,15 +419,14 @@ impl Inner {
             let frame = self.frame(&request, version, correlation_id)?;
             let answer = self.enqueue(vec![frame], correlation_id).await?;
             let answer = tokio::time::timeout(timeout, answer).await;
-            let mut bytes = match answer {
+            let bytes = match answer {
                 Err(_) => return Err(unreachable(&self.address, "timed out")),
                 Ok(answer) => answer.unwrap_or_else(|_| Err(self.failure()))?,
             };
             // A broker that does not support the requested version responds with version 0 and
             // UNSUPPORTED_VERSION.
             let refused = bytes.len() >= 6 && bytes[4..6] == 35i16.to_be_bytes();
-            let decoded =
-                decode::<ApiVersionsResponse>(&mut bytes, if refused { 0 } else { version });
+            let decoded = decode::<ApiVersionsResponse>(&bytes, if refused { 0 } else { version });
             let answer = decoded.map_err(|reason| ClientError::Malformed {
                 address: self.address.clone(),
                 reason,

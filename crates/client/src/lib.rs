@@ -1,4 +1,4 @@
-//! A Kafka client for the command line and the benchmarks.
+//! A Kafka client for the command line, the benchmarks and mirrors.
 //!
 //! The client works with any Kafka broker, and negotiates versions with ApiVersions. Apart from
 //! TLS, it shares no code with drave's broker, so that a bug in one is not hidden by the same bug
@@ -28,6 +28,7 @@ mod login;
 mod offsets;
 mod producer;
 mod record_time;
+mod response_guard;
 mod scram;
 mod security;
 mod share_member;
@@ -54,7 +55,7 @@ pub use offsets::{
 pub use producer::{BatchReport, NewRecord, Producer, ProducerConfig};
 pub use record_time::record_time;
 pub use scram::{ScramHash, random_text};
-pub use security::{Account, Dial, SaslMechanism, Security};
+pub use security::{Account, Bearer, Dial, SaslMechanism, Security, TokenSource};
 pub use share_member::ShareMember;
 pub use share_session::{Acquired, AcquiredRecord, ShareFetchConfig, ShareFetched, ShareSession};
 pub use tls_fault::TlsFault;

@@ -2,61 +2,124 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::connection::Connection;
 use super::error::{ClientError, check};
 use super::scram::Exchange;
-use super::security::{Account, SaslMechanism};
+use super::security::{Account, Bearer, Sasl, SaslMechanism};
 
 /// Kafka's SASL_AUTHENTICATION_FAILED.
 const AUTHENTICATION_FAILED: i16 = 58;
 
-/// Logs in on a new connection.
+/// Authenticates a new connection.
 pub(super) async fn log_in(
     connection: &Connection,
-    account: &Account,
+    sasl: &Sasl,
     timeout: Duration,
 ) -> Result<(), ClientError> {
-    let Account {
-        user,
-        password,
-        mechanism,
-    } = account;
-    let about = || format!("authentication of user {user}");
-    let handshake =
-        SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism.name()));
-    let answer = connection.call(&handshake, timeout).await?;
-    let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
-    let offered = format!("the broker's enabled mechanisms are {}", offered.join(", "));
-    check(answer.error_code, about, Some(&offered))?;
-    let step = async |message: String| {
+    let login = Login {
+        connection,
+        user: sasl.user(),
+        timeout,
+    };
+    match sasl {
+        Sasl::Password(account) => login.by_password(account).await,
+        Sasl::Bearer(bearer) => login.by_bearer(bearer).await,
+    }
+}
+
+struct Login<'a> {
+    connection: &'a Connection,
+    user: &'a str,
+    timeout: Duration,
+}
+
+impl Login<'_> {
+    async fn by_password(&self, account: &Account) -> Result<(), ClientError> {
+        let Account {
+            user,
+            password,
+            mechanism,
+        } = account;
+        self.handshake(mechanism.name()).await?;
+        let (hash, by_token) = match *mechanism {
+            SaslMechanism::Plain => {
+                return self.step(format!("\0{user}\0{password}")).await.map(drop);
+            }
+            SaslMechanism::Scram(hash) => (hash, false),
+            SaslMechanism::Token(hash) => (hash, true),
+        };
+        let (exchange, first) = Exchange::begin(hash, user, password, by_token);
+        let foreign = || {
+            self.failed(
+                "the broker's SCRAM response is invalid, so its identity cannot be verified",
+            )
+        };
+        let (last, proven) = exchange
+            .answer(&self.step(first).await?)
+            .ok_or_else(foreign)?;
+        if self.step(last).await? == proven.as_bytes() {
+            Ok(())
+        } else {
+            Err(foreign())
+        }
+    }
+
+    /// RFC 7628.
+    async fn by_bearer(&self, bearer: &Bearer) -> Result<(), ClientError> {
+        self.handshake("OAUTHBEARER").await?;
+        let mut message = format!("n,,\x01auth=Bearer {}\x01", bearer.tokens.token().await?);
+        message
+            .extend((bearer.extensions.iter()).map(|(name, value)| format!("{name}={value}\x01")));
+        let error = match self.step(message + "\x01").await {
+            Ok(challenge) if challenge.is_empty() => return Ok(()),
+            // A challenge is a rejection. Kafka returns the error after an acknowledgement.
+            Ok(_) => match self.step("\x01".to_owned()).await {
+                Err(error) if error.code().is_some() => error,
+                _ => self.failed("the broker rejected the token"),
+            },
+            Err(error) => error,
+        };
+        if error.code() == Some(AUTHENTICATION_FAILED) {
+            bearer.tokens.rejected();
+        }
+        Err(error)
+    }
+
+    async fn handshake(&self, mechanism: &'static str) -> Result<(), ClientError> {
         let request =
-            SaslAuthenticateRequest::default().with_auth_bytes(message.into_bytes().into());
-        let answer = connection.call(&request, timeout).await?;
+            SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
+        let answer = self.connection.call(&request, self.timeout).await?;
+        let offered: Vec<&str> = answer.mechanisms.iter().map(|name| name.as_str()).collect();
+        let offered = format!("the broker's enabled mechanisms are {}", offered.join(", "));
+        check(answer.error_code, || self.about(), Some(&offered))
+    }
+
+    async fn step(&self, message: String) -> Result<Bytes, ClientError> {
+        let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
+        let answer = self.connection.call(&request, self.timeout).await?;
         let message = answer.error_message.as_ref().map(|it| it.as_str());
-        check(answer.error_code, about, message)?;
-        Ok::<_, ClientError>(answer.auth_bytes)
-    };
-    let (hash, by_token) = match *mechanism {
-        SaslMechanism::Plain => return step(format!("\0{user}\0{password}")).await.map(drop),
-        SaslMechanism::Scram(hash) => (hash, false),
-        SaslMechanism::Token(hash) => (hash, true),
-    };
-    let (exchange, first) = Exchange::begin(hash, user, password, by_token);
-    let foreign = || ClientError::Refused {
-        about: about(),
-        topic: None,
-        code: AUTHENTICATION_FAILED,
-        message: Some(
-            "the broker's SCRAM response is invalid, so its identity cannot be verified".to_owned(),
-        ),
-    };
-    let (last, proven) = exchange.answer(&step(first).await?).ok_or_else(foreign)?;
-    if step(last).await? == proven.as_bytes() {
-        Ok(())
-    } else {
-        Err(foreign())
+        check(answer.error_code, || self.about(), message)?;
+        if let Ok(lifetime_ms @ 1..) = u64::try_from(answer.session_lifetime_ms) {
+            self.connection
+                .begin_session(Duration::from_millis(lifetime_ms));
+        }
+        Ok(answer.auth_bytes)
+    }
+
+    fn about(&self) -> String {
+        format!("authentication of user {}", self.user)
+    }
+
+    fn failed(&self, message: &str) -> ClientError {
+        ClientError::Refused {
+            about: self.about(),
+            topic: None,
+            code: AUTHENTICATION_FAILED,
+            message: Some(message.to_owned()),
+        }
     }
 }

@@ -1,9 +1,11 @@
 //! The client's TLS and SASL settings: how it verifies brokers, and how it authenticates to them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use drave_tls::Connector;
+use futures_util::future::BoxFuture;
 use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -65,6 +67,39 @@ pub struct Account {
     pub mechanism: SaslMechanism,
 }
 
+/// Provides the access tokens for SASL OAUTHBEARER.
+pub trait TokenSource: Send + Sync {
+    /// Returns a token for a new connection. The implementation enforces its own deadline.
+    fn token(&self) -> BoxFuture<'_, Result<String, ClientError>>;
+
+    /// Reports that a broker has rejected a token, which a cache should then replace.
+    fn rejected(&self);
+}
+
+/// The settings of SASL OAUTHBEARER.
+pub struct Bearer {
+    /// The OAuth client id, for messages.
+    pub client_id: String,
+    /// SASL extensions (KIP-342).
+    pub extensions: BTreeMap<String, String>,
+    /// Provides the tokens.
+    pub tokens: Box<dyn TokenSource>,
+}
+
+pub(super) enum Sasl {
+    Password(Account),
+    Bearer(Bearer),
+}
+
+impl Sasl {
+    pub(super) fn user(&self) -> &str {
+        match self {
+            Sasl::Password(account) => &account.user,
+            Sasl::Bearer(bearer) => &bearer.client_id,
+        }
+    }
+}
+
 /// Opens a connection to the broker at `HOST:PORT` over a transport other than TCP.
 pub type Dial = Arc<dyn Fn(&str) -> std::io::Result<DuplexStream> + Send + Sync>;
 
@@ -73,12 +108,12 @@ pub type Dial = Arc<dyn Fn(&str) -> std::io::Result<DuplexStream> + Send + Sync>
 pub struct Security {
     pub(super) dial: Option<Dial>,
     tls: Option<Connector>,
-    pub(super) account: Option<Arc<Account>>,
+    pub(super) sasl: Option<Arc<Sasl>>,
 }
 
 impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let user = self.account.as_ref().map(|account| &account.user);
+        let user = self.user();
         write!(f, "Security(TLS: {}, user: {user:?})", self.tls.is_some())
     }
 }
@@ -89,7 +124,16 @@ impl Security {
         Security {
             dial: None,
             tls,
-            account: account.map(Arc::new),
+            sasl: account.map(|it| Arc::new(Sasl::Password(it))),
+        }
+    }
+
+    /// Uses SASL OAUTHBEARER, and TLS if there is a connector.
+    pub fn with_bearer(tls: Option<Connector>, bearer: Bearer) -> Security {
+        Security {
+            dial: None,
+            tls,
+            sasl: Some(Arc::new(Sasl::Bearer(bearer))),
         }
     }
 
@@ -106,9 +150,9 @@ impl Security {
         self.tls.is_some()
     }
 
-    /// The SASL user name, if SASL is configured.
+    /// The SASL user name or OAuth client id, if SASL is configured.
     pub fn user(&self) -> Option<&str> {
-        self.account.as_ref().map(|account| &*account.user)
+        self.sasl.as_deref().map(Sasl::user)
     }
 
     /// Speaks TLS with the broker at `HOST:PORT`, if that is wanted.

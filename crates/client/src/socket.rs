@@ -2,18 +2,23 @@
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::error::ClientError;
 use super::tls_fault::TlsFault;
 
 /// Larger responses are treated as malformed.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+/// How long a dropped connection may take to write its queued requests and to be closed by the
+/// broker.
+const LINGER: Duration = Duration::from_millis(if cfg!(test) { 10 } else { 10_000 });
 
 /// Buffers with less room are not kept …
 const KEPT_BYTES_MIN: usize = 256 << 10;
@@ -31,18 +36,33 @@ pub(super) struct Outgoing {
 /// Passes a response to the caller that waits for it.
 pub(super) type ResponseSender = oneshot::Sender<Result<Bytes, ClientError>>;
 
-/// Correlation ids and receivers of the requests in flight, oldest first. `Err` once the
-/// connection has failed.
-pub(super) struct InFlight(pub(super) Mutex<Result<VecDeque<(i32, ResponseSender)>, ClientError>>);
+/// The state that a connection shares with its tasks.
+pub(super) struct InFlight {
+    /// Correlation ids and receivers of the requests in flight, oldest first. `Err` once the
+    /// connection has failed.
+    pub(super) requests: Mutex<Result<VecDeque<(i32, ResponseSender)>, ClientError>>,
+    /// Notified when the last handle of the connection is dropped.
+    pub(super) dropped: Notify,
+    failed: Notify,
+}
 
 impl InFlight {
+    pub(super) fn new() -> InFlight {
+        InFlight {
+            requests: Mutex::new(Ok(VecDeque::new())),
+            dropped: Notify::new(),
+            failed: Notify::new(),
+        }
+    }
+
     pub(super) fn fail(&self, error: ClientError) {
-        let mut waiting = self.0.lock();
+        let mut waiting = self.requests.lock();
         if let Ok(queue) = &mut *waiting {
             for (_, answer) in queue.drain(..) {
                 drop(answer.send(Err(error.clone())));
             }
             *waiting = Err(error);
+            self.failed.notify_one();
         }
     }
 }
@@ -55,8 +75,41 @@ pub(super) fn lost(address: &str, error: &std::io::Error) -> ClientError {
     }
 }
 
+/// Spawns the two tasks of a socket. Both exit when the connection fails or is dropped, even if the
+/// peer neither reads nor closes its end.
+pub(super) fn serve(
+    (read, write): (
+        impl AsyncRead + Unpin + Send + 'static,
+        impl AsyncWrite + Unpin + Send + 'static,
+    ),
+    queue: mpsc::Receiver<Outgoing>,
+    waiting: &Arc<InFlight>,
+    address: &str,
+) {
+    let (waiting, address) = (waiting.clone(), address.to_owned());
+    let writer = tokio::spawn(write_requests(
+        write,
+        queue,
+        waiting.clone(),
+        address.clone(),
+    ));
+    tokio::spawn(async move {
+        let abandoned = async {
+            waiting.dropped.notified().await;
+            tokio::time::sleep(LINGER).await;
+        };
+        tokio::select! {
+            biased;
+            () = waiting.failed.notified() => {}
+            () = abandoned => {}
+            () = read_responses(read, &waiting, address) => {}
+        }
+        writer.abort();
+    });
+}
+
 /// Writes queued requests until the connection is dropped.
-pub(super) async fn write_requests(
+async fn write_requests(
     mut socket: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Outgoing>,
     waiting: Arc<InFlight>,
@@ -64,7 +117,7 @@ pub(super) async fn write_requests(
 ) {
     while let Some(request) = queue.recv().await {
         if let Some(answer) = request.answer {
-            match &mut *waiting.0.lock() {
+            match &mut *waiting.requests.lock() {
                 Ok(waiting) => waiting.push_back((request.correlation_id, answer)),
                 Err(error) => drop(answer.send(Err(error.clone()))),
             }
@@ -107,23 +160,21 @@ async fn write_vectored(
 }
 
 /// Passes each response to the oldest request in flight.
-pub(super) async fn read_responses(
-    mut socket: impl AsyncRead + Unpin,
-    waiting: Weak<InFlight>,
-    address: String,
-) {
+async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, address: String) {
     let mut buffers = Buffers::default();
     loop {
         let answer = read_response(&mut socket, &mut buffers).await;
-        let Some(waiting) = waiting.upgrade() else {
-            return;
-        };
         let bytes = match answer {
             Ok(bytes) => bytes,
             Err(error) => return waiting.fail(lost(&address, &error)),
         };
         let correlation_id = i32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
-        let first = waiting.0.lock().as_mut().ok().and_then(VecDeque::pop_front);
+        let first = waiting
+            .requests
+            .lock()
+            .as_mut()
+            .ok()
+            .and_then(VecDeque::pop_front);
         match first {
             Some((expected, answer)) if expected == correlation_id => {
                 drop(answer.send(Ok(bytes)));
@@ -206,6 +257,41 @@ async fn read_response(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Connection, Security};
+
+    async fn all_tasks_exit() {
+        let (runtime, started) = (tokio::runtime::Handle::current(), std::time::Instant::now());
+        while runtime.metrics().num_alive_tasks() > 0 {
+            assert!(started.elapsed().as_secs() < 120, "a task has leaked");
+            tokio::time::sleep(LINGER).await;
+        }
+    }
+
+    /// With the small buffer, the writer blocks too.
+    #[tokio::test]
+    async fn a_peer_that_never_responds_leaks_no_task_or_socket() {
+        for buffer in [1, 4096] {
+            let (own, mut peer) = tokio::io::duplex(buffer);
+            let own = Mutex::new(Some(own));
+            let security = Security::dialed(Arc::new(move |_| Ok(own.lock().take().unwrap())));
+            let connected = Connection::connect("a:1", "test", &security, Arc::default(), LINGER);
+            assert!(connected.await.is_err());
+            all_tasks_exit().await;
+            assert!(peer.write_all(b"x").await.is_err());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_timeout_closes_the_socket_of_a_connection_that_is_still_held() {
+        let (own, mut peer) = tokio::io::duplex(1);
+        let (outgoing, queue) = mpsc::channel(1);
+        let waiting = Arc::new(InFlight::new());
+        serve(tokio::io::split(own), queue, &waiting, "a:1");
+        waiting.fail(ClientError::TimedOut("a:1".to_owned()));
+        all_tasks_exit().await;
+        assert!(outgoing.is_closed());
+        assert!(peer.write_all(b"x").await.is_err());
+    }
 
     #[test]
     fn a_buffer_is_used_again_when_its_response_is_gone() {

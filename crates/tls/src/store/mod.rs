@@ -1,6 +1,7 @@
 //! Keystores, truststores and CRL files. The format is detected from the content: PEM, PKCS#12,
 //! JKS, or a single certificate or CRL in DER.
 
+mod export;
 mod jks;
 mod pbe;
 mod pem;
@@ -221,6 +222,11 @@ impl Keystore {
 
     /// Reads the key and finds its certificate chain.
     pub fn load(&self) -> Result<Identity, StoreError> {
+        self.open().map(|(identity, _)| identity)
+    }
+
+    /// Also returns the decrypted key.
+    fn open(&self) -> Result<(Identity, PrivateKeyDer<'static>), StoreError> {
         let read = |source: &Source| {
             let contents = source.read(self.password.as_ref());
             contents.map_err(|it| source.error(it.with_password_in("ssl.keystore.password")))
@@ -236,10 +242,10 @@ impl Keystore {
         self.identity(&contents).map_err(|it| self.source.error(it))
     }
 
-    fn identity(&self, contents: &Contents) -> Result<Identity, Problem> {
+    fn identity(&self, contents: &Contents) -> Result<(Identity, PrivateKeyDer<'static>), Problem> {
         let password = self.key_password.as_ref().or(self.password.as_ref());
         let password = password.map_or("", Secret::expose);
-        let (key, is_encrypted) = match contents.keys.first().ok_or(Problem::NoKey)? {
+        let (private, is_encrypted) = match contents.keys.first().ok_or(Problem::NoKey)? {
             StoredKey::Plain(key) => (key.clone_key(), false),
             StoredKey::Encrypted(info) => {
                 let key = pbe::decrypt_key(info, password);
@@ -251,7 +257,7 @@ impl Keystore {
                 return Err(Problem::Convert(what, "openssl pkcs8 -topk8 -in KEY"));
             }
         };
-        let key = any_supported_type(&key).map_err(|_| Problem::UnsupportedKey)?;
+        let key = any_supported_type(&private).map_err(|_| Problem::UnsupportedKey)?;
         let public = PublicKey::parse(&key.public_key().ok_or(Problem::UnsupportedKey)?)?;
         let all = contents
             .certificates
@@ -274,11 +280,12 @@ impl Keystore {
         }
         let mut ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
         ders.dedup();
-        Ok(Identity {
+        let identity = Identity {
             certificate: Arc::new(chain.swap_remove(0)),
             key: Arc::new(CertifiedKey::new(ders, key)),
             is_encrypted,
-        })
+        };
+        Ok((identity, private))
     }
 }
 
