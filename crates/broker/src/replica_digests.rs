@@ -15,7 +15,7 @@ use drave_metadata::state::feature_level::ARRIVALS;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
-use drave_partition::log::read::ReadRange;
+use drave_partition::log::read::{ReadRange, Records};
 use drave_protocol::batch_layout::{ATTRIBUTES, CHECKED_FROM, HEADER_BYTES};
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::unpack;
@@ -153,22 +153,30 @@ impl Scanner<'_> {
         }
     }
 
-    fn read(&self, offset: i64, bytes_max: usize) -> Result<Vec<u8>, ReadError> {
-        let records = self.replica.log.read(ReadRange {
+    fn read(&self, offset: i64, bytes_max: usize) -> Result<Records, ReadError> {
+        self.replica.log.read(ReadRange {
             offset,
             bytes_max,
             at_least_one: true,
             isolation: Isolation::ReadUncommitted,
-        })?;
-        Ok(records.chunks.concat())
+        })
     }
 
     /// Reads once, and always advances.
     fn step(&mut self) -> Result<(), ReadError> {
         let failure = match self.read(self.next, VERIFY_READ_BYTES) {
-            Ok(records) if !records.is_empty() => {
-                self.add_batches(&records);
-                return Ok(());
+            Ok(records) if records.bytes > 0 => {
+                self.add_batches(&records.chunks.concat());
+                // The repair can finish before the next read, which would then hide the corruption.
+                if !records.ends_at_corruption || self.is_done() {
+                    return Ok(());
+                }
+                let error = self.read(self.next, 1).err();
+                Content::Unreadable {
+                    is_being_repaired: true,
+                    reason: error
+                        .map_or_else(|| "an entry was corrupt".to_owned(), |it| it.to_string()),
+                }
             }
             Ok(_) if self.next < self.compacted_end => {
                 self.next = self.compacted_end;
@@ -191,7 +199,7 @@ impl Scanner<'_> {
             },
         };
         self.failures += 1;
-        let is_readable = |offset| self.read(offset, 1).is_ok_and(|batch| !batch.is_empty());
+        let is_readable = |offset| self.read(offset, 1).is_ok_and(|batch| batch.bytes > 0);
         let end = first_readable(self.next..self.end, is_readable);
         self.add(end, failure);
         Ok(())

@@ -7,7 +7,7 @@
 //!
 //! Imported batches skip the sequence check, because a compacted source has gaps in its sequence
 //! numbers. Their transactions are tracked for `read_committed`. The end of the import aborts open
-//! transactions and forgets all producers, because both clusters assign the same producer ids.
+//! transactions and forgets all producers, because the producer ids of two clusters can collide.
 
 pub(crate) mod apply;
 pub mod leader;

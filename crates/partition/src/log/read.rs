@@ -50,6 +50,8 @@ pub struct Records {
     pub bytes: usize,
     /// The rest of `bytes_max`, if the read has ended early although more records are available.
     pub deferred_bytes: usize,
+    /// Whether the read has ended at a corrupt entry, and so has started its repair.
+    pub ends_at_corruption: bool,
     /// Transactions whose records a read_committed reader leaves out; none for others.
     pub aborted: Vec<AbortedTransaction>,
 }
@@ -82,6 +84,8 @@ impl<R: RaftLog> PartitionLog<R> {
         let read = self.scan_from(&prefix, offset, isolation, reach, bytes_max, |batch| {
             collector.take(&batch)
         });
+        collector.records.ends_at_corruption =
+            matches!(read, Err(ReadError::Storage(StorageError::Corrupt { .. })));
         let read = match read {
             // The batches before that are served.
             Err(
