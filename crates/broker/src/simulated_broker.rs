@@ -12,10 +12,11 @@ use drave_config::Config;
 use drave_kafka_server::{Connection, Dispatch, Dispatched};
 use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
+use drave_metadata::state::mirrors::Phase;
 use drave_partition::Partition;
 use drave_partition::disk::Disk;
 use drave_partition::isolation::Isolation;
-use drave_partition::log::read::ReadRange;
+use drave_partition::log::read::{ReadRange, Records};
 use drave_protocol::header;
 use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId};
 use drave_storage::SharedStore;
@@ -149,6 +150,51 @@ impl SimulatedBroker {
     pub fn first_batch(&self, topic: &str, partition: i32, offset: i64) -> anyhow::Result<Bytes> {
         let replica = self.open_replica(topic, partition)?;
         read(&replica, offset, 1)
+    }
+
+    /// Reads a replica from `offset` to its last stable offset, with the aborted transactions.
+    pub fn read_committed(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> anyhow::Result<Records> {
+        let range = ReadRange {
+            offset,
+            bytes_max: usize::MAX,
+            at_least_one: true,
+            isolation: Isolation::ReadCommitted,
+        };
+        Ok(self.open_replica(topic, partition)?.log.read(range)?)
+    }
+
+    /// The log start offset of a replica.
+    pub fn log_start_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        Some(
+            self.open_replica(topic, partition)
+                .ok()?
+                .view
+                .log_start_offset(),
+        )
+    }
+
+    /// The phase of a mirrored topic in this broker's metadata.
+    pub fn mirror_phase(&self, topic: &str) -> Option<Phase> {
+        Some(
+            self.broker
+                .metadata
+                .image()
+                .mirrors
+                .topics
+                .get(topic)?
+                .phase,
+        )
+    }
+
+    /// The offset at which a promotion has ended the import of a replica.
+    pub fn import_end(&self, topic: &str, partition: i32) -> Option<i64> {
+        let replica = self.open_replica(topic, partition).ok()?;
+        Some(replica.view.read().import.as_ref()?.ended.as_ref()?.offset)
     }
 
     fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {

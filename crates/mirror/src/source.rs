@@ -30,10 +30,26 @@ const FETCH_WAIT_MS: i32 = 500;
 const FETCH_BY_ID: i16 = 13;
 const CONSUMER: BrokerId = BrokerId(-1);
 
+#[cfg(feature = "simulation")]
+thread_local! {
+    static DIAL: std::cell::RefCell<Option<drave_client::Dial>> = const { std::cell::RefCell::new(None) };
+}
+
+#[cfg(feature = "simulation")]
+impl crate::Mirroring {
+    /// Connects all mirrors of this thread to a simulated source.
+    pub fn simulate_source(dial: drave_client::Dial) {
+        DIAL.set(Some(dial));
+    }
+}
+
 /// Returns a client of a mirror's source, which connects on first use.
 pub(crate) fn client(name: &str, mirror: &Mirror) -> Result<Cluster, Problem> {
     let security = client_properties::security(&mirror.credentials.0);
     let security = security.map_err(|error| problems::authentication(format!("{error:#}")))?;
+    #[cfg(feature = "simulation")]
+    let security =
+        (DIAL.with_borrow(Clone::clone)).map_or(security, drave_client::Security::dialed);
     let client_id = format!("drave-mirror-{name}");
     Ok(Cluster::secured(
         &mirror.settings.bootstrap,

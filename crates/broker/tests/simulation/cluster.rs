@@ -11,7 +11,7 @@ use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker, SimulatedDir
 use drave_config::{Config, HostPort, Peers};
 use rand::RngExt;
 use rand::rngs::StdRng;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::info;
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -79,7 +79,8 @@ pub(crate) struct Cluster {
     /// Whether what is left in the end is to be read.
     pub(crate) is_settled: AtomicBool,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
-    cluster_ids: Vec<Arc<OnceLock<u128>>>,
+    /// The id of each node's data directory, and the cluster that it has joined.
+    directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
     oracle: Mutex<Oracle>,
 }
 
@@ -93,6 +94,7 @@ impl Deref for Cluster {
 
 impl Cluster {
     pub(crate) fn new(seed: u64, shape: Shape) -> Arc<Cluster> {
+        let directories = (0..shape.nodes).map(|node| (100 + node as u128, Arc::default()));
         Arc::new(Cluster {
             nodes: Arc::new(Nodes::new(seed, shape, Breakage::None)),
             is_formed: AtomicBool::new(false),
@@ -104,7 +106,7 @@ impl Cluster {
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
             brokers: Mutex::default(),
-            cluster_ids: (0..shape.nodes).map(|_| Arc::default()).collect(),
+            directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
         })
     }
@@ -146,6 +148,14 @@ impl Cluster {
         replicas.collect()
     }
 
+    /// Gives the next process of a node an empty data directory.
+    pub(crate) fn replace_disk(&self, node: usize) {
+        info!(target: "simulation", node, "disk lost");
+        *self.node(node).disk.lock().unwrap() = Arc::new(Disk::new(node, Breakage::None));
+        let directory = &mut self.directories.lock().unwrap()[node];
+        *directory = (directory.0 + 100, Arc::default());
+    }
+
     fn config(&self, node: usize) -> Config {
         let addresses = self.addresses.get().expect("all are named");
         let at = |node: usize, port| HostPort {
@@ -178,9 +188,10 @@ pub(crate) async fn run_node(
 ) -> turmoil::Result {
     let former = cluster.brokers.lock().unwrap().remove(&node);
     drop(former);
+    let (id, cluster_id) = cluster.directories.lock().unwrap()[node].clone();
     let directory = SimulatedDirectory {
-        id: 100 + node as u128,
-        cluster_id: cluster.cluster_ids[node].clone(),
+        id,
+        cluster_id,
         store: disk,
     };
     let peers = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).await?;
@@ -229,7 +240,7 @@ async fn serve(
     }
 }
 
-pub(crate) async fn read_frame(connection: &mut TcpStream) -> anyhow::Result<Bytes> {
+pub(crate) async fn read_frame(connection: &mut (impl AsyncRead + Unpin)) -> anyhow::Result<Bytes> {
     let length = connection.read_u32().await?;
     anyhow::ensure!(length <= FRAME_BYTES, "{length} bytes");
     let mut frame = vec![0; length as usize];
@@ -237,7 +248,10 @@ pub(crate) async fn read_frame(connection: &mut TcpStream) -> anyhow::Result<Byt
     Ok(frame.into())
 }
 
-pub(crate) async fn write_frame(connection: &mut TcpStream, frame: &[u8]) -> anyhow::Result<()> {
+pub(crate) async fn write_frame(
+    connection: &mut (impl AsyncWrite + Unpin),
+    frame: &[u8],
+) -> anyhow::Result<()> {
     let mut bytes = BytesMut::with_capacity(frame.len() + 4);
     bytes.put_u32(frame.len() as u32);
     bytes.put_slice(frame);

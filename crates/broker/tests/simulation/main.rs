@@ -6,6 +6,8 @@
 //! SIM_SEEDS=1000 cargo test --release -p drave-broker --features simulation --test simulation seeds
 //! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
 //! ```
+//!
+//! Seeds from 1,000,001 on run the [`mirror`] scenario.
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -26,6 +28,7 @@ mod group_history;
 mod history;
 mod in_sync;
 mod members;
+mod mirror;
 mod mover;
 #[path = "../../../../raft/tests/simulation/nodes.rs"]
 mod nodes;
@@ -62,6 +65,9 @@ fn the_same_seed_twice_gives_the_same_trace() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > mirror::SEED_BASE {
+            return mirror::run(seed);
+        }
         let outcome = run::run(seed);
         (outcome.to_string(), outcome.violation)
     });

@@ -38,7 +38,7 @@ const PROGRESS_MS_MAX: u64 = 25_000;
 const FINISH_MS_MAX: u64 = 25_000;
 /// After this time, no transaction is open and all replicas are equal. One that could not clean its log waits for ten
 /// seconds.
-const SETTLED_MS_MAX: u64 = 60_000;
+pub(crate) const SETTLED_MS_MAX: u64 = 60_000;
 const SETTLED_POLL_MS: u64 = 100;
 const READ_MS_MAX: u64 = 20_000;
 /// A broker that is asked to stop gets so long to do that.
@@ -114,25 +114,10 @@ impl fmt::Display for Outcome {
 /// Runs a seed in this thread, which must be one that has not asked for randomness before.
 pub(crate) fn run(seed: u64) -> Outcome {
     let mut rng = StdRng::seed_from_u64(seed);
-    let shape = choose_shape(&mut rng);
-    let cluster = Cluster::new(rng.random(), shape);
-    let mut sim = cluster.connect(rng.random());
-    info!(target: "simulation", seed, ?shape, "begin");
-    for node in 0..shape.nodes {
-        let cluster = cluster.clone();
-        sim.host(name(node), move || {
-            let (nodes, cluster) = (cluster.nodes.clone(), cluster.clone());
-            nodes.run(node, move |disk| run_node(cluster, node, disk))
-        });
-    }
-    let clients = cluster.clone();
-    sim.host("clients", move || run_clients(clients.clone()));
-    let mut run = Run {
-        sim,
-        cluster: cluster.clone(),
-        faults: 0,
-        rounds: 0,
-    };
+    let mut run = Run::new(seed, &mut rng);
+    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
+    run.sim
+        .host("clients", move || run_clients(clients.clone()));
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
     Outcome {
@@ -228,14 +213,35 @@ async fn create_topics(cluster: &Arc<Cluster>) {
     }
 }
 
-struct Run<'a> {
-    sim: Sim<'a>,
-    cluster: Arc<Cluster>,
-    faults: usize,
+pub(crate) struct Run<'a> {
+    pub(crate) sim: Sim<'a>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) faults: usize,
     rounds: u64,
 }
 
 impl Run<'_> {
+    /// Creates the brokers and their network.
+    pub(crate) fn new(seed: u64, rng: &mut StdRng) -> Self {
+        let shape = choose_shape(rng);
+        let cluster = Cluster::new(rng.random(), shape);
+        let mut sim = cluster.connect(rng.random());
+        info!(target: "simulation", seed, ?shape, "begin");
+        for node in 0..shape.nodes {
+            let cluster = cluster.clone();
+            sim.host(name(node), move || {
+                let (nodes, cluster) = (cluster.nodes.clone(), cluster.clone());
+                nodes.run(node, move |disk| run_node(cluster, node, disk))
+            });
+        }
+        Run {
+            sim,
+            cluster,
+            faults: 0,
+            rounds: 0,
+        }
+    }
+
     fn drive(&mut self, seed: u64) -> Result<(), String> {
         let cluster = self.cluster.clone();
         self.until(FORMED_MS_MAX, "the cluster is not formed", || {
@@ -302,7 +308,7 @@ impl Run<'_> {
     }
 
     /// Restarts all brokers, each gracefully or by a crash, so that they read their logs from disk.
-    fn restart_all(&mut self, faults: &mut Faults) -> Result<(), String> {
+    pub(crate) fn restart_all(&mut self, faults: &mut Faults) -> Result<(), String> {
         let cluster = self.cluster.clone();
         info!(target: "simulation", "all brokers restart");
         for node in (0..cluster.shape.nodes).filter(|_| cluster.random(0..2) == 0) {
@@ -352,7 +358,7 @@ impl Run<'_> {
     }
 
     /// Runs until `check` passes. Fails with its last error at the deadline.
-    fn poll<T>(
+    pub(crate) fn poll<T>(
         &mut self,
         deadline_ms: u64,
         check: impl Fn() -> Result<T, String>,
@@ -366,7 +372,7 @@ impl Run<'_> {
         }
     }
 
-    fn run_for(&mut self, ms: u64) -> Result<(), String> {
+    pub(crate) fn run_for(&mut self, ms: u64) -> Result<(), String> {
         let until_ms = trace::now_ms() + ms;
         while trace::now_ms() < until_ms {
             self.step()?;

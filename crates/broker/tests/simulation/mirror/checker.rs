@@ -1,0 +1,232 @@
+//! Compares replicas with the source, and checks that promotions are atomic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use anyhow::{Context, Result, ensure};
+use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker};
+use drave_metadata::state::mirrors::Phase;
+use drave_protocol::batch_layout::PATCHED_BYTES;
+use drave_protocol::batches::Batches;
+use kafka_protocol::messages::ProducerId;
+use kafka_protocol::messages::fetch_response::AbortedTransaction;
+
+use super::model::{PLACES, Scenario, places};
+use super::source_log::SourceLog;
+use crate::cluster::{EXPIRING, Place, STATE};
+use crate::history::{ReadRecord, records_of};
+
+/// Checks that the topics of a promotion change their phase together, and become writable only
+/// after all their imports have ended. Returns whether a decided promotion is incomplete.
+pub(super) fn check_phases(scenario: &Scenario) -> Result<bool> {
+    let (brokers, mut model) = (scenario.cluster.brokers(), scenario.model());
+    for place in PLACES {
+        let starts = brokers
+            .iter()
+            .filter_map(|it| it.log_start_offset(place.0, place.1));
+        let highest = model.log_starts.entry(place).or_default();
+        *highest = starts.fold(*highest, i64::max);
+        for end in brokers
+            .iter()
+            .filter_map(|it| it.import_end(place.0, place.1))
+        {
+            let known = *model.import_ends.entry(place).or_insert(end);
+            ensure!(
+                known == end,
+                "the import of {place:?} ends at both {known} and {end}"
+            );
+            let source_end = model.logs[&place].end;
+            ensure!(
+                scenario.forced.contains(&place.0) || end == source_end,
+                "a planned promotion has ended {place:?} at offset {end} of {source_end}"
+            );
+        }
+    }
+    let mut is_promoting = false;
+    for broker in &brokers {
+        for topics in [&scenario.planned, &scenario.forced] {
+            let phase_of = |topic: &&str| broker.mirror_phase(topic).unwrap_or(Phase::Mirroring);
+            let phases: Vec<_> = topics.iter().map(phase_of).collect();
+            ensure!(
+                phases.iter().all(|it| *it == phases[0]),
+                "{topics:?} are {phases:?}"
+            );
+            ensure!(
+                phases[0] != Phase::Promoted
+                    || places(topics)
+                        .iter()
+                        .all(|it| model.import_ends.contains_key(it)),
+                "{topics:?} are writable before all their imports have ended"
+            );
+            is_promoting |= phases[0] == Phase::Promoting;
+        }
+    }
+    Ok(is_promoting)
+}
+
+/// Checks a replica at any time. Returns its committed records, or `None` if it cannot be read
+/// completely, as while it is rebuilt.
+pub(super) fn check_replica(
+    scenario: &Scenario,
+    broker: &SimulatedBroker,
+    place: Place,
+) -> Result<Option<Vec<ReadRecord>>> {
+    let Ok(state) = broker.replica(place.0, place.1) else {
+        return Ok(None);
+    };
+    let (model, start) = (&mut *scenario.model(), state.log_start_offset);
+    let end = broker
+        .import_end(place.0, place.1)
+        .unwrap_or(state.high_watermark);
+    let (log, copied) = (&model.logs[&place], model.copied.entry(place).or_default());
+    *copied = end.max(*copied);
+    ensure!(end <= log.end, "the copy ends at {end}, after the source");
+    ensure!(
+        place == EXPIRING || start <= log.start,
+        "the copy starts at {start}, and the source at {}",
+        log.start
+    );
+    let is_complete = check_batches(log, place, &state, end)? >= state.high_watermark;
+    // A replica that has not applied a committed deletion can already lack the aborted transactions
+    // of the deleted records. It must not serve consumers, and a leader never does in this state.
+    if Some(&start) < model.log_starts.get(&place) {
+        return Ok(None);
+    }
+    let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, start)) else {
+        return Ok(None);
+    };
+    let mut batches = drave_client::batches(read.chunks.concat().into())?;
+    let aborted = read.aborted.iter().map(|it| {
+        AbortedTransaction::default()
+            .with_producer_id(ProducerId(it.producer_id))
+            .with_first_offset(it.first_offset)
+    });
+    drave_client::remove_aborted(&mut batches, aborted.collect());
+    let records = batches
+        .iter()
+        .flat_map(records_of)
+        .filter(|it| it.offset >= start);
+    let records: Vec<_> = records.collect();
+    check_committed(
+        log,
+        place,
+        &records,
+        start..state.last_stable_offset.min(end),
+        end,
+    )
+    .with_context(|| {
+        format!(
+            "the replica has {start}..{}, and the source {}..{}",
+            state.high_watermark, log.start, log.end
+        )
+    })?;
+    Ok(Some(records))
+}
+
+/// Checks the offsets and bytes of the batches below `end`. Returns the offset after all batches.
+fn check_batches(log: &SourceLog, place: Place, state: &ReplicaState, end: i64) -> Result<i64> {
+    let mut next = state.log_start_offset;
+    for (raw, batch) in
+        Batches::of(&state.batches).zip(drave_client::batches(state.batches.clone())?)
+    {
+        let base = batch.base_offset;
+        ensure!(
+            batch.last_offset >= next && (base <= next || place.0 == STATE),
+            "the batch for offset {next} begins at {base}"
+        );
+        next = batch.last_offset + 1;
+        if base >= end
+            || log
+                .served
+                .contains(&(base, raw.bytes[PATCHED_BYTES..].to_vec()))
+        {
+            continue;
+        }
+        // Local compaction rewrites batches, and empty batches fill gaps.
+        ensure!(
+            place.0 == STATE && (base < state.compacted_offset || batch.record_count == 0),
+            "the batch at offset {base} differs from the source's"
+        );
+        for record in drave_client::records(&batch)? {
+            let written = log.written.get(&record.offset).map(|it| &it.record);
+            ensure!(
+                batch.is_control() || written == Some(&record),
+                "{record:?} is not {written:?}"
+            );
+        }
+    }
+    Ok(next)
+}
+
+/// Checks a `read_committed` read of `offsets`, from a copy of the source up to `end`.
+pub(super) fn check_committed(
+    log: &SourceLog,
+    place: Place,
+    read: &[ReadRecord],
+    offsets: Range<i64>,
+    end: i64,
+) -> Result<()> {
+    ensure!(
+        read.is_sorted_by(|a, b| a.offset < b.offset),
+        "read_committed repeats records"
+    );
+    let (mut found, mut latest) = (BTreeSet::new(), BTreeMap::new());
+    for ReadRecord {
+        offset, id, key, ..
+    } in read.iter().filter(|it| it.offset < end)
+    {
+        let committed_at = log.written.get(offset).and_then(|it| it.committed_at);
+        ensure!(
+            *id == *offset as u64,
+            "record {id} has moved to offset {offset}"
+        );
+        ensure!(
+            committed_at.is_some_and(|at| at < end),
+            "read_committed returns the uncommitted offset {offset}"
+        );
+        found.insert(*offset);
+        latest.insert(Some(&key[..]), *offset);
+    }
+    for (offset, written) in log.written.iter().filter(|it| offsets.contains(it.0)) {
+        let is_superseded =
+            place.0 == STATE && latest.get(&written.record.key.as_deref()) > Some(offset);
+        let is_expected = written.committed_at.is_some_and(|at| at < end)
+            && !written.is_compacted
+            && !is_superseded;
+        ensure!(
+            !is_expected || found.contains(offset),
+            "read_committed skips offset {offset}"
+        );
+    }
+    Ok(())
+}
+
+/// Checks all replicas of a promoted partition, which are equal to `state`.
+pub(super) fn check_settled(scenario: &Scenario, place: Place, state: &ReplicaState) -> Result<()> {
+    for broker in scenario.cluster.brokers() {
+        ensure!(
+            broker.mirror_phase(place.0) == Some(Phase::Promoted),
+            "the topic is not promoted"
+        );
+        let end = broker
+            .import_end(place.0, place.1)
+            .context("the import has not ended")?;
+        let records =
+            check_replica(scenario, &broker, place)?.context("a replica is unreadable")?;
+        let new = records.iter().filter(|it| it.offset >= end);
+        let new: Vec<_> = new.map(|it| (it.offset, it.id)).collect();
+        let (model, start) = (scenario.model(), state.log_start_offset);
+        let mut produced = model.produced[&place].clone();
+        produced.retain(|(offset, _)| !(end..start).contains(offset));
+        ensure!(
+            new == produced,
+            "a new producer wrote {produced:?} (offset, id), but the log has {new:?}"
+        );
+        let source_start = model.logs[&place].start;
+        ensure!(
+            scenario.forced.contains(&place.0) || start >= source_start,
+            "the source has deleted the offsets {start}..{source_start}, but the copy has them"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,301 @@
+//! The operator, and the consumers and producers that move to the promoted topics.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use drave_client::str_bytes;
+use drave_metadata::mirror_api::{Action, Description, Query};
+use drave_metadata::state::mirrors::{Credentials, Phase, Settings, Verdict};
+use drave_protocol::extensions::{MIRROR, MIRROR_MESSAGE};
+use futures_util::future::{try_join, try_join_all};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, GroupId, IncrementalAlterConfigsRequest, MetadataRequest,
+    OffsetFetchRequest,
+};
+use tokio::time::sleep;
+use tracing::{debug, info};
+use uuid::Uuid;
+
+use super::checker::check_committed;
+use super::model::{GROUP, Scenario, TOPICS, places};
+use super::source::BOOTSTRAP;
+use crate::client::{Client, To, topic_name};
+use crate::cluster::{EXPIRING, Place};
+use crate::consumer;
+use crate::producer::{Outgoing, Producer};
+
+const NAME: &str = "old";
+const POLL: Duration = Duration::from_millis(200);
+const QUIET_MS: u32 = 500;
+const PROMOTION_TIMEOUT_MS: u32 = 5_000;
+const NEW_RECORDS: u64 = 6;
+
+/// Returns a producer for each promotion, whose ids the source uses too.
+pub(super) async fn prepare(scenario: Arc<Scenario>) -> Result<[Producer; 2]> {
+    let client = &mut Client::new(&scenario.cluster);
+    let producers = [
+        Producer::init(client, None).await?,
+        Producer::init(client, None).await?,
+    ];
+    while !scenario
+        .cluster
+        .brokers()
+        .iter()
+        .all(|it| it.reports_in_sync())
+    {
+        sleep(POLL).await;
+    }
+    scenario.fill(producers.each_ref().map(|it| it.id));
+    Ok(producers)
+}
+
+/// Creates the mirror, and waits until it has copied the records that the source has now.
+pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    let ends: Vec<_> = scenario
+        .model()
+        .logs
+        .iter()
+        .map(|(place, log)| (*place, log.end))
+        .collect();
+    let settings = Settings {
+        bootstrap: BOOTSTRAP.to_owned(),
+        ..Settings::default()
+    };
+    act(
+        client,
+        &Action::Create {
+            settings,
+            credentials: Credentials::default(),
+        },
+    )
+    .await?;
+    wait_for(client, |mirror| {
+        let copied = &scenario.model().copied;
+        let has_all = ends
+            .iter()
+            .all(|(place, end)| copied.get(place) >= Some(end));
+        (has_all && mirror.topics.len() == TOPICS.len()).then_some(())
+    })
+    .await
+}
+
+/// Checks that a planned promotion is refused while the source is being written to.
+pub(super) async fn promote_early(scenario: Arc<Scenario>) -> Result<()> {
+    let verdict = request_promotion(&scenario).await?;
+    ensure!(
+        matches!(verdict, Verdict::Refused { .. }),
+        "topics with active producers were promoted"
+    );
+    Ok(())
+}
+
+/// Stops the source's clients, and repeats a planned promotion until it is accepted.
+pub(super) async fn promote(scenario: Arc<Scenario>, producer: Producer) -> Result<()> {
+    scenario.model().is_drained = true;
+    let promotion = async {
+        while let Verdict::Refused { .. } = request_promotion(&scenario).await? {}
+        Ok(())
+    };
+    try_join(
+        promotion,
+        move_clients(&scenario, &scenario.planned, &producer),
+    )
+    .await
+    .map(drop)
+}
+
+/// Promotes the remaining topics, while the source is lost or still being written to.
+pub(super) async fn promote_now(scenario: Arc<Scenario>, producer: Producer) -> Result<()> {
+    let cluster = &scenario.cluster;
+    sleep(cluster.random_ms(0, 1_000)).await;
+    if cluster.random(0..2) == 0 {
+        scenario.model().down_until_ms = u64::MAX;
+    }
+    let topics = scenario.forced.iter().map(ToString::to_string).collect();
+    let (client, action) = (&mut Client::new(cluster), Action::PromoteNow { topics });
+    try_join(
+        act(client, &action),
+        move_clients(&scenario, &scenario.forced, &producer),
+    )
+    .await
+    .map(drop)
+}
+
+async fn request_promotion(scenario: &Scenario) -> Result<Verdict> {
+    let (client, id) = (&mut Client::new(&scenario.cluster), Uuid::new_v4());
+    let topics = scenario.planned.iter().map(ToString::to_string).collect();
+    act(
+        client,
+        &Action::Promote {
+            id,
+            topics,
+            quiet_ms: QUIET_MS,
+            timeout_ms: PROMOTION_TIMEOUT_MS,
+        },
+    )
+    .await?;
+    let verdict = wait_for(client, |it| it.promotion.filter(|it| it.id == id)?.verdict).await?;
+    info!(target: "simulation", ?verdict, "promotion decided");
+    Ok(verdict)
+}
+
+async fn act(client: &mut Client, action: &Action) -> Result<()> {
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(MIRROR)
+        .with_resource_name(str_bytes(NAME))
+        .with_unknown_tagged_field(MIRROR_MESSAGE, serde_json::to_vec(action)?.into());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let answer = client
+        .ask(To::Any, 1, &request, |it| it.responses[0].error_code)
+        .await;
+    match answer.error {
+        None => Ok(()),
+        Some(ResponseError::DuplicateResource) if answer.is_repeated => Ok(()),
+        Some(_) => bail!("{action:?} was refused: {:?}", answer.response.responses[0]),
+    }
+}
+
+/// Describes the mirror until `select` returns a value.
+async fn wait_for<T>(client: &mut Client, select: impl Fn(Description) -> Option<T>) -> Result<T> {
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(MIRROR)
+        .with_unknown_tagged_field(MIRROR_MESSAGE, serde_json::to_vec(&Query::Describe)?.into());
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    loop {
+        let answer = client
+            .ask(To::Any, 4, &request, |it| it.results[0].error_code)
+            .await;
+        answer.error.map_or(Ok(()), Err)?;
+        let json = &answer.response.results[0].unknown_tagged_fields[&MIRROR_MESSAGE];
+        if let Some(mirror) = serde_json::from_slice::<Vec<Description>>(json)?.pop() {
+            debug!(target: "simulation::mirror", ?mirror, "described");
+            if let Some(selected) = select(mirror) {
+                return Ok(selected);
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Producers arrive during the promotion, and consumers after it.
+async fn move_clients(scenario: &Scenario, topics: &[&str], producer: &Producer) -> Result<()> {
+    let producers = places(topics)
+        .into_iter()
+        .map(|place| produce(scenario, place, producer.clone()));
+    let consumers = async {
+        wait_for(&mut Client::new(&scenario.cluster), |mirror| {
+            let topic = mirror.topics.iter().find(|it| it.name == topics[0])?;
+            (topic.phase == Phase::Promoted).then_some(())
+        })
+        .await?;
+        try_join_all(
+            places(topics)
+                .into_iter()
+                .map(|place| resume(scenario, place)),
+        )
+        .await
+    };
+    try_join(try_join_all(producers), consumers).await.map(drop)
+}
+
+async fn produce(scenario: &Scenario, place: Place, mut producer: Producer) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    for id in 0..NEW_RECORDS {
+        let records = [Outgoing {
+            id,
+            key: format!("new{id}").into(),
+            value: Some(vec![b'n'; 700]),
+        }];
+        let offset = loop {
+            sleep(scenario.cluster.random_ms(0, 200)).await;
+            producer.sequences.insert(place, id as i32);
+            match producer.send(client, place, &records, None).await {
+                Ok(Some(offset)) => break offset,
+                // The topic is still a mirror.
+                Err(ResponseError::PolicyViolation) if id == 0 => {}
+                other => bail!("a new producer got {other:?} for record {id} of {place:?}"),
+            }
+        };
+        scenario
+            .model()
+            .produced
+            .entry(place)
+            .or_default()
+            .push((offset, id));
+    }
+    Ok(())
+}
+
+/// Reads the imported records from the group's offset on.
+async fn resume(scenario: &Scenario, place: Place) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    let from = committed_offset(client, place).await?;
+    let end = scenario.model().import_ends[&place];
+    let in_source = scenario.model().logs[&place].group_offset;
+    // A forced promotion can leave an older offset, or none.
+    let is_forced = scenario.forced.contains(&place.0);
+    ensure!(
+        from <= end && (from == in_source || (is_forced && from < in_source)),
+        "the group resumes {place:?} at {from} instead of {in_source}, and the copy ends at {end}"
+    );
+    let (mut offset, mut records) = (from, Vec::new());
+    while offset < end {
+        let fetched = consumer::fetch(client, place, offset).await;
+        let may_be_deleted = place == EXPIRING || offset < scenario.model().logs[&place].start;
+        let fetched = match fetched {
+            Ok(fetched) => fetched,
+            Err(ResponseError::OffsetOutOfRange) if may_be_deleted => return Ok(()),
+            Err(error) => bail!("a consumer of {place:?} got {error} at offset {offset}"),
+        };
+        records.extend(fetched.records);
+        offset = fetched.next_offset;
+    }
+    check_committed(
+        &scenario.model().logs[&place],
+        place,
+        &records,
+        from..end,
+        end,
+    )
+    .map_err(|error| error.context(format!("a consumer of {place:?}")))
+}
+
+/// A Java consumer hangs if its committed leader epoch is above the partition's.
+async fn committed_offset(client: &mut Client, place: Place) -> Result<i64> {
+    let topic = OffsetFetchRequestTopic::default()
+        .with_name(topic_name(place.0))
+        .with_partition_indexes(vec![place.1]);
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(str_bytes(GROUP)))
+        .with_topics(Some(vec![topic]));
+    let coordinator = To::GroupCoordinator(GROUP.to_owned());
+    let offsets = client.ask(coordinator, 7, &request, |it| {
+        it.topics
+            .first()
+            .map_or(it.error_code, |topic| topic.partitions[0].error_code)
+    });
+    let offsets = offsets.await;
+    let topic = MetadataRequestTopic::default().with_name(Some(topic_name(place.0)));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![topic]))
+        .with_allow_auto_topic_creation(false);
+    let metadata = client
+        .ask(To::Any, 9, &request, |it| it.topics[0].error_code)
+        .await;
+    offsets.error.or(metadata.error).map_or(Ok(()), Err)?;
+    let committed = &offsets.response.topics[0].partitions[0];
+    let epoch = metadata.response.topics[0].partitions[place.1 as usize].leader_epoch;
+    ensure!(
+        (-1..=epoch).contains(&committed.committed_leader_epoch),
+        "the committed leader epoch of {place:?} is {}, and the partition's is {epoch}",
+        committed.committed_leader_epoch
+    );
+    Ok(committed.committed_offset)
+}

@@ -1,0 +1,293 @@
+//! Serves the model over the Kafka protocol, as two brokers. Connections are in memory. While faults
+//! last, responses are delayed or lost, and the source has outages.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use drave_client::{Dial, EARLIEST, str_bytes, topic_name};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
+use kafka_protocol::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, BrokerId, DescribeConfigsResponse, FetchRequest, FetchResponse,
+    FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse,
+    MetadataResponse, OffsetFetchResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse, RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{
+    Decodable, Encodable, HeaderVersion, decode_request_header_from_buffer,
+};
+use tokio::io::DuplexStream;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::model::{GROUP, Model, Scenario, TOPICS, places};
+use super::source_log::SourceLog;
+use crate::cluster::{read_frame, write_frame};
+use crate::trace::now_ms;
+
+pub(super) const BOOTSTRAP: &str = "source.invalid:9092";
+const HOST: &str = "source.invalid";
+const PORT: i32 = 9092;
+const BROKERS: i32 = 2;
+const FETCH_POLL_MS: u64 = 50;
+const VERSIONS: [(ApiKey, i16); 9] = [
+    (ApiKey::ApiVersions, 3),
+    (ApiKey::Metadata, 12),
+    (ApiKey::DescribeConfigs, 4),
+    (ApiKey::Fetch, 13),
+    (ApiKey::ListOffsets, 7),
+    (ApiKey::OffsetForLeaderEpoch, 4),
+    (ApiKey::ListGroups, 4),
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::OffsetFetch, 7),
+];
+
+pub(super) fn dial(scenario: Arc<Scenario>) -> Dial {
+    // The thread-local function must not keep the brokers alive after the run.
+    let scenario = Arc::downgrade(&scenario);
+    Arc::new(move |_| {
+        let scenario = scenario
+            .upgrade()
+            .filter(|it| now_ms() >= it.model().down_until_ms);
+        let (client, server) = tokio::io::duplex(1 << 16);
+        tokio::spawn(serve(scenario.ok_or(ErrorKind::ConnectionRefused)?, server));
+        Ok(client)
+    })
+}
+
+async fn serve(scenario: Arc<Scenario>, mut connection: DuplexStream) -> anyhow::Result<()> {
+    let cluster = &scenario.cluster;
+    loop {
+        let request = read_frame(&mut connection).await?;
+        if cluster.fails(400) {
+            let until_ms = &mut scenario.model().down_until_ms;
+            *until_ms = (now_ms() + cluster.random(0..2_000)).max(*until_ms);
+        }
+        anyhow::ensure!(
+            now_ms() >= scenario.model().down_until_ms,
+            "the source is down"
+        );
+        let response = respond(&scenario, request).await.expect("a valid request");
+        let delay_ms = if cluster.fails(40) {
+            2_000
+        } else {
+            cluster.shape.latency_ms
+        };
+        sleep(cluster.random_ms(1, delay_ms)).await;
+        anyhow::ensure!(!cluster.fails(40), "the connection is lost");
+        write_frame(&mut connection, &response).await?;
+    }
+}
+
+async fn respond(scenario: &Scenario, mut body: Bytes) -> anyhow::Result<BytesMut> {
+    let header = &decode_request_header_from_buffer(&mut body)?;
+    let version = header.request_api_version;
+    match ApiKey::try_from(header.request_api_key).unwrap() {
+        ApiKey::ApiVersions => {
+            let keys = VERSIONS.map(|(key, max)| {
+                ApiVersion::default()
+                    .with_api_key(key as i16)
+                    .with_max_version(max)
+            });
+            encode(
+                header,
+                &ApiVersionsResponse::default().with_api_keys(keys.into()),
+            )
+        }
+        ApiKey::Metadata => encode(header, &scenario.model().metadata()),
+        ApiKey::DescribeConfigs => encode(header, &configs()),
+        ApiKey::Fetch => {
+            let request = FetchRequest::decode(&mut body, version)?;
+            encode(header, &long_poll(scenario, &request).await)
+        }
+        ApiKey::ListOffsets => {
+            let request = ListOffsetsRequest::decode(&mut body, version)?;
+            encode(header, &scenario.model().list_offsets(&request))
+        }
+        ApiKey::OffsetForLeaderEpoch => {
+            let request = OffsetForLeaderEpochRequest::decode(&mut body, version)?;
+            encode(header, &scenario.model().epoch_ends(&request))
+        }
+        ApiKey::ListGroups => {
+            let group = ListedGroup::default().with_group_id(GroupId(str_bytes(GROUP)));
+            encode(
+                header,
+                &ListGroupsResponse::default().with_groups(vec![group]),
+            )
+        }
+        ApiKey::FindCoordinator => {
+            let response = FindCoordinatorResponse::default().with_host(str_bytes(HOST));
+            encode(header, &response.with_port(PORT))
+        }
+        ApiKey::OffsetFetch => encode(header, &scenario.model().group_offsets()),
+        key => anyhow::bail!("the source does not support {key:?}"),
+    }
+}
+
+fn encode<R: Encodable + HeaderVersion>(
+    request: &RequestHeader,
+    response: &R,
+) -> anyhow::Result<BytesMut> {
+    let (mut frame, version) = (BytesMut::new(), request.request_api_version);
+    let header = ResponseHeader::default().with_correlation_id(request.correlation_id);
+    header.encode(&mut frame, R::header_version(version))?;
+    response.encode(&mut frame, version)?;
+    Ok(frame)
+}
+
+async fn long_poll(scenario: &Scenario, request: &FetchRequest) -> FetchResponse {
+    let deadline_ms = now_ms() + request.max_wait_ms as u64;
+    let bytes_max = scenario.cluster.random(1..8_000) as usize;
+    loop {
+        let response = scenario.model().fetch(request, bytes_max);
+        let is_empty = (response.responses.iter().flat_map(|it| &it.partitions))
+            .all(|it| it.error_code == 0 && it.records.as_ref().is_none_or(Bytes::is_empty));
+        if !is_empty || now_ms() >= deadline_ms {
+            return response;
+        }
+        sleep(Duration::from_millis(FETCH_POLL_MS)).await;
+    }
+}
+
+fn configs() -> DescribeConfigsResponse {
+    let results = TOPICS.map(|(topic, config)| {
+        let configs = [config, ("max.compaction.lag.ms", "1")].map(|(name, value)| {
+            DescribeConfigsResourceResult::default()
+                .with_name(str_bytes(name))
+                .with_value(Some(str_bytes(value)))
+        });
+        DescribeConfigsResult::default()
+            .with_resource_name(str_bytes(topic))
+            .with_configs(configs.into())
+    });
+    DescribeConfigsResponse::default().with_results(results.into())
+}
+
+impl Model {
+    /// Fails with an error code if the partition has a newer leader.
+    fn led(&self, topic: &str, index: i32, epoch: i32) -> Result<&SourceLog, i16> {
+        let log = &self.logs[&places(&[topic])[index as usize]];
+        (log.epoch() == epoch)
+            .then_some(log)
+            .ok_or(ResponseError::FencedLeaderEpoch.code())
+    }
+
+    fn metadata(&self) -> MetadataResponse {
+        let brokers = (0..BROKERS).map(|id| {
+            MetadataResponseBroker::default()
+                .with_node_id(BrokerId(id))
+                .with_host(str_bytes(HOST))
+                .with_port(PORT + id)
+        });
+        let topics = (1..).zip(TOPICS).map(|(id, (topic, _))| {
+            let partitions = places(&[topic]).into_iter().map(|place| {
+                let epoch = self.logs[&place].epoch();
+                MetadataResponsePartition::default()
+                    .with_partition_index(place.1)
+                    .with_leader_id(BrokerId(epoch % BROKERS))
+                    .with_leader_epoch(epoch)
+            });
+            MetadataResponseTopic::default()
+                .with_name(Some(topic_name(topic)))
+                .with_topic_id(Uuid::from_u128(id))
+                .with_partitions(partitions.collect())
+        });
+        MetadataResponse::default()
+            .with_cluster_id(Some(str_bytes("source")))
+            .with_brokers(brokers.collect())
+            .with_topics(topics.collect())
+    }
+
+    fn fetch(&self, request: &FetchRequest, bytes_max: usize) -> FetchResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let name = TOPICS[topic.topic_id.as_u128() as usize - 1].0;
+            let partitions = topic.partitions.iter().map(|it| {
+                let data = PartitionData::default().with_partition_index(it.partition);
+                match self.led(name, it.partition, it.current_leader_epoch) {
+                    Ok(log) if (log.start..=log.end).contains(&it.fetch_offset) => data
+                        .with_log_start_offset(log.start)
+                        .with_last_stable_offset(log.stable())
+                        .with_high_watermark(log.end)
+                        .with_records(Some(log.read(it.fetch_offset, bytes_max))),
+                    Ok(_) => data.with_error_code(ResponseError::OffsetOutOfRange.code()),
+                    Err(code) => data.with_error_code(code),
+                }
+            });
+            FetchableTopicResponse::default()
+                .with_topic_id(topic.topic_id)
+                .with_partitions(partitions.collect())
+        });
+        FetchResponse::default().with_responses(topics.collect())
+    }
+
+    fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                let listed = ListOffsetsPartitionResponse::default()
+                    .with_partition_index(it.partition_index);
+                match self.led(&topic.name, it.partition_index, it.current_leader_epoch) {
+                    Ok(log) if it.timestamp == EARLIEST => listed.with_offset(log.start),
+                    Ok(log) if request.isolation_level == 1 => listed.with_offset(log.stable()),
+                    Ok(log) => listed.with_offset(log.end),
+                    Err(code) => listed.with_error_code(code),
+                }
+            });
+            ListOffsetsTopicResponse::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn epoch_ends(&self, request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+        let topics = request.topics.iter().map(|topic| {
+            let partitions = topic.partitions.iter().map(|it| {
+                let end = EpochEndOffset::default()
+                    .with_partition(it.partition)
+                    .with_leader_epoch(it.leader_epoch);
+                match self.led(&topic.topic, it.partition, it.current_leader_epoch) {
+                    Ok(log) => end.with_end_offset(log.end_of_epoch(it.leader_epoch)),
+                    Err(code) => end.with_error_code(code),
+                }
+            });
+            OffsetForLeaderTopicResult::default()
+                .with_topic(topic.topic.clone())
+                .with_partitions(partitions.collect())
+        });
+        OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    }
+
+    fn group_offsets(&self) -> OffsetFetchResponse {
+        let topics = TOPICS.map(|(topic, _)| {
+            let partitions = places(&[topic]).into_iter().map(|place| {
+                OffsetFetchResponsePartition::default()
+                    .with_partition_index(place.1)
+                    .with_committed_offset(self.logs[&place].group_offset)
+                    .with_committed_leader_epoch(self.logs[&place].epoch())
+            });
+            OffsetFetchResponseTopic::default()
+                .with_name(topic_name(topic))
+                .with_partitions(partitions.collect())
+        });
+        OffsetFetchResponse::default().with_topics(topics.into())
+    }
+}
