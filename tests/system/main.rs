@@ -35,6 +35,7 @@ mod local_cluster;
 mod lost_disk;
 mod members;
 mod min_insync;
+mod mirror;
 mod moves;
 mod old_metadata;
 mod operations;

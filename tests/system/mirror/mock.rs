@@ -1,0 +1,288 @@
+//! A source broker whose logs the test writes directly. Each topic has one partition.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes};
+use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::messages::{
+    ApiKey, ApiVersionsResponse, DescribeConfigsRequest, DescribeConfigsResponse, FetchRequest,
+    FetchResponse, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
+    RequestHeader, ResponseHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+
+use crate::cluster::batch::Batch;
+use crate::cluster::kafka::{code, text, topic_name};
+
+/// The highest versions. They have no topic ids, as in Kafka 2.7.
+const VERSIONS: [(ApiKey, i16); 6] = [
+    (ApiKey::ApiVersions, 3),
+    (ApiKey::Metadata, 9),
+    (ApiKey::DescribeConfigs, 3),
+    (ApiKey::ListGroups, 4),
+    (ApiKey::ListOffsets, 5),
+    (ApiKey::Fetch, 12),
+];
+const FENCED_LEADER_EPOCH: i16 = 74;
+
+/// A source partition.
+#[derive(Default)]
+pub(super) struct Log {
+    pub start: i64,
+    pub leader_epoch: i32,
+    /// Encoded batches, by their last offset.
+    pub batches: BTreeMap<i64, Vec<u8>>,
+    pub configs: BTreeMap<&'static str, &'static str>,
+}
+
+impl Log {
+    /// Adds or replaces a batch. Returns its bytes.
+    pub(super) fn put(&mut self, base_offset: i64, batch: &Batch) -> &mut Vec<u8> {
+        let last = base_offset + batch.records.len() as i64 - 1;
+        let bytes = self.batches.entry(last).or_default();
+        *bytes = batch.encode();
+        bytes[..8].copy_from_slice(&base_offset.to_be_bytes());
+        bytes[12..16].copy_from_slice(&self.leader_epoch.to_be_bytes());
+        bytes
+    }
+
+    /// Appends `count` batches of one record.
+    pub(super) fn append(&mut self, count: usize, value: &str) -> &mut Log {
+        for _ in 0..count {
+            self.put(self.end(), &Batch::of(&[("key", value)]));
+        }
+        self
+    }
+
+    /// Simulates an unclean election of a replica whose log ends at `end`.
+    pub(super) fn truncate(&mut self, end: i64) -> &mut Log {
+        self.batches.retain(|last, _| *last < end);
+        self.leader_epoch += 1;
+        self
+    }
+
+    fn end(&self) -> i64 {
+        self.batches
+            .last_key_value()
+            .map_or(self.start, |(last, _)| last + 1)
+    }
+
+    fn fetch(&self, wanted: &FetchPartition) -> PartitionData {
+        let data = PartitionData::default();
+        if ![-1, self.leader_epoch].contains(&wanted.current_leader_epoch) {
+            return data.with_error_code(FENCED_LEADER_EPOCH);
+        }
+        if !(self.start..=self.end()).contains(&wanted.fetch_offset) {
+            return data.with_error_code(code::OFFSET_OUT_OF_RANGE);
+        }
+        // As in Kafka, the first batch is whole, and the last one can be cut off.
+        let mut batches = self.batches.range(wanted.fetch_offset..).map(|it| it.1);
+        let mut records = batches.next().cloned().unwrap_or_default();
+        for batch in batches {
+            let free = (wanted.partition_max_bytes as usize).saturating_sub(records.len());
+            records.extend_from_slice(&batch[..free.min(batch.len())]);
+        }
+        data.with_high_watermark(self.end())
+            .with_last_stable_offset(self.end())
+            .with_log_start_offset(self.start)
+            .with_records(Some(records.into()))
+    }
+}
+
+#[derive(Default)]
+struct State {
+    logs: BTreeMap<String, Log>,
+    throttle: Duration,
+    throttled_at: Vec<Instant>,
+}
+
+/// Serves requests until it is dropped.
+pub(super) struct Mock {
+    address: SocketAddr,
+    state: Arc<Mutex<State>>,
+}
+
+impl Mock {
+    pub(super) fn start() -> Mock {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mock = Mock {
+            address: listener.local_addr().unwrap(),
+            state: Arc::default(),
+        };
+        let state = Arc::downgrade(&mock.state);
+        std::thread::spawn(move || {
+            for stream in listener
+                .incoming()
+                .flatten()
+                .take_while(|_| state.strong_count() > 0)
+            {
+                let state = state.clone();
+                std::thread::spawn(move || serve(stream, &state));
+            }
+        });
+        mock
+    }
+
+    pub(super) fn address(&self) -> String {
+        self.address.to_string()
+    }
+
+    /// Locks a topic, and creates it if necessary.
+    pub(super) fn log(&self, topic: &str) -> MappedMutexGuard<'_, Log> {
+        MutexGuard::map(self.state.lock(), |it| {
+            it.logs.entry(topic.to_owned()).or_default()
+        })
+    }
+
+    /// Sets the throttle time. As in Kafka, a throttled Fetch response has no partitions.
+    pub(super) fn throttle(&self, time: Duration) {
+        self.state.lock().throttle = time;
+    }
+
+    /// The arrival times of throttled requests.
+    pub(super) fn throttled_at(&self) -> Vec<Instant> {
+        self.state.lock().throttled_at.clone()
+    }
+}
+
+impl Drop for Mock {
+    fn drop(&mut self) {
+        self.state = Arc::default();
+        // Wakes the listener's thread.
+        TcpStream::connect(self.address).ok();
+    }
+}
+
+fn serve(mut stream: TcpStream, state: &Weak<Mutex<State>>) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    loop {
+        let mut size = [0; 4];
+        stream.read_exact(&mut size)?;
+        let mut request = vec![0; u32::from_be_bytes(size) as usize];
+        stream.read_exact(&mut request)?;
+        let state = state.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let response = state
+            .lock()
+            .respond(request.into(), stream.local_addr()?)
+            .unwrap();
+        stream.write_all(&(response.len() as u32).to_be_bytes())?;
+        stream.write_all(&response)?;
+    }
+}
+
+impl State {
+    fn respond(&mut self, mut request: Bytes, address: SocketAddr) -> anyhow::Result<Vec<u8>> {
+        let key = ApiKey::try_from((&request[..]).get_i16()).unwrap();
+        let version = (&request[2..]).get_i16();
+        let mut response = Vec::new();
+        let (body, out) = (&mut request, &mut response);
+        let header = RequestHeader::decode(body, key.request_header_version(version))?;
+        let header = ResponseHeader::default().with_correlation_id(header.correlation_id);
+        header.encode(out, key.response_header_version(version))?;
+        match key {
+            ApiKey::ApiVersions => {
+                let keys = VERSIONS.map(|(key, max)| {
+                    ApiVersion::default()
+                        .with_api_key(key as i16)
+                        .with_max_version(max)
+                });
+                ApiVersionsResponse::default()
+                    .with_api_keys(keys.into())
+                    .encode(out, version)
+            }
+            ApiKey::Metadata => self.metadata(address).encode(out, version),
+            ApiKey::DescribeConfigs => self
+                .configs(Decodable::decode(body, version)?)
+                .encode(out, version),
+            ApiKey::ListGroups => ListGroupsResponse::default().encode(out, version),
+            ApiKey::ListOffsets => self
+                .offsets(Decodable::decode(body, version)?)
+                .encode(out, version),
+            ApiKey::Fetch => self
+                .fetch(Decodable::decode(body, version)?)
+                .encode(out, version),
+            _ => anyhow::bail!("{key:?} was not advertised"),
+        }?;
+        Ok(response)
+    }
+
+    fn metadata(&self, address: SocketAddr) -> MetadataResponse {
+        let broker = MetadataResponseBroker::default()
+            .with_host(text(&address.ip().to_string()))
+            .with_port(address.port().into());
+        let topics = self.logs.iter().map(|(name, log)| {
+            let partition =
+                MetadataResponsePartition::default().with_leader_epoch(log.leader_epoch);
+            MetadataResponseTopic::default()
+                .with_name(Some(topic_name(name)))
+                .with_partitions(vec![partition])
+        });
+        MetadataResponse::default()
+            .with_cluster_id(Some(text("mock")))
+            .with_brokers(vec![broker])
+            .with_topics(topics.collect())
+    }
+
+    fn configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+        let results = request.resources.into_iter().map(|resource| {
+            let log = &self.logs[resource.resource_name.as_str()];
+            let configs = log.configs.iter().map(|(name, value)| {
+                DescribeConfigsResourceResult::default()
+                    .with_name(text(name))
+                    .with_value(Some(text(value)))
+                    .with_config_source(1)
+            });
+            DescribeConfigsResult::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name)
+                .with_configs(configs.collect())
+        });
+        DescribeConfigsResponse::default().with_results(results.collect())
+    }
+
+    fn offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let log = &self.logs[topic.name.as_str()];
+            let offset = match topic.partitions[0].timestamp {
+                -2 => log.start,
+                _ => log.end(),
+            };
+            let partition = ListOffsetsPartitionResponse::default().with_offset(offset);
+            ListOffsetsTopicResponse::default()
+                .with_name(topic.name)
+                .with_partitions(vec![partition])
+        });
+        ListOffsetsResponse::default().with_topics(topics.collect())
+    }
+
+    fn fetch(&mut self, request: FetchRequest) -> FetchResponse {
+        if !self.throttle.is_zero() {
+            self.throttled_at.push(Instant::now());
+            return FetchResponse::default()
+                .with_throttle_time_ms(self.throttle.as_millis() as i32);
+        }
+        let topics = request.topics.into_iter().map(|topic| {
+            let data = self.logs[topic.topic.as_str()].fetch(&topic.partitions[0]);
+            FetchableTopicResponse::default()
+                .with_topic(topic.topic)
+                .with_partitions(vec![data])
+        });
+        FetchResponse::default().with_responses(topics.collect())
+    }
+}

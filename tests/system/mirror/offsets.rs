@@ -1,0 +1,117 @@
+//! The committed offsets of consumer groups follow the source until a group has moved.
+
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    GroupId, JoinGroupRequest, OffsetCommitRequest, OffsetFetchRequest,
+};
+
+use super::operator::Mirror;
+use super::{assert_mentions, start, write};
+use crate::cluster::groups::{at_coordinator, commit, committed};
+use crate::cluster::kafka::{Kafka, eventually, text, topic_name};
+
+const TOPIC: &str = "orders";
+/// A leader epoch that a new partition has not reached.
+const SOURCE_EPOCH: i32 = 57;
+
+fn commit_in_source(kafka: &Kafka, group: &str, offset: i64) {
+    let partition = OffsetCommitRequestPartition::default()
+        .with_committed_offset(offset)
+        .with_committed_leader_epoch(SOURCE_EPOCH)
+        .with_committed_metadata(Some(text("note")));
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(topic_name(TOPIC))
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(vec![topic]);
+    at_coordinator(kafka, group, |wire| {
+        Ok((
+            wire.call(7, &request)?.topics[0].partitions[0].error_code,
+            (),
+        ))
+    });
+}
+
+fn committed_epoch(kafka: &Kafka, group: &str) -> i32 {
+    let request = OffsetFetchRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_topics(None);
+    let topics = at_coordinator(kafka, group, |wire| {
+        wire.call(7, &request).map(|it| (it.error_code, it.topics))
+    });
+    topics[0].partitions[0].committed_leader_epoch
+}
+
+/// Adds a member whose session outlasts the test.
+fn join(kafka: &Kafka, group: &str) {
+    let request = JoinGroupRequest::default()
+        .with_group_id(GroupId(text(group)))
+        .with_session_timeout_ms(600_000)
+        .with_rebalance_timeout_ms(600_000)
+        .with_protocol_type(text("consumer"))
+        .with_protocols(vec![
+            JoinGroupRequestProtocol::default().with_name(text("range")),
+        ]);
+    at_coordinator(kafka, group, |wire| {
+        Ok((wire.call(3, &request)?.error_code, ()))
+    });
+}
+
+fn wait_committed(kafka: &Kafka, group: &str, offset: i64) {
+    eventually(&format!("offset {offset} of group {group}"), || {
+        (committed(kafka, TOPIC, group).0 == offset).then_some(())
+    });
+}
+
+#[test]
+fn group_offsets_are_clamped_and_follow_the_source_until_the_group_moves() {
+    let ((source, theirs), (destination, ours)) = (start(1), start(1));
+    theirs.create(TOPIC, 1, &[]);
+    write(&theirs, TOPIC, 10);
+    for group in ["reset", "active", "moved", "unselected"] {
+        commit_in_source(&theirs, group, 5);
+    }
+    commit_in_source(&theirs, "ahead", 15);
+    let mirror = Mirror::create(
+        &destination,
+        &source.bootstrap(),
+        "--groups reset|active|moved|ahead|late",
+    );
+    for (group, offset) in [("reset", 5), ("active", 5), ("moved", 5), ("ahead", 10)] {
+        wait_committed(&ours, group, offset);
+        assert_eq!(committed(&ours, TOPIC, group).1, "note");
+        assert_eq!(committed_epoch(&theirs, group), SOURCE_EPOCH);
+        assert_eq!(committed_epoch(&ours, group), -1);
+    }
+
+    join(&ours, "active");
+    commit(&ours, TOPIC, "moved", 9, "");
+    write(&theirs, TOPIC, 10);
+    commit_in_source(&theirs, "active", 8);
+    commit_in_source(&theirs, "reset", 2);
+    wait_committed(&ours, "reset", 2);
+    wait_committed(&ours, "ahead", 15);
+
+    // The next periodic copy is seconds away, so the promotion has to copy this group.
+    commit_in_source(&theirs, "late", 20);
+    assert_mentions(&mirror.run("promote --yes --quiet-period 1"), &["active"]);
+    let check = || {
+        for (group, offset) in [
+            ("late", 20),
+            ("active", 5),
+            ("moved", 9),
+            ("reset", 2),
+            ("unselected", -1),
+        ] {
+            assert_eq!(committed(&ours, TOPIC, group).0, offset, "{group}");
+        }
+    };
+    check();
+    commit_in_source(&theirs, "reset", 7);
+    mirror.wait_synced();
+    check();
+}

@@ -1,0 +1,164 @@
+//! Runs `drave mirror` commands for one mirror, and waits for what `describe` shows.
+
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use drave_metadata::mirror_api::{Description, PartitionStatus, ProblemKind};
+use drave_metadata::state::mirrors::Phase;
+use kafka_protocol::messages::ApiVersionsRequest;
+
+use crate::cluster::kafka::eventually;
+use crate::cluster::{self, Cluster};
+
+const NAME: &str = "old";
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Starts `drave` with arguments that are separated by spaces.
+fn spawn(bootstrap: &str, arguments: &str) -> Child {
+    Command::new(cluster::drave())
+        .args(arguments.split_whitespace())
+        .env("DRAVE_BOOTSTRAP", bootstrap)
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
+/// Asserts a command's exit status. Returns its standard output and standard error.
+#[track_caller]
+pub(super) fn finish(command: Child, succeeds: bool) -> String {
+    let output = command.wait_with_output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.success(), succeeds, "{text}");
+    assert!(
+        !text.contains("Usage:") && !text.contains("panicked"),
+        "{text}"
+    );
+    println!("{text}");
+    text
+}
+
+/// Runs a command that must succeed.
+#[track_caller]
+pub(super) fn drave(cluster: &Cluster, arguments: &str) -> String {
+    finish(spawn(&cluster.bootstrap(), arguments), true)
+}
+
+/// Waits until a new cluster has finalized the feature level of mirrors.
+pub(super) fn wait_for_mirrors(cluster: &Cluster) {
+    eventually("feature level 9", || {
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name("test".into())
+            .with_client_software_version("1".into());
+        let features = cluster.kafka().any(3, &request).ok()?.finalized_features;
+        features
+            .into_iter()
+            .find(|it| it.name.as_str() == "drave.version" && it.max_version_level >= 9)
+    });
+}
+
+/// The only mirror of a cluster.
+pub(super) struct Mirror {
+    bootstrap: String,
+}
+
+impl Mirror {
+    #[track_caller]
+    pub(super) fn create(destination: &Cluster, from: &str, flags: &str) -> Mirror {
+        wait_for_mirrors(destination);
+        let mirror = Mirror {
+            bootstrap: destination.bootstrap(),
+        };
+        mirror.run(&format!("create --from {from} {flags}"));
+        mirror
+    }
+
+    /// Starts a subcommand with its flags.
+    pub(super) fn spawn(&self, command: &str) -> Child {
+        spawn(&self.bootstrap, &format!("mirror {command} {NAME}"))
+    }
+
+    #[track_caller]
+    pub(super) fn run(&self, command: &str) -> String {
+        finish(self.spawn(command), true)
+    }
+
+    /// Runs a subcommand that must fail.
+    #[track_caller]
+    pub(super) fn fails(&self, command: &str) -> String {
+        finish(self.spawn(command), false)
+    }
+
+    /// Repeats `describe` until `check` returns a value. A timeout prints the last description.
+    #[track_caller]
+    pub(super) fn wait<T>(&self, check: impl Fn(&Description) -> Option<T>) -> T {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let output = self
+                .spawn("describe --output json")
+                .wait_with_output()
+                .unwrap();
+            let description = serde_json::from_slice(&output.stdout).ok();
+            if let Some(value) = description.as_ref().and_then(&check) {
+                return value;
+            }
+            let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            assert!(Instant::now() < deadline, "timed out: {text}");
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
+    /// Waits for a status of partition 0.
+    #[track_caller]
+    pub(super) fn wait_status(
+        &self,
+        topic: &str,
+        check: impl Fn(&PartitionStatus) -> bool,
+    ) -> PartitionStatus {
+        self.wait(|mirror| {
+            let topic = mirror.topics.iter().find(|it| it.name == topic)?;
+            topic.partitions[0].clone().filter(&check)
+        })
+    }
+
+    /// Waits until partition 0 ends at `end`, without lag or problems.
+    #[track_caller]
+    pub(super) fn wait_copied(&self, topic: &str, end: i64) {
+        self.wait_status(topic, |it| {
+            (it.end_offset, it.lag_records, &it.problem) == (end, Some(0), &None)
+        });
+    }
+
+    /// Waits for a problem of partition 0. Returns its message.
+    #[track_caller]
+    pub(super) fn wait_problem(&self, topic: &str, kind: ProblemKind) -> String {
+        let status = self.wait_status(topic, |it| {
+            it.problem.as_ref().is_some_and(|it| it.kind == kind)
+        });
+        let problem = status.problem.unwrap();
+        assert!(!problem.remedy.is_empty());
+        problem.message
+    }
+
+    #[track_caller]
+    pub(super) fn wait_phase(&self, topic: &str, phase: Phase) {
+        self.wait(|mirror| {
+            mirror
+                .topics
+                .iter()
+                .position(|it| it.name == topic && it.phase == phase)
+        });
+    }
+
+    /// Waits until the controller next finishes copying topics, configs and group offsets.
+    #[track_caller]
+    pub(super) fn wait_synced(&self) {
+        let started = Instant::now();
+        eventually("the next synchronization", || {
+            let elapsed = started.elapsed();
+            std::thread::sleep(Duration::from_millis(100));
+            (Duration::from_millis(self.wait(|it| it.synced_ms_ago)) < elapsed).then_some(())
+        });
+    }
+}
