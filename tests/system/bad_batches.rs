@@ -354,8 +354,7 @@ fn wrong_batches_are_refused_whole_with_kafkas_code() {
         if target.is_given() && KAFKA_DIFFERS.iter().any(|(case, _)| case == what) {
             continue;
         }
-        let mut wire = kafka.leader(&topic, 0).expect("a leader");
-        match kafka::produce(&mut wire, &topic, 0, spoil(good())) {
+        match kafka.try_produce(&topic, 0, &spoil(good())) {
             Ok(answer) if answer.error_code == *expected => {
                 assert_eq!(answer.base_offset, -1, "{what}")
             }
@@ -391,9 +390,8 @@ fn records_that_nobody_could_unpack_are_refused_under_every_compression() {
             if kafkas && *what == "a record longer than what is left" {
                 continue;
             }
-            let mut wire = kafka.leader(&topic, 0).expect("a leader");
             let name = packing.0;
-            match kafka::produce(&mut wire, &topic, 0, make(&records, packing)) {
+            match kafka.try_produce(&topic, 0, &make(&records, packing)) {
                 Ok(answer) if answer.error_code == *expected => {}
                 Ok(answer) if kafkas && answer.error_code == code::UNKNOWN_SERVER_ERROR => {}
                 Ok(answer) => wrong.push(format!(

@@ -147,24 +147,28 @@ fn malformed_requests_end_as_in_kafka_and_leave_the_broker_as_it_was() {
     let topic = format!("bystander-{}", batch::now_ms());
     let kafka = target.kafka();
     kafka.create(&topic, 1, &[]);
+    let (producer, epoch) = kafka.producer_id().expect("a producer id");
     let mut bystander = kafka.leader(&topic, 0).expect("a leader");
     let before = resident(target);
 
     let mut wrong = Vec::new();
-    for (what, expected, bytes) in cases() {
+    for (sequence, (what, expected, bytes)) in (0..).zip(cases()) {
         let (does, _) = observe(&address, &bytes, expected);
         if does != expected {
             wrong.push(format!("{what}: {does:?} where Kafka {expected:?}"));
         }
-        let answer = kafka::produce(
-            &mut bystander,
-            &topic,
-            0,
-            Batch::of(&[("k", what)]).encode(),
-        );
-        let error = answer
-            .unwrap_or_else(|error| panic!("after {what}: {error}"))
-            .error_code;
+        let batch = Batch::of(&[("k", what)]).by(producer, epoch, sequence);
+        // The leader may change, but no broker may close the bystander's connection.
+        let error = eventually("the leader to respond", || {
+            let error = kafka::produce(&mut bystander, &topic, 0, batch.encode())
+                .unwrap_or_else(|error| panic!("after {what}: {error}"))
+                .error_code;
+            if error == code::NOT_LEADER_OR_FOLLOWER {
+                bystander = kafka.leader(&topic, 0).ok()?;
+                return None;
+            }
+            Some(error)
+        });
         assert_eq!(error, code::NONE, "after {what}");
     }
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));

@@ -38,7 +38,9 @@ fn kcat_reads_what_the_broker_has_compressed() {
         let topic = format!("stored-{stored}-{}", batch::now_ms());
         kafka.create(&topic, 1, &[("compression.type", stored)]);
         for sent in ["none", "gzip", "lz4"] {
-            kcat(&topic, &["-P", "-K", "\t", "-z", sent], &lines);
+            // Without idempotence, a retry after a leader change can duplicate a batch.
+            let writing = ["-P", "-K", "\t", "-z", sent, "-Xenable.idempotence=true"];
+            kcat(&topic, &writing, &lines);
         }
         let reading = ["-C", "-q", "-e", "-o", "beginning", "-f", "%k\t%s\n"];
         let read = kcat(&topic, &reading, "");

@@ -8,6 +8,7 @@ use drave_storage::{Engine, EngineOptions, LogStore};
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::{self, journal_files, noise, read_patiently};
 use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::moves::partitions;
 use crate::cluster::{self, Cluster};
 
 const VALUE_BYTES: usize = 300_000;
@@ -69,7 +70,9 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
     let kafka = cluster.kafka();
     kafka.create(topic, 1, &[]);
     produce(&kafka, topic, 0..RECORDS);
-    let leader = kafka.leaders(topic).expect("leaders")[&0];
+    // Only the preferred replica leads again after a restart.
+    let leader = partitions(&kafka, topic)[&0].replica_nodes[0].0;
+    wait_led_by(&cluster, topic, leader);
     stop_after_a_start(&mut cluster, leader);
 
     // One entry that is only read for clients, and one that is applied again at the start.
@@ -92,10 +95,12 @@ fn a_damaged_leader_serves_no_wrong_byte_and_heals_from_the_others() {
         lines.iter().any(|line| line.contains(&file)),
         "{file}: {lines:#?}"
     );
-    assert_eq!(
-        logged(&cluster, leader, &["repaired corrupt entries"]).len(),
-        2
-    );
+    // An entry is readable before its repair is logged.
+    let repairs = eventually("both repairs to be logged", || {
+        let repairs = logged(&cluster, leader, &["repaired corrupt entries"]).len();
+        (repairs >= 2).then_some(repairs)
+    });
+    assert_eq!(repairs, 2);
 
     // Half of every file is gone.
     cluster.node_mut(leader).kill();

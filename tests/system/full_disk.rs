@@ -46,11 +46,10 @@ fn value(offset: i64) -> String {
 /// Fills a partition until batches are refused and stay so: write-ahead logs may make room for a moment. How many were taken, and what the
 /// refusal says.
 fn fill(kafka: &Kafka, topic: &str, partition: i32, batches: i64) -> (i64, Option<String>) {
-    let mut leader = kafka.leader(topic, partition).expect("a leader");
     let (mut offset, mut refusals) = (0, 0);
     while offset < batches {
         let batch = Batch::of(&[("k", &value(offset))]).encode();
-        let answer = kafka::produce(&mut leader, topic, partition, batch).expect("Produce");
+        let answer = kafka.produce(topic, partition, batch);
         match answer.error_code {
             code::NONE => {
                 assert_eq!(answer.base_offset, offset);

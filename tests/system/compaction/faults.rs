@@ -234,6 +234,13 @@ fn a_lost_disk_and_a_flipped_bit_are_healed_by_the_compacted_logs_of_the_others(
         writer.check(&kafka);
     }
     let led = kafka.leaders(TOPIC).expect("leaders")[&0];
+    // The next leader sends its compacted log only if it has purged the start of its Raft log.
+    wait_compacted(&cluster, &[1, 2, 3], kafka.end(TOPIC, 0));
+    for address in cluster.addresses() {
+        eventually("the start of the log to be purged", || {
+            (log_dir_bytes(&Kafka::new(&address), TOPIC) < 48 * 800_000).then_some(())
+        });
+    }
     lose_disk(&mut cluster, led);
     cluster.node_mut(led).start();
     cluster.wait_ready();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::Writer;
 use crate::cluster::damage::copy;
 use crate::cluster::kafka::{Kafka, eventually};
+use crate::cluster::moves::held_bytes;
 use crate::cluster::whole::{directory_id, wait_whole};
 use crate::cluster::{self, Cluster, Node, signal};
 
@@ -35,6 +36,19 @@ impl Records {
         for writer in &mut self.0 {
             (0..EACH).for_each(|_| writer.write(kafka, PADDING));
         }
+    }
+
+    /// Waits until a broker has all records. An in-sync follower can still lack the newest records.
+    fn wait_replicated(&self, cluster: &Cluster, id: i32) {
+        eventually("the broker to have all records", || {
+            let held = held_bytes(&cluster.address(id), TOPIC);
+            // The headers of all batches together are smaller than one value.
+            let is_complete = |writer: &Writer| {
+                let bytes: usize = writer.values.iter().map(String::len).sum();
+                held.get(&writer.partition) >= Some(&(bytes as i64))
+            };
+            self.0.iter().all(is_complete).then_some(())
+        });
     }
 
     /// Takes back what was written after the first `count` records of each partition.
@@ -142,11 +156,11 @@ fn gone_on() -> (Cluster, Kafka, Records) {
     for id in [1, 2] {
         cluster.node_mut(id).start();
     }
-    eventually("leaders", || {
+    // Broker 3 could win an election that is still open at its start, and nothing would diverge.
+    eventually("a leader of every partition", || {
         let led = kafka.leaders(TOPIC).ok()?;
-        led.values()
-            .all(|leader| [1, 2].contains(leader))
-            .then_some(())
+        let running = led.values().filter(|leader| [1, 2].contains(*leader));
+        (running.count() == PARTITIONS as usize).then_some(())
     });
     (cluster, kafka, records)
 }
@@ -228,6 +242,7 @@ fn a_cluster_goes_on_from_the_copies_that_reach_furthest() {
     kafka.create("created-between", 2, &[]);
     records.write(&kafka);
     wait_whole(&cluster, 3);
+    records.wait_replicated(&cluster, 3);
     let third = snapshot(&cluster, 3);
     for writer in &mut records.0 {
         writer.write(&kafka, PADDING);
