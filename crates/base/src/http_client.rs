@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use axum::body::{Body, to_bytes};
 use axum::http::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
+use axum::http::uri::Authority;
 use axum::http::{HeaderValue, Request, StatusCode, Uri};
 use drave_tls::{Connector, Trust, Truststore};
 use hyper::client::conn::http1;
@@ -62,9 +63,6 @@ impl Site {
 
     async fn ask(&self, below: &str) -> anyhow::Result<Vec<u8>> {
         let authority = self.uri.authority().context("no host")?;
-        let host = authority.host().trim_matches(['[', ']']);
-        let default = if self.tls.is_some() { 443 } else { 80 };
-        let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(default))).await?;
         let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
         let path = if below.is_empty() {
             path.to_owned()
@@ -81,30 +79,43 @@ impl Site {
             let headers = request.headers_mut();
             headers.insert(AUTHORIZATION, authorization.clone());
         }
-        match &self.tls {
-            Some(tls) => send(tls.connect(host, stream).await?, request).await,
-            None => send(stream, request).await,
-        }
+        let (status, body) = exchange(authority, self.tls.as_ref(), request).await?;
+        ensure!(status == StatusCode::OK, "HTTP status {status}");
+        Ok(body)
+    }
+}
+
+/// Sends one request on a new connection, without a time limit. Reads only a successful body.
+pub async fn exchange(
+    authority: &Authority,
+    tls: Option<&Connector>,
+    request: Request<Body>,
+) -> anyhow::Result<(StatusCode, Vec<u8>)> {
+    let host = authority.host().trim_matches(['[', ']']);
+    let default = if tls.is_some() { 443 } else { 80 };
+    let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(default))).await?;
+    match tls {
+        Some(tls) => send(tls.connect(host, stream).await?, request).await,
+        None => send(stream, request).await,
     }
 }
 
 async fn send(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Body>,
-) -> anyhow::Result<Vec<u8>> {
+) -> anyhow::Result<(StatusCode, Vec<u8>)> {
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let answer = async move {
-        let answer = sender.send_request(request).await?;
-        let status = answer.status();
-        ensure!(status == StatusCode::OK, "HTTP status {status}");
-        let bytes = to_bytes(Body::new(answer.into_body()), BYTES_MAX).await;
-        Ok(bytes
-            .context("the response is cut off or too large")?
-            .into())
+    let response = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        if !head.status.is_success() {
+            return Ok((head.status, Vec::new()));
+        }
+        let body = to_bytes(Body::new(body), BYTES_MAX).await;
+        let body = body.context("the response is cut off or too large")?;
+        Ok((head.status, body.into()))
     };
-    // What goes wrong with the connection, the answer says too.
-    let (answer, _) = tokio::join!(answer, connection);
-    answer
+    // A failure of the connection also fails the response.
+    tokio::join!(response, connection).0
 }
 
 #[cfg(test)]

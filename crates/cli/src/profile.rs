@@ -17,7 +17,7 @@ use super::command_config;
 /// Where the brokers are, by our name and by Kafka's.
 const BOOTSTRAP: [&str; 2] = ["bootstrap", "bootstrap.servers"];
 /// What else a profile can have. Another word may be a slip that has passwords sent in the clear.
-const KEYS: [&str; 19] = [
+const KEYS: [&str; 24] = [
     "security.protocol",
     "ssl.endpoint.identification.algorithm",
     "ssl.truststore.type",
@@ -37,6 +37,11 @@ const KEYS: [&str; 19] = [
     "sasl.username",
     "sasl.password",
     "sasl.jaas.config",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.extensions",
 ];
 
 /// The connection settings of a profile.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
 
@@ -63,6 +64,8 @@ impl Broker {
         }
         if protocol.starts_with("SASL") {
             fs::write(format!("{dir}/password"), SECRET).unwrap();
+            fs::set_permissions(format!("{dir}/password"), PermissionsExt::from_mode(0o600))
+                .unwrap();
             flags += &format!(" --sasl-admin-password-file={dir}/password");
             admin = login("SCRAM-SHA-512", "admin", SECRET);
         }

@@ -6,24 +6,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use axum::http::uri::Authority;
 use axum::http::{Request, StatusCode, Uri};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use bytes::Bytes;
+use drave_base::http_client;
 use drave_client::ClientError;
 use drave_tls::{Connector, Trust, Truststore};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use kafka_protocol::ResponseError;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_LENGTH_MAX: usize = 256 << 10;
 /// For a token whose lifetime is unknown.
 const LIFETIME_DEFAULT_S: u64 = 60;
 const LIFETIME_MAX_S: u64 = 24 * 60 * 60;
@@ -109,7 +104,7 @@ impl TokenEndpoint {
         }
     }
 
-    async fn post(&self) -> anyhow::Result<(StatusCode, Bytes)> {
+    async fn post(&self) -> anyhow::Result<(StatusCode, Vec<u8>)> {
         let request = Request::post(&self.path)
             .header(HOST, self.authority.as_str())
             .header(ACCEPT, "application/json")
@@ -117,31 +112,8 @@ impl TokenEndpoint {
             .header(AUTHORIZATION, &self.authorization)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Body::from(self.form.clone()))?;
-        let host = self.authority.host().trim_matches(['[', ']']);
-        let default = if self.tls.is_some() { 443 } else { 80 };
-        let stream =
-            TcpStream::connect((host, self.authority.port_u16().unwrap_or(default))).await?;
-        match &self.tls {
-            Some(tls) => send(tls.connect(host, stream).await?, request).await,
-            None => send(stream, request).await,
-        }
+        http_client::exchange(&self.authority, self.tls.as_ref(), request).await
     }
-}
-
-async fn send(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Body>,
-) -> anyhow::Result<(StatusCode, Bytes)> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let response = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = to_bytes(Body::new(body), RESPONSE_LENGTH_MAX).await;
-        Ok((
-            head.status,
-            body.context("the response is truncated or too large")?,
-        ))
-    };
-    tokio::join!(response, connection).0
 }
 
 fn parse(body: &[u8]) -> Option<(String, Duration)> {

@@ -1,18 +1,10 @@
 //! The tests that run seeds of the mirror scenario.
 
-use std::process::Command;
-
 use super::SEED_BASE;
 use crate::disk::Breakage;
 use crate::seeds::{assert_deterministic, number, run_until};
 
 const SEEDS: u64 = 8;
-/// Each planted bug, with a part of the violation that it causes.
-const PLANTED_BUGS: [(&str, &str); 3] = [
-    ("check-imported-sequences", "the catch-up does not finish"),
-    ("copy-source-epochs", "the committed leader epoch"),
-    ("keep-imported-producers", "a new producer"),
-];
 
 #[test]
 fn migrations_keep_every_offset() {
@@ -34,10 +26,17 @@ fn a_migration_is_deterministic() {
 }
 
 #[test]
-#[ignore = "needs the feature `drave/planted-bugs`: `make test` runs it"]
+#[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
+    /// Each planted bug, with a part of the violation that it causes.
+    const PLANTED_BUGS: [(&str, &str); 3] = [
+        ("check-imported-sequences", "the catch-up does not finish"),
+        ("copy-source-epochs", "the committed leader epoch"),
+        ("keep-imported-producers", "a new producer"),
+    ];
+
     for (bug, violation) in PLANTED_BUGS {
-        let mut command = Command::new(std::env::current_exe().unwrap());
+        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
         command
             .arg("migrations_keep_every_offset")
             .arg("--nocapture");
