@@ -232,6 +232,11 @@ impl Kafka {
             .collect())
     }
 
+    /// Waits for the broker id of a partition's leader. Metadata has none during a transfer.
+    pub fn wait_leader(&self, topic: &str, partition: i32) -> i32 {
+        eventually("a leader", || self.leaders(topic).ok()?.remove(&partition))
+    }
+
     /// Connects to the leader of a partition.
     pub fn leader(&self, topic: &str, partition: i32) -> io::Result<Wire> {
         let metadata = self.metadata(&[topic])?;

@@ -99,7 +99,7 @@ fn a_new_leader_shows_all_that_the_last_one_has_shown() {
     let kafka = cluster.kafka();
     for round in 1..=3 {
         assert_eq!(append(&kafka, "v"), round - 1);
-        let leader = kafka.leaders(TOPIC).expect("metadata")[&0];
+        let leader = kafka.wait_leader(TOPIC, 0);
         cluster.node_mut(leader).kill();
         assert_eq!(kafka.end(TOPIC, 0), round, "while one replica is down");
         let refused = kafka.produce(TOPIC, 0, record("never"));

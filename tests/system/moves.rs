@@ -35,7 +35,8 @@ fn check_placed(kafka: &Kafka, on: &[i32]) {
     for (index, shown) in partitions(kafka, TOPIC) {
         let replicas: Vec<i32> = shown.replica_nodes.iter().map(|it| it.0).collect();
         assert_eq!(replicas, on, "partition {index}");
-        assert!(on.contains(&shown.leader_id.0), "partition {index}");
+        let leader = kafka.wait_leader(TOPIC, index);
+        assert!(on.contains(&leader), "partition {index}");
     }
 }
 
@@ -102,7 +103,11 @@ fn a_move_is_refused_listed_and_cancelled_as_at_kafka() {
     writers.wait_started();
     // The reassignment must not complete during this time.
     std::thread::sleep(Duration::from_secs(2));
-    let shown = &partitions(&kafka, TOPIC)[&0];
+    // Leadership may be moving to the preferred replica of the first reassignment.
+    let shown = eventually("a leader with in-sync followers", || {
+        let shown = partitions(&kafka, TOPIC).remove(&0)?;
+        (shown.leader_id.0 >= 0 && shown.isr_nodes.len() >= 3).then_some(shown)
+    });
     assert!([1, 2, 3].contains(&shown.leader_id.0));
     let mut in_sync = ids(&shown.isr_nodes);
     in_sync.sort_unstable();
@@ -151,7 +156,7 @@ fn brokers_that_die_in_the_middle_of_a_move_cost_nothing() {
         let is_there = |broker| held(&cluster.address(broker), FILLED) == [0, 1];
         (4..=5).all(is_there).then_some(())
     });
-    let leader = kafka.leaders(FILLED).expect("leaders")[&0];
+    let leader = kafka.wait_leader(FILLED, 0);
     assert!([1, 2, 3].contains(&leader), "the old ones lead: {leader}");
     let controller = kafka.metadata(&[]).expect("Metadata").controller_id.0;
     for broker in [leader, 4, controller] {

@@ -80,6 +80,14 @@ fn one_of_three_brokers_goes_on_with_the_whole_cluster() {
     let kafka = cluster.kafka();
     kafka.create("all", PARTITIONS, &[]);
     write_all(&kafka, "all", "before");
+    // The majority that acknowledged a record need not include the survivor.
+    for partition in 0..PARTITIONS {
+        let labels = format!(r#"topic="all",partition="{partition}""#);
+        let line = format!("drave_partition_high_watermark{{{labels}}} 1\n");
+        eventually("broker 3 to have the record", || {
+            cluster.node(3).metrics().contains(&line).then_some(())
+        });
+    }
     for id in [1, 2] {
         cluster.node_mut(id).kill();
         fs::remove_dir_all(cluster.node(id).data()).expect("removed");

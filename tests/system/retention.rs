@@ -191,7 +191,8 @@ fn a_log_keeps_its_size_and_a_replica_that_was_down_comes_back_complete() {
     let start = eventually("old records to go", || {
         let start = kafka.offset(topic, 0, EARLIEST).offset;
         let bytes = (RECORDS - start) as u64 * VALUE_BYTES as u64;
-        (bytes < KEPT_BYTES * 2).then_some(start)
+        // Above this size, retention would move the start again during the reads below.
+        (bytes <= KEPT_BYTES + KEPT_BYTES / 32).then_some(start)
     });
     assert!((RECORDS - start) as u64 * VALUE_BYTES as u64 >= KEPT_BYTES - VALUE_BYTES as u64);
     assert_eq!(

@@ -408,17 +408,21 @@ fn three_java_consumers_share_records_until_each_is_settled() {
     if cluster::shared().is_given() {
         return;
     }
-    let described = Command::new(drave())
-        .args(["group", "describe", &topic, "--output", "json"])
-        .args(["--bootstrap", &bootstrap])
-        .output()
-        .expect("drave runs");
-    let described: serde_json::Value = serde_json::from_slice(&described.stdout).expect("JSON");
+    // A member reports the last delivery of a record before it releases the record.
+    let described = eventually("a lag of 0 in both partitions", || {
+        let described = Command::new(drave())
+            .args(["group", "describe", &topic, "--output", "json"])
+            .args(["--bootstrap", &bootstrap])
+            .output()
+            .expect("drave runs");
+        assert!(described.status.success(), "{described:?}");
+        let described: serde_json::Value = serde_json::from_slice(&described.stdout).expect("JSON");
+        let lags = described["offsets"].as_array().expect("offsets").iter();
+        let lags: Vec<_> = lags.map(|partition| partition["lag"].as_i64()).collect();
+        (lags == [Some(0), Some(0)]).then_some(described)
+    });
     assert_eq!(described["protocol"], "share");
     assert_eq!(described["members"], 3);
-    let lags = described["offsets"].as_array().expect("offsets").iter();
-    let lags: Vec<_> = lags.map(|partition| partition["lag"].as_i64()).collect();
-    assert_eq!(lags, [Some(0), Some(0)], "{described}");
 }
 
 /// A topic with one partition, and the processes of a share group that works on it.

@@ -373,11 +373,9 @@ fn deleting_a_topic_frees_its_space() {
             code::NONE
         );
     }
-    let full = used_bytes(&cluster);
-    assert!(
-        full > WRITTEN_BYTES,
-        "{full} bytes on three disks for {WRITTEN_BYTES}"
-    );
+    let full = eventually("the records to be on all three disks", || {
+        Some(used_bytes(&cluster)).filter(|used| *used > WRITTEN_BYTES)
+    });
     let shown = eventually("the size to be shown", || {
         Some(log_dir_bytes(&kafka, &topic) as u64).filter(|size| *size > WRITTEN_BYTES / 3)
     });

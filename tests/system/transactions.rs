@@ -183,7 +183,7 @@ fn a_commit_outlives_the_coordinator_that_has_prepared_it() {
             assert_eq!(producer.produce(topic, 0, "paid"), code::NONE);
         }
         assert_eq!(producer.commit_offset(&id, &topics[0], 1), code::NONE);
-        let (prepares, address) = coordinator(&kafka, &id).expect("a coordinator");
+        let (prepares, address) = eventually("a coordinator", || coordinator(&kafka, &id));
         let mut wire = Wire::connect(&address).expect("connected");
         let mut leaders = topics.iter().map(|topic| kafka.leaders(topic).unwrap()[&0]);
         let stalls = leaders.find(|leader| *leader != prepares);

@@ -74,7 +74,14 @@ impl Caller {
 
     /// Offsets and delivery counts of the records that a fetch gets.
     pub(super) fn acquire(&mut self, wait_ms: i32) -> Vec<(i64, i64, i16)> {
-        let partition = self.fetch(wait_ms).expect("no error");
+        // The first fetch gets a retriable error if the leader does not serve yet, or if a broker
+        // config changes while the leader chooses the group's start offset.
+        let is_first = self.epoch == 0;
+        let partition = eventually("the leader to serve the share group", || {
+            let partition = self.fetch(wait_ms).expect("no error");
+            let is_early = is_first && partition.error_code == code::NOT_LEADER_OR_FOLLOWER;
+            (!is_early).then_some(partition)
+        });
         assert_eq!(partition.error_code, code::NONE);
         let acquired = partition.acquired_records.iter();
         acquired
