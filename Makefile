@@ -12,7 +12,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat soak ageing programs trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-long compat soak ageing programs migration trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -48,6 +48,10 @@ ageing: build
 # Kafka Streams, Connect, Flink and others, unmodified; brokers are killed meanwhile with PROGRAMS=--kill-brokers.
 programs: build
 	@DRAVE=$(DRAVE) tests/programs/run $(PROGRAMS)
+
+# Migrates topics, consumer groups and Kafka Streams from Apache Kafka, with kill -9 on both sides.
+migration: build
+	@DRAVE=$(DRAVE) tests/migration/run
 
 # What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='guards fuzz'.
 trials: build
