@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-use anyhow::anyhow;
 use bytes::Bytes;
 use drave_storage::{DataDirectory, GroupId, SharedStore, StorageError, Unpoisoned};
 use futures_util::future::BoxFuture;
@@ -39,12 +38,10 @@ use crate::replica::handle::Replica;
 use crate::replication::messages::{self, kind};
 use crate::replication::past::{Divergence, HistoryComparison};
 use crate::replication::past_requests::{self, PAST_SERVICE};
-use crate::replication::peer_requests::LateReceiver;
+use crate::replication::peer_requests::Receiver;
 use crate::transport::secured::Security;
 use crate::transport::sockets::TcpListener;
-use crate::transport::{
-    Message, PeerEvent, PeerStatus, Rejected, Transport, TransportConfig, TransportError,
-};
+use crate::transport::{Message, PeerStatus, Rejected, Transport, TransportConfig, TransportError};
 use crate::types::{Leadership, Levels, ReplicaId};
 
 /// Settings of a node.
@@ -128,60 +125,43 @@ impl RaftNode {
             levels: config.levels,
             security: config.security,
         };
-        // The transport needs a receiver before the node exists: it finds the node by this weak
-        // reference, set below.
-        let slot: Arc<std::sync::OnceLock<std::sync::Weak<NodeInner>>> = Arc::default();
-        let inbound = Arc::new(LateReceiver {
-            slot: slot.clone(),
-            receiver: Default::default(),
-        });
         let sync_age = {
             let store = store.clone();
             Arc::new(move || store.last_sync_age_ms())
         };
-        let transport =
-            Transport::start(transport_config, config.listener, sync_age, inbound).await?;
-        let inner = Arc::new(NodeInner {
-            replica: config.replica,
-            leaders: Arc::default(),
-            repairs: Repairs::new(store.clone(), transport.clone()),
-            commit_notes: Arc::default(),
-            activity: Arc::default(),
-            pasts: Arc::default(),
-            disk_states: DiskStates::default(),
-            transport,
-            elections: Arc::default(),
-            store,
-            learner_pace: Arc::default(),
-            groups: RwLock::default(),
-            open_groups_held: Arc::default(),
-            opening: (0..64).map(|_| tokio::sync::Mutex::new(())).collect(),
-            services: RwLock::default(),
-            side_data: SideDataSlot::default(),
-            purge_due,
-            resyncs: Arc::default(),
-            up_since: Mutex::default(),
-            raft_config: raft_config(),
-        });
-        slot.set(Arc::downgrade(&inner))
-            .map_err(|_| anyhow!("the node was started twice"))?;
-        // Peers that came up before the receiver could find the node.
-        for peer in inner.transport.peers() {
-            if let (true, Some(replica)) = (peer.alive, peer.replica)
-                && replica != inner.replica
-            {
-                inner.on_peer(PeerEvent::Up {
-                    peer: replica,
-                    incarnation: peer.incarnation,
-                });
+        let inner = Arc::new_cyclic(|node| {
+            let inbound = Arc::new(Receiver::new(node.clone()));
+            let transport = Transport::new(transport_config, sync_age, inbound);
+            NodeInner {
+                replica: config.replica,
+                leaders: Arc::default(),
+                repairs: Repairs::new(store.clone(), transport.clone()),
+                commit_notes: Arc::default(),
+                activity: Arc::default(),
+                pasts: Arc::default(),
+                disk_states: DiskStates::default(),
+                transport,
+                elections: Arc::default(),
+                store,
+                learner_pace: Arc::default(),
+                groups: RwLock::default(),
+                open_groups_held: Arc::default(),
+                opening: (0..64).map(|_| tokio::sync::Mutex::new(())).collect(),
+                services: RwLock::default(),
+                side_data: SideDataSlot::default(),
+                purge_due,
+                resyncs: Arc::default(),
+                up_since: Mutex::default(),
+                raft_config: raft_config(),
             }
-        }
+        });
         let answers = past_requests::service(Arc::downgrade(&inner));
         inner
             .services
             .write()
             .unpoisoned()
             .insert(PAST_SERVICE, answers);
+        inner.transport.start(config.listener)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(run_elections(inner.clone()));
         tasks.spawn(run_announcements(inner.clone()));

@@ -399,36 +399,3 @@ fn on_leaderships(node: &NodeInner, from: ReplicaId, message: &Message) {
     };
     node.learn_leaderships(from, &leaderships);
 }
-
-/// Receives for a node that may not exist yet: the transport is started first.
-pub(crate) struct LateReceiver {
-    pub(crate) slot: Arc<std::sync::OnceLock<std::sync::Weak<NodeInner>>>,
-    pub(crate) receiver: std::sync::OnceLock<Receiver>,
-}
-
-impl LateReceiver {
-    fn receiver(&self) -> Option<&Receiver> {
-        let node = self.slot.get()?;
-        Some(self.receiver.get_or_init(|| Receiver::new(node.clone())))
-    }
-}
-
-impl Inbound for LateReceiver {
-    fn on_request(&self, from: ReplicaId, message: Message, reply: ReplySender) {
-        if let Some(receiver) = self.receiver() {
-            receiver.on_request(from, message, reply);
-        }
-    }
-
-    fn on_peer(&self, event: PeerEvent) {
-        if let Some(receiver) = self.receiver() {
-            receiver.on_peer(event);
-        }
-    }
-
-    fn on_resync_needed(&self, broker: u32) {
-        if let Some(receiver) = self.receiver() {
-            receiver.on_resync_needed(broker);
-        }
-    }
-}

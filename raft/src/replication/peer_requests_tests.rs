@@ -135,8 +135,8 @@ async fn appends_without_entries_keep_their_place() {
         levels: Levels::default(),
         security: None,
     };
-    let leader = Transport::start(config, at_leader, Arc::new(|| 0), Arc::new(Deaf)).await;
-    let leader = leader.expect("starts");
+    let leader = Transport::new(config, Arc::new(|| 0), Arc::new(Deaf));
+    leader.start(at_leader).expect("starts");
     let deadline = Instant::now() + SOON;
     while leader.request(2, append(0, 0), SOON).await.is_err() {
         assert!(Instant::now() < deadline, "the follower does not answer");

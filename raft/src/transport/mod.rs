@@ -188,21 +188,12 @@ struct Shared {
 }
 
 impl Transport {
-    /// Starts to listen, to dial and to watch the peers.
-    pub async fn start(
+    /// Creates a transport that calls `inbound` only after [`Transport::start`].
+    pub fn new(
         config: TransportConfig,
-        listener: TcpListener,
         sync_age_ms: Arc<dyn Fn() -> u64 + Send + Sync>,
         inbound: Arc<dyn Inbound>,
-    ) -> anyhow::Result<Arc<Transport>> {
-        anyhow::ensure!(
-            !config.dead_after.is_zero(),
-            "the peer timeout must be greater than 0"
-        );
-        anyhow::ensure!(
-            !config.heartbeat_every.is_zero(),
-            "the heartbeat interval must be greater than 0"
-        );
+    ) -> Arc<Transport> {
         let shared = Arc::new(Shared {
             cluster_id: Mutex::new(config.cluster_id),
             config,
@@ -225,11 +216,26 @@ impl Transport {
         shared.recall();
         shared.publish();
         let tasks = Arc::new(Mutex::new(JoinSet::new()));
-        let dialers = Arc::downgrade(&tasks);
-        lock(&tasks).spawn(accept::run(shared.clone(), listener));
-        lock(&tasks).spawn(dial::run(shared.clone(), dialers));
-        lock(&tasks).spawn(liveness::run(shared.clone()));
-        Ok(Arc::new(Transport { shared, tasks }))
+        Arc::new(Transport { shared, tasks })
+    }
+
+    /// Starts to listen, to dial and to watch the peers. The receiver must be ready: a peer
+    /// announces its leaderships right after the handshake, and does not repeat them.
+    pub fn start(&self, listener: TcpListener) -> anyhow::Result<()> {
+        let Transport { shared, tasks } = self;
+        anyhow::ensure!(
+            !shared.config.dead_after.is_zero(),
+            "the peer timeout must be greater than 0"
+        );
+        anyhow::ensure!(
+            !shared.config.heartbeat_every.is_zero(),
+            "the heartbeat interval must be greater than 0"
+        );
+        let dialers = Arc::downgrade(tasks);
+        lock(tasks).spawn(accept::run(shared.clone(), listener));
+        lock(tasks).spawn(dial::run(shared.clone(), dialers));
+        lock(tasks).spawn(liveness::run(shared.clone()));
+        Ok(())
     }
 
     /// Queues a request at once, and resolves with the reply. Requests to one peer are sent in the

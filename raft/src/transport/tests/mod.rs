@@ -65,9 +65,10 @@ impl Node {
             kept,
         });
         let age = Arc::new(|| 7);
-        let transport = Transport::start(config, listener, age, recorder.clone()).await;
+        let transport = Transport::new(config, age, recorder.clone());
+        transport.start(listener).expect("starts");
         Node {
-            transport: transport.expect("starts"),
+            transport,
             recorder,
             events,
         }
