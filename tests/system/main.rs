@@ -26,6 +26,7 @@ mod doctor;
 mod durability_bench;
 mod failover;
 mod fetch_sessions;
+mod follower_fetch;
 mod full_disk;
 mod growth;
 mod java_members;

@@ -309,6 +309,8 @@ pub const REPLICAS_CHANGING_MAX: usize = 16;
 pub const PRODUCER_BATCHES_MAX: usize = 5;
 /// Fetching clients per partition whose last fetch time the leader tracks.
 pub const PARTITION_READERS_MAX: usize = 16;
+/// Client ids and addresses that a follower reports to a leader in one response.
+pub const REPORTED_READERS_BYTES_MAX: usize = 4 << 20;
 /// Open transactions in a partition. All replicas must agree: part of the format.
 pub const OPEN_TRANSACTIONS_MAX: usize = 16_384;
 /// Length of a pattern for transactional ids.

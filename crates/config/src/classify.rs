@@ -4,7 +4,7 @@ use drave_base::spelling;
 
 use super::kafka_settings::{self, Class, Match, USERS_REMEDY};
 use super::sources::{Entry, Source};
-use super::{OfListeners, SETTINGS, Setting, TopicDefaults, canonical, find};
+use super::{OfListeners, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
 
 /// What to do with an entry.
@@ -35,6 +35,12 @@ pub(crate) fn classify(entry: &Entry) -> Meaning {
         && let Some(reason) = kafka_settings::ignored_value(key, &entry.value)
     {
         return Meaning::Warning(entry.message(&format!("is ignored: {reason}")));
+    }
+    if canonical(key) == "replica_selector_class"
+        && !["", RACK_AWARE_SELECTOR].contains(&entry.value.trim())
+    {
+        let text = format!("is ignored: only {RACK_AWARE_SELECTOR} is supported");
+        return Meaning::Warning(entry.message(&text));
     }
     if let Some(setting) = find(key).filter(|it| !source.is_kafka_variable() || is_for_kafka(it)) {
         return Meaning::Setting(setting);
@@ -112,7 +118,7 @@ fn of_listener(entry: &Entry, rest: &str) -> Meaning {
         if let Some(setting) = find(key).filter(|setting| setting.key.contains('.')) {
             let name = setting.key;
             let remedy = format!("it cannot be set for one listener. Set {name} for the broker");
-            return if name == "max.connections" {
+            return if matches!(name, "max.connections" | "replica.selector.class") {
                 Meaning::Warning(entry.message(&format!("is ignored: {remedy}")))
             } else {
                 Meaning::Error(entry.message(&format!("is not supported: {remedy}")))

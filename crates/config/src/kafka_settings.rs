@@ -94,7 +94,6 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
     row(Ignored("use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms"),
         "log.message.timestamp.difference.max.ms"),
     row(Ignored("metrics are served at /metrics on http_listen"), "kafka.metrics.reporters metric.reporters"),
-    row(Ignored("consumers always fetch from the leader"), "replica.selector.class"),
     row(Ignored("this feature is always enabled"),
         "auto.leader.rebalance.enable=true controlled.shutdown.enable=true log.cleaner.enable=true
          transaction.partition.verification.enable=true group.share.enable=true

@@ -41,6 +41,25 @@ fn every_setting_of_kafka_4_4_is_classified() {
 }
 
 #[test]
+fn only_the_rack_aware_selector_enables_follower_fetch_and_no_selector_is_refused() {
+    let rack_aware = crate::RACK_AWARE_SELECTOR;
+    for (prefix, class, is_enabled) in [
+        ("", rack_aware, true),
+        ("", "", false),
+        ("", "a.B", false),
+        ("listener.name.plaintext.", rack_aware, false),
+    ] {
+        let file = format!("{prefix}replica.selector.class={class}");
+        let config = Setup::properties(&file).config();
+        assert_eq!(
+            config.replica_selector_class.is_some(),
+            is_enabled,
+            "{file}"
+        );
+    }
+}
+
+#[test]
 fn each_class_has_its_own_outcome() {
     let report = Setup::properties(
         "num.io.threads=8\nlog.flush.interval.ms=1\nlog.cleaner.enable=TRUE\nreplica.selector.class=a.B\n\

@@ -310,6 +310,9 @@ settings! {
     "scrub.io.max.bytes.per.second" scrub_io_max_bytes_per_second: u64 = 64 << 20, min 65_536;
     /// Rack of this broker. The replicas of a partition are spread across racks.
     "rack" rack: Option<String> = None;
+    /// `org.apache.kafka.common.replica.RackAwareReplicaSelector` enables follower fetch: a consumer
+    /// with `client.rack` reads from a replica in its rack. Other classes are ignored.
+    "replica.selector.class" replica_selector_class: Option<String> = None;
     /// Whether a topic is created when a client first uses it.
     "auto.create.topics.enable" auto_create_topics_enable: bool = true;
     /// Whether topics can be deleted. Set the same value on all brokers.
@@ -476,6 +479,9 @@ settings! {
     /// go to standard error.
     "log" log: String = "info,openraft=error".to_owned();
 }
+
+/// The only value of `replica.selector.class` that has an effect.
+pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 impl Config {
     /// Ids and peer addresses of the brokers in `peers` and of this one.

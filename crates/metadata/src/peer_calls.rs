@@ -57,6 +57,8 @@ pub enum Service {
     MirrorStatus = 22,
     /// Stores the group offsets that a mirror has read from its source.
     MirrorOffsets = 23,
+    /// Grants followers the leases to serve consumers.
+    ReadLeases = 24,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

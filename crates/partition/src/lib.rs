@@ -24,6 +24,7 @@ pub mod delayed_fetch;
 pub mod disk;
 pub mod fetch_budget;
 pub mod fetch_sessions;
+pub mod follower_fetch;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod import;
@@ -123,6 +124,8 @@ pub struct Partition {
     pub traffic: Traffic,
     /// Clients that fetch.
     pub readers: Readers,
+    read_grants: follower_fetch::Grants,
+    read_lease: follower_fetch::HeldLease,
     unread_times: unread::Times,
     closed: AtomicBool,
 }
@@ -161,6 +164,8 @@ impl Partition {
             obsolete: obsolete::Obsolete::default(),
             compaction: compaction::progress::Progress::default(),
             readers: Readers::default(),
+            read_grants: follower_fetch::Grants::default(),
+            read_lease: follower_fetch::HeldLease::default(),
             unread_times: unread::Times::default(),
             closed: AtomicBool::new(false),
         })
@@ -202,6 +207,16 @@ impl Partition {
     /// How many replicas acks=all waits for; 0 where a majority is enough.
     pub(crate) fn min_insync(&self) -> usize {
         self.appender.min_insync()
+    }
+
+    /// Whether readers may get a record as soon as it is committed.
+    fn exposes_all_commits(&self) -> bool {
+        self.min_insync() == 0 && self.view.read().withheld.is_none()
+    }
+
+    /// Index after the last applied entry.
+    fn applied_end(&self) -> u64 {
+        self.view.read().log.applied_end().0
     }
 
     fn set_min_insync(&self, needed: usize) {
@@ -271,6 +286,7 @@ pub struct Partitions {
     pub fetch_budget: FetchBudget,
     peers: watch::Receiver<Vec<PeerStatus>>,
     registry: ArcSwap<Registry>,
+    lease_renewers: follower_fetch::Renewers,
     store_read_permits: Arc<Semaphore>,
     /// One permit per processor.
     cpu_permits: Arc<Semaphore>,
@@ -304,6 +320,7 @@ impl Partitions {
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
             registry: ArcSwap::default(),
+            lease_renewers: follower_fetch::Renewers::default(),
             store_read_permits: Arc::new(Semaphore::new(STORE_READS_MAX)),
             cpu_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),
@@ -318,6 +335,7 @@ impl Partitions {
             .set_side_data(PrefixCopies(Arc::downgrade(&partitions)));
         compaction::peers::serve(&partitions);
         share::peers::serve(&partitions);
+        follower_fetch::serve(&partitions);
         let manager = manager::Manager::new(Arc::clone(&partitions), raft, store, memory.queued);
         let tasks = vec![
             tokio::spawn(manager.run(metadata.watch())),
@@ -363,6 +381,16 @@ impl Partitions {
     /// This broker's id.
     pub fn broker(&self) -> u32 {
         self.raft.replica().broker
+    }
+
+    /// Whether consumers may read from a follower in their rack.
+    pub fn has_follower_fetch(&self) -> bool {
+        let class = self.config.replica_selector_class.as_deref();
+        class.map(str::trim) == Some(drave_config::RACK_AWARE_SELECTOR)
+    }
+
+    fn is_in_rack(&self, rack: &str) -> bool {
+        self.config.rack.as_deref() == Some(rack)
     }
 
     /// Whether a partition that is led here has the replicas to take records: a majority has to be alive, and for

@@ -1,8 +1,9 @@
-//! Tracks the clients that fetch from a partition that this broker leads, with the time of each
-//! client's last fetch.
+//! Tracks the clients that fetch from a partition, with the time of each client's last fetch.
+//! Followers report their clients to the leader.
 
 use std::net::IpAddr;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use drave_base::limits::PARTITION_READERS_MAX;
 use drave_protocol::readers::Reader;
@@ -25,7 +26,7 @@ impl Readers {
         let mut seen = self.0.lock().unpoisoned();
         let known = |known: &&mut Seen| known.host == host && known.client_id == client_id;
         if let Some(known) = seen.iter_mut().find(known) {
-            known.at_ms = now_ms;
+            known.at_ms = known.at_ms.max(now_ms);
             return;
         }
         if seen.len() >= PARTITION_READERS_MAX {
@@ -39,6 +40,17 @@ impl Readers {
             host,
             at_ms: now_ms,
         });
+    }
+
+    /// The clients that have fetched within `period`, with the milliseconds since then.
+    pub(crate) fn within(&self, period: Duration, now_ms: i64) -> Vec<(String, IpAddr, i64)> {
+        let seen = self.0.lock().unpoisoned();
+        let recent = seen.iter().filter_map(|seen| {
+            let ms_ago = now_ms.saturating_sub(seen.at_ms).max(0);
+            (ms_ago <= period.as_millis() as i64)
+                .then(|| (seen.client_id.clone(), seen.host, ms_ago))
+        });
+        recent.collect()
     }
 
     /// The clients, for `drave group describe`.

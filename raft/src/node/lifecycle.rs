@@ -30,6 +30,7 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::network::Network;
+use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::types::ReplicaId;
@@ -56,7 +57,7 @@ pub struct GroupSpec {
     /// only [`crate::Replica::purge_before`] purges.
     pub purge_behind_checkpoints: Option<u32>,
     /// How long a follower may not hear of a commit when no new entry carries it; see
-    /// [`COMMIT_NOTICE_WAIT`].
+    /// [`COMMIT_NOTICE_WAIT`] and [`crate::Replica::set_serving_followers`].
     pub commit_notice_wait: Duration,
 }
 
@@ -169,12 +170,14 @@ async fn open(
     let past = ReplicaHistory::new(log.clone(), inner.pasts.clone());
     let learners = Arc::<Learners>::default();
     let votes = Arc::<Votes>::default();
+    let serving_followers = Arc::<ServingFollowers>::default();
     let network = Network {
         resyncs: inner.resyncs.clone(),
         group: id,
         transport: inner.transport.clone(),
         elections: inner.elections.clone(),
         commit_notice_wait: spec.commit_notice_wait,
+        serving_followers: serving_followers.clone(),
         takes_turns: spec.purge_behind_checkpoints.is_none(),
         learners: learners.clone(),
         votes: votes.clone(),
@@ -221,6 +224,7 @@ async fn open(
         learners,
         pace: inner.learner_pace.clone(),
         votes,
+        serving_followers,
         machine: machine_type,
         clock: inner.transport.clock(),
         purged_by_owner: spec.purge_behind_checkpoints.is_none(),

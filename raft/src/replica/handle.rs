@@ -238,6 +238,11 @@ impl Replica {
         rebuild::store(&inner.log, checkpoints, checkpoint).await
     }
 
+    /// Sets the brokers whose followers serve reads. They get commit notices without delay.
+    pub fn set_serving_followers(&self, brokers: impl Iterator<Item = u32>) {
+        self.inner.serving_followers.set(brokers);
+    }
+
     /// Sets the placement of the group, the preferred leader first: the order in which replicas
     /// stand for election. It does not change the voters.
     pub fn set_placement(&self, replicas: Vec<ReplicaId>) {

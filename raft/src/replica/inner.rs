@@ -24,6 +24,7 @@ use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
+use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
@@ -54,6 +55,7 @@ pub(crate) struct ReplicaInner {
     pub(crate) pace: Arc<LearnerPace>,
     /// What the others had when they elected this replica.
     pub(crate) votes: Arc<Votes>,
+    pub(crate) serving_followers: Arc<ServingFollowers>,
     /// Type of the state machine; [`crate::Group`] checks it.
     pub(crate) machine: TypeId,
     /// Stamps the proposals.

@@ -39,7 +39,7 @@ use crate::node::learner_pace::{Gain, LearnerPace, Learners, OnItsWay};
 use crate::node::resyncs::Resyncs;
 use crate::replica::votes::Votes;
 use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
-use crate::replication::notices;
+use crate::replication::notices::{self, ServingFollowers};
 use crate::replication::parts::split;
 use crate::replication::snapshot_pieces;
 use crate::transport::{Message, Transport, TransportError};
@@ -56,6 +56,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<Transport>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) commit_notice_wait: Duration,
+    pub(crate) serving_followers: Arc<ServingFollowers>,
     /// Whether its appends wait for their turn on a full link. Those of a group with a short log don't: all others may depend on it.
     pub(crate) takes_turns: bool,
     pub(crate) learners: Arc<Learners>,
@@ -75,6 +76,7 @@ impl RaftNetworkFactory<Types> for Network {
             transport: self.transport.clone(),
             elections: self.elections.clone(),
             commit_notice_wait: self.commit_notice_wait,
+            serving_followers: self.serving_followers.clone(),
             takes_turns: self.takes_turns,
             learners: self.learners.clone(),
             votes: self.votes.clone(),
@@ -93,6 +95,7 @@ pub(crate) struct Client {
     transport: Arc<Transport>,
     elections: Arc<Elections>,
     commit_notice_wait: Duration,
+    serving_followers: Arc<ServingFollowers>,
     takes_turns: bool,
     learners: Arc<Learners>,
     votes: Arc<Votes>,
@@ -131,6 +134,14 @@ impl Client {
         let can_wait = || has_gained && self.is_in_no_hurry();
         let to = (self.group, self.target.broker);
         self.pace.admit(to, bytes, can_wait).await
+    }
+
+    fn notice_wait(&self) -> Duration {
+        if self.serving_followers.contains(self.target.broker) {
+            Duration::ZERO
+        } else {
+            self.commit_notice_wait
+        }
     }
 
     fn is_learner(&self) -> bool {
@@ -282,7 +293,7 @@ impl NetStreamAppend<Types> for Client {
         S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
     {
         let client: &Client = self;
-        let replies = notices::coalesced(input, self.commit_notice_wait)
+        let replies = notices::coalesced(input, move || client.notice_wait())
             .flat_map(move |append| {
                 if client.is_learner() {
                     Either::Left(stream::iter(split(append, LEARNER_APPEND_BYTES)))

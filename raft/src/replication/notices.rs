@@ -4,14 +4,35 @@
 //! after every commit, unless it is sending entries at that moment. Under load, the next entries
 //! follow within milliseconds and carry the same commit index, and a notice costs both sides as
 //! much as a small entry. A notice therefore waits briefly, and the next append on the stream
-//! replaces it.
+//! replaces it. Notices to a follower that serves reads do not wait.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use crate::replication::messages::Append;
+
+/// The brokers whose replicas of a group serve reads, as one bit per broker id modulo 64. A
+/// collision only costs additional notices.
+#[derive(Default)]
+pub(crate) struct ServingFollowers(AtomicU64);
+
+impl ServingFollowers {
+    fn bit(broker: u32) -> u64 {
+        1 << (broker % u64::BITS)
+    }
+
+    pub(crate) fn set(&self, brokers: impl Iterator<Item = u32>) {
+        let bits = brokers.fold(0, |bits, broker| bits | Self::bit(broker));
+        self.0.store(bits, Ordering::Relaxed);
+    }
+
+    pub(crate) fn contains(&self, broker: u32) -> bool {
+        self.0.load(Ordering::Relaxed) & Self::bit(broker) != 0
+    }
+}
 
 /// A stream of appends that can be read one ahead.
 struct Coalescer<S> {
@@ -38,7 +59,10 @@ impl<S: Stream<Item = Append> + Unpin> Coalescer<S> {
 /// Passes appends on in order. One without entries is sent after `wait` or at the end of the
 /// stream, unless the next one replaces it. openraft does not count replies: an acknowledgement
 /// covers everything that was sent before.
-pub(crate) fn coalesced<S>(appends: S, wait: Duration) -> impl Stream<Item = Append> + Send
+pub(crate) fn coalesced<S>(
+    appends: S,
+    wait: impl Fn() -> Duration + Copy + Send,
+) -> impl Stream<Item = Append> + Send
 where
     S: Stream<Item = Append> + Unpin + Send,
 {
@@ -49,6 +73,7 @@ where
     };
     futures_util::stream::unfold(coalescer, move |mut coalescer| async move {
         let mut append = coalescer.next().await?;
+        let wait = wait();
         let until = Instant::now() + wait;
         while append.entries.is_empty() && !wait.is_zero() {
             match timeout_at(until, coalescer.next()).await {
@@ -117,7 +142,7 @@ mod tests {
             append(5, 2, 5),
             append(7, 0, 6),
         ];
-        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), WAIT)
+        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), || WAIT)
             .map(|append| shape(&append))
             .collect()
             .await;
@@ -130,7 +155,7 @@ mod tests {
         let appends = futures_util::stream::unfold(receiver, |mut receiver| async move {
             receiver.recv().await.map(|append| (append, receiver))
         });
-        let mut passed = std::pin::pin!(coalesced(Box::pin(appends), WAIT));
+        let mut passed = std::pin::pin!(coalesced(Box::pin(appends), || WAIT));
         let began = Instant::now();
         sender.send(append(5, 0, 5)).await.unwrap();
         assert_eq!(passed.next().await.map(|a| shape(&a)), Some((5, 0, 5)));
@@ -143,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn what_does_not_follow_the_same_entry_replaces_nothing() {
         let appends = [append(5, 0, 5), append(3, 1, 5)];
-        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), WAIT)
+        let passed: Vec<_> = coalesced(futures_util::stream::iter(appends), || WAIT)
             .map(|append| shape(&append))
             .collect()
             .await;
@@ -153,7 +178,7 @@ mod tests {
     #[tokio::test]
     async fn without_a_wait_every_notice_passes() {
         let appends = [append(5, 0, 4), append(5, 0, 5)];
-        let passed = coalesced(futures_util::stream::iter(appends), Duration::ZERO);
+        let passed = coalesced(futures_util::stream::iter(appends), || Duration::ZERO);
         assert_eq!(passed.count().await, 2);
     }
 }

@@ -114,7 +114,7 @@ pub(super) fn not_hosted() -> Refusal {
     Refusal::new(ResponseError::UnknownTopicOrPartition, message)
 }
 
-/// A partition that this broker leads, as readers see it.
+/// A partition that this broker serves, as readers see it.
 #[derive(Clone)]
 pub(super) struct Readable {
     pub view: Arc<PartitionView>,
@@ -146,6 +146,14 @@ pub(super) fn readable(
             epoch,
         }
     };
+    in_epoch(found, current_leader_epoch)
+}
+
+/// Refuses a client whose `current_leader_epoch` is neither -1 nor the epoch of `found`.
+pub(super) fn in_epoch(
+    found: Readable,
+    current_leader_epoch: i32,
+) -> Result<Readable, ResponseError> {
     match current_leader_epoch {
         0.. if current_leader_epoch < found.epoch => Err(ResponseError::FencedLeaderEpoch),
         0.. if current_leader_epoch > found.epoch => Err(ResponseError::UnknownLeaderEpoch),

@@ -2,6 +2,9 @@
 //!
 //! Records are never copied here. A budget bounds the record bytes in all responses of the
 //! broker, from when they are read until they are sent.
+//!
+//! A consumer with a rack can be redirected between the leader and a follower; see
+//! [`drave_partition::follower_fetch`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +14,11 @@ use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::delayed_fetch::DelayedFetch;
 use drave_partition::fetch_sessions::{FetchContext, SessionPartition};
+use drave_partition::follower_fetch::ReadReplica;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
-use drave_partition::registry::Registry;
-use drave_partition::view::PartitionView;
+use drave_partition::registry::{PartitionSlot, Registry};
+use drave_partition::view::{Offsets, PartitionView};
 use drave_protocol::fetch::{
     EpochEndOffset, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
@@ -35,6 +39,10 @@ const KNOWS_ZSTD: i16 = 10;
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// A quorum that has not confirmed its leader after this time is taken for lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+/// How often a waiting fetch checks whether a follower has accepted its lease.
+const OFFER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// How often a fetch that waits on a follower checks whether the lease still holds.
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn fetch(
     partitions: &Arc<Partitions>,
@@ -65,6 +73,11 @@ pub(crate) async fn fetch(
         .unwrap_or(0)
         .min(bytes_max);
     let isolation = Isolation::of(request.read_committed);
+    let consumer = Consumer {
+        context,
+        isolation,
+        rack: Some(&*request.rack_id).filter(|rack| !rack.is_empty()),
+    };
     let pace = &context.fetch_pace;
     // Twice `bytes_min`, because reads can end before their limits.
     let disk_bytes = pace.disk_bytes(arrived).max(2 * bytes_min);
@@ -76,7 +89,7 @@ pub(crate) async fn fetch(
             at_least_one: true,
             disk: DiskLimit::new(disk_bytes),
         };
-        let pass = read_all(partitions, context, &reading, isolation, limit).await;
+        let pass = read_all(partitions, consumer, &reading, limit).await;
         let available = pass.bytes + pass.deferred_bytes;
         let enough = available >= bytes_min || pass.urgent || pass.watched.is_empty();
         if enough || Instant::now() >= deadline {
@@ -84,9 +97,10 @@ pub(crate) async fn fetch(
         }
         let missing = (bytes_min - available) as i64;
         let wait = DelayedFetch::register(pass.watched.clone(), isolation, missing);
+        let until = (pass.recheck).map_or(deadline, |after| deadline.min(Instant::now() + after));
         // Records are read again after the wait: kept, they would use up the budget meanwhile.
-        let empty = Some(pass).filter(|pass| pass.bytes == 0);
-        let woken = wait.until(deadline).await;
+        let empty = Some(pass).filter(|pass| pass.bytes == 0 && until == deadline);
+        let woken = wait.until(until).await;
         if let Some(pass) = empty.filter(|pass| !woken && pass.is_current(isolation)) {
             break pass;
         }
@@ -129,6 +143,30 @@ fn refused_to_follower(request: FetchRequest) -> FetchResponse {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Consumer<'a> {
+    context: &'a Context,
+    isolation: Isolation,
+    /// Its `client.rack`.
+    rack: Option<&'a str>,
+}
+
+/// Why this broker does not serve a partition.
+enum NotServed {
+    Error(ResponseError),
+    /// The consumer should fetch from `broker`. Only the leader reports `offsets`.
+    Redirect {
+        broker: u32,
+        offsets: Option<Offsets>,
+    },
+}
+
+impl From<ResponseError> for NotServed {
+    fn from(error: ResponseError) -> NotServed {
+        NotServed::Error(error)
+    }
+}
+
 /// The limits on the rest of a response.
 struct Limit {
     bytes_max: usize,
@@ -144,18 +182,41 @@ struct PartitionRead {
     records: Records,
     /// Set if the client's log diverges from the leader's.
     diverging: Option<EpochEndOffset>,
+    /// A waiting fetch reads the partition again after this time, even without new records.
+    recheck: Option<Duration>,
+}
+
+impl PartitionRead {
+    fn empty(from: Readable, isolation: Isolation) -> PartitionRead {
+        PartitionRead {
+            end_offset: from.view.end_offset(isolation),
+            from,
+            records: Records::default(),
+            diverging: None,
+            recheck: None,
+        }
+    }
+
+    fn recheck_after(self, interval: Duration) -> PartitionRead {
+        PartitionRead {
+            recheck: Some(interval),
+            ..self
+        }
+    }
 }
 
 /// Result of reading all requested partitions once.
 #[derive(Default)]
 struct Pass {
     /// In the order of [`FetchContext::partitions`]; `None` for partitions that were not read.
-    answers: Vec<Option<Result<PartitionRead, ResponseError>>>,
+    answers: Vec<Option<Result<PartitionRead, NotServed>>>,
     bytes: usize,
     /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
     deferred_bytes: usize,
-    /// An error or a diverging log, which the client is told at once.
+    /// An error, a redirect or a diverging log, which the client is told at once.
     urgent: bool,
+    /// The shortest [`PartitionRead::recheck`].
+    recheck: Option<Duration>,
     /// Position of the last partition with records: the next fetch of the session starts after it.
     last: usize,
     /// Position of the first partition that the limit on reads from disk has left out.
@@ -175,9 +236,8 @@ impl Pass {
 
 async fn read_all(
     partitions: &Arc<Partitions>,
-    context: &Context,
+    consumer: Consumer<'_>,
     reading: &FetchContext,
-    isolation: Isolation,
     mut limit: Limit,
 ) -> Pass {
     let registry = partitions.registry();
@@ -186,7 +246,7 @@ async fn read_all(
     for step in 0..reading.partitions.len() {
         let position = (reading.first + step) % reading.partitions.len();
         let asked = &reading.partitions[position];
-        let answer = read_one(partitions, &registry, context, asked, isolation, &mut limit).await;
+        let answer = read_one(partitions, &registry, consumer, asked, &mut limit).await;
         if limit.disk.has_skipped {
             pass.skipped.get_or_insert(position);
         }
@@ -195,6 +255,7 @@ async fn read_all(
                 let view = Arc::clone(&read.from.view);
                 pass.watched.push((view, read.end_offset));
                 pass.urgent |= read.diverging.is_some();
+                pass.recheck = pass.recheck.into_iter().chain(read.recheck).min();
                 if read.records.bytes > 0 {
                     pass.bytes += read.records.bytes;
                     pass.deferred_bytes += read.records.deferred_bytes;
@@ -214,35 +275,120 @@ async fn read_all(
 async fn read_one(
     partitions: &Arc<Partitions>,
     registry: &Registry,
-    context: &Context,
+    consumer: Consumer<'_>,
     asked: &SessionPartition,
-    isolation: Isolation,
     limit: &mut Limit,
-) -> Result<PartitionRead, ResponseError> {
+) -> Result<PartitionRead, NotServed> {
+    let (context, isolation) = (consumer.context, consumer.isolation);
     let partition = &asked.partition;
     let topic = lookup::readable_topic(registry, &asked.topic);
     let topic = lookup::granted(&context.rights, Operation::Read, &asked.topic, topic)?;
     let slot = topic
         .partition(partition.index)
         .ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))?;
-    let from = lookup::readable(partitions, slot, partition.current_leader_epoch)?;
+    let from = lookup::readable(partitions, slot, partition.current_leader_epoch);
+    if let (Err(ResponseError::NotLeaderOrFollower), Some(rack)) = (&from, consumer.rack) {
+        return read_follower(partitions, slot, rack, asked, isolation, limit).await;
+    }
+    let from = from?;
     if context.version < KNOWS_ZSTD
         && matches!(topic.settings.compression, Some(Compression::Zstd(_)))
     {
-        return Err(ResponseError::UnsupportedCompressionType);
+        return Err(ResponseError::UnsupportedCompressionType.into());
     }
-    let read = read_led(partitions, &from, asked, isolation, limit).await;
+    if let Some(rack) = consumer.rack
+        && partitions.has_follower_fetch()
+        && is_valid_position(&from.view, asked)
+    {
+        match partitions.select_replica(registry, slot, rack, &context.listener) {
+            ReadReplica::Leader => {}
+            ReadReplica::Follower(broker) => {
+                let offsets = Some(from.view.offsets());
+                return Err(NotServed::Redirect { broker, offsets });
+            }
+            ReadReplica::Pending => {
+                let empty = PartitionRead::empty(from, isolation);
+                return Ok(empty.recheck_after(OFFER_CHECK_INTERVAL));
+            }
+        }
+    }
+    let read = read_replica(partitions, &from, asked, isolation, limit).await;
     let (Err(ResponseError::OffsetOutOfRange), Some(replica)) = (&read, &from.replica) else {
-        return read;
+        return Ok(read?);
     };
     // A leader that others have replaced meanwhile lacks the newest records, and a consumer that is told so starts over.
     let confirmed = replica.confirm_leadership(CONFIRMATION_WAIT).await;
     confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)?;
-    read_led(partitions, &from, asked, isolation, limit).await
+    Ok(read_replica(partitions, &from, asked, isolation, limit).await?)
 }
 
-/// Reads a partition that this broker takes itself for the leader of.
-async fn read_led(
+/// Whether the fetch offset is in range, and the client's log does not diverge. Only the leader
+/// responds to other positions, because its response makes the consumer reset its offset.
+fn is_valid_position(view: &PartitionView, asked: &SessionPartition) -> bool {
+    let (epoch, offset) = (
+        asked.partition.last_fetched_epoch,
+        asked.partition.fetch_offset,
+    );
+    (view.log_start_offset()..=view.high_watermark()).contains(&offset)
+        && matches!(diverging(view, epoch, offset), Ok(None))
+}
+
+/// Reads a partition that this broker does not lead, for a consumer in `rack`.
+async fn read_follower(
+    partitions: &Arc<Partitions>,
+    slot: &PartitionSlot,
+    rack: &str,
+    asked: &SessionPartition,
+    isolation: Isolation,
+    limit: &mut Limit,
+) -> Result<PartitionRead, NotServed> {
+    let client_epoch = asked.partition.current_leader_epoch;
+    let send_back = || back_to_leader(partitions, slot, client_epoch);
+    let (replica, epoch) = partitions
+        .serving_follower(slot, rack)
+        .ok_or_else(send_back)?;
+    let from = Readable {
+        view: Arc::clone(&replica.view),
+        replica: Some(Arc::clone(&replica)),
+        epoch,
+    };
+    // Its end offset is read first, so that a waiting fetch misses no commit.
+    let empty = PartitionRead::empty(lookup::in_epoch(from, client_epoch)?, isolation);
+    let offset = asked.partition.fetch_offset;
+    let read = if offset > replica.view.high_watermark() {
+        replica.expects_offset(offset).then_some(empty)
+    } else {
+        let read = read_replica(partitions, &empty.from, asked, isolation, limit).await;
+        if read.is_err() && is_valid_position(&replica.view, asked) {
+            replica.give_up_lease();
+        }
+        read.ok().filter(|read| read.diverging.is_none())
+    };
+    let read = read.ok_or_else(send_back)?;
+    Ok(read.recheck_after(LEASE_CHECK_INTERVAL))
+}
+
+/// Sends a consumer back to the leader.
+///
+/// After an error, franz-go leaves a follower only if the leader or its epoch has changed. A client
+/// that knows the current epoch is therefore redirected, even if follower fetch was disabled
+/// meanwhile. A client with another epoch needs the error, to refresh its metadata.
+fn back_to_leader(partitions: &Partitions, slot: &PartitionSlot, client_epoch: i32) -> NotServed {
+    let is_current =
+        |epoch| client_epoch == epoch || (client_epoch < 0 && partitions.has_follower_fetch());
+    match partitions.last_known_leader(slot) {
+        Some((broker, epoch)) if broker != partitions.broker() && is_current(epoch) => {
+            NotServed::Redirect {
+                broker,
+                offsets: None,
+            }
+        }
+        _ => ResponseError::NotLeaderOrFollower.into(),
+    }
+}
+
+/// Reads this broker's replica of a partition.
+async fn read_replica(
     partitions: &Arc<Partitions>,
     from: &Readable,
     asked: &SessionPartition,
@@ -261,6 +407,7 @@ async fn read_led(
         end_offset,
         records: Records::default(),
         diverging,
+        recheck: None,
     };
     if without_records.diverging.is_some() {
         return Ok(without_records);
@@ -349,7 +496,17 @@ fn respond(
                     ..FetchPartitionResponse::refused(index, 0)
                 }
             }
-            Err(error) => {
+            Err(NotServed::Redirect { broker, offsets }) => {
+                told.push((position, None));
+                FetchPartitionResponse {
+                    preferred_read_replica: broker as i32,
+                    high_watermark: offsets.map_or(-1, |it| it.high_watermark),
+                    last_stable_offset: offsets.map_or(-1, |it| it.last_stable_offset),
+                    log_start_offset: offsets.map_or(-1, |it| it.log_start_offset),
+                    ..FetchPartitionResponse::refused(index, 0)
+                }
+            }
+            Err(NotServed::Error(error)) => {
                 told.push((position, None));
                 let mut refused = FetchPartitionResponse::refused(index, error.code());
                 let topic = lookup::readable_topic(&registry, &asked.topic).ok();
