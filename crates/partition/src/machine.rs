@@ -250,6 +250,7 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         shares,
         withheld,
         import,
+        restores: 0,
     };
     Ok((clock, shared))
 }
@@ -371,7 +372,10 @@ impl StateMachine for PartitionMachine {
         let (clock, restored) = decode(index, bytes, &mut self.keys)?;
         self.clock = clock;
         let mut shared = self.view.write();
-        *shared = restored;
+        *shared = Shared {
+            restores: shared.restores + 1,
+            ..restored
+        };
         self.view.reset(&shared);
         drop(shared);
         self.view.waiters.wake_all();

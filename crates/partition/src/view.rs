@@ -33,6 +33,8 @@ pub struct Shared {
     pub withheld: Option<HighWatermarkHold>,
     /// Set if a mirror has written to this log.
     pub import: Option<Box<Import>>,
+    /// How often this replica has restored a checkpoint. Not persisted.
+    pub(crate) restores: u64,
 }
 
 impl Shared {

@@ -22,6 +22,9 @@ struct Lease {
     leader_epoch: i32,
     /// `None` if the lease was revoked or declined.
     expires: Option<Instant>,
+    /// The replica's count of restored checkpoints when it last had the leader's log start offset.
+    /// A checkpoint can bring back deleted records without the index of their aborted transactions.
+    trimmed_after: Option<u64>,
     is_used: bool,
     /// A read has failed, so the next renewal is declined.
     has_failed: bool,
@@ -63,9 +66,11 @@ impl Partitions {
         rack: &str,
     ) -> Option<(Arc<Partition>, i32)> {
         let partition = (slot.replica()).filter(|it| self.is_in_rack(rack) && it.can_serve())?;
+        let restores = Some(partition.view.read().restores);
         let epoch = {
             let mut lease = partition.read_lease.0.lock().unpoisoned();
-            let lease = (lease.as_mut()).filter(|it| it.expires > Some(Instant::now()))?;
+            let lease = (lease.as_mut())
+                .filter(|it| it.expires > Some(Instant::now()) && it.trimmed_after == restores)?;
             lease.is_used = true;
             lease.leader_epoch
         };
@@ -102,7 +107,12 @@ impl Partition {
         let lease = lease.get_or_insert_default();
         (lease.leader, lease.leader_epoch) = (leader, renewal.leader_epoch);
         let applied_end = self.applied_end();
+        let restores = Some(self.view.read().restores);
+        if self.view.log_start_offset() >= renewal.log_start_offset {
+            lease.trimmed_after = restores;
+        }
         let accepts = !std::mem::take(&mut lease.has_failed)
+            && lease.trimmed_after == restores
             && (renewal.applied_end_min).is_some_and(|min| applied_end >= min)
             && self.can_serve();
         lease.expires = accepts.then(|| Instant::now() + LEASE_DURATION);

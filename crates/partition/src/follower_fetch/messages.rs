@@ -21,6 +21,7 @@ pub(super) struct Renewal {
     pub index: i32,
     pub group: u64,
     pub leader_epoch: i32,
+    pub log_start_offset: i64,
     /// The follower must have applied the entries before this index. `None` revokes the lease.
     pub applied_end_min: Option<u64>,
 }
