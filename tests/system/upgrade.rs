@@ -26,6 +26,8 @@ const CONSUMER_PROTOCOL: i64 = 4;
 const SHARE_GROUPS: i64 = 5;
 /// First level with dead-letter queues.
 const DEAD_LETTERS: i64 = 6;
+/// The first level with mirrors.
+const MIRRORS: i64 = 9;
 /// A group with a member that uses it. Its coordinator is that of `group-0`, which stores a checkpoint.
 const SUBSCRIBERS: &str = "subscribers";
 /// Path of a program of the previous feature level.
@@ -126,6 +128,50 @@ fn is_whole(kafka: &Kafka) {
     }
 }
 
+fn mirror(cluster: &Cluster, arguments: &str) {
+    let line = format!("mirror {arguments} --bootstrap {}", cluster.bootstrap());
+    let output = Command::new(drave())
+        .args(line.split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Leaves a paused mirror, whose topic has the offsets 1 and 2.
+fn keep_mirror(cluster: &Cluster) {
+    let source = Cluster::start_with(1, &[]);
+    source
+        .kafka()
+        .create("mirrored", 1, &[("retention.ms", "-1")]);
+    for value in ["0", "1", "2"] {
+        source
+            .kafka()
+            .produce("mirrored", 0, Batch::of(&[("k", value)]).encode());
+    }
+    source.kafka().delete_before("mirrored", 1);
+    mirror(
+        cluster,
+        &format!("create old --from {}", source.bootstrap()),
+    );
+    mirror(cluster, "describe old --wait");
+    mirror(cluster, "pause old");
+}
+
+fn promote_kept_mirror(cluster: &Cluster) {
+    let kafka = cluster.kafka();
+    let produce = || kafka.produce("mirrored", 0, Batch::of(&[("k", "3")]).encode());
+    assert_eq!(produce().error_code, code::POLICY_VIOLATION);
+    mirror(cluster, "promote old --now");
+    eventually("a writable topic", || {
+        (produce().error_code == code::NONE).then_some(())
+    });
+    let records = kafka
+        .read_all("mirrored", 0)
+        .into_iter()
+        .map(|it| (it.offset, it.value));
+    assert!(records.eq((1..=3).map(|it: i64| (it, it.to_string().into_bytes()))));
+}
+
 fn tar(arguments: [&OsStr; 5]) {
     let status = Command::new("tar").args(arguments).status();
     assert!(status.expect("tar runs").success());
@@ -144,6 +190,9 @@ fn set_back(node: &mut Node) {
 fn keep(program: &Path) {
     let mut cluster = Cluster::start_program(program, 1);
     fill(&cluster.kafka());
+    if level(&cluster) >= MIRRORS {
+        keep_mirror(&cluster);
+    }
     if level(&cluster) >= CONSUMER_PROTOCOL {
         assert_eq!(beat(&cluster.kafka(), 0), 1);
     }
@@ -210,6 +259,7 @@ fn directories_of_every_level_are_opened() {
         let has_member = level(&cluster) >= CONSUMER_PROTOCOL;
         let has_shares = level(&cluster) >= SHARE_GROUPS;
         let has_letters = level(&cluster) >= DEAD_LETTERS;
+        let has_mirror = level(&cluster) >= MIRRORS;
         upgrade(&cluster, "finalize");
         assert_eq!(level(&cluster), newest);
         is_whole(&cluster.kafka());
@@ -228,6 +278,9 @@ fn directories_of_every_level_are_opened() {
         }
         if has_shares {
             share_groups::has_settled_some(&cluster.kafka(), TOPIC);
+        }
+        if has_mirror {
+            promote_kept_mirror(&cluster);
         }
         if has_letters {
             dead_letters::has_left_one(&cluster.kafka());

@@ -14,8 +14,9 @@ use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::buf::ByteBuf;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 
-/// Varints up to this value are always accepted, because they may be tags.
-const TAG_MAX: u64 = 1 << 20;
+/// Varints up to this value are always accepted, because they may be tags. drave's highest tags
+/// start at 2^20.
+const TAG_MAX: u64 = (1 << 20) + 1024;
 
 /// Decodes a response with its header.
 pub(super) fn decode<R: Decodable + HeaderVersion>(

@@ -138,6 +138,7 @@ impl Mirroring {
             mirror: mirror.clone(),
             progress: self.progress_of(mirror),
         });
+        tracing::info!(mirror = name, "starting a mirror");
         link.progress.set_sync(None);
         let mut tasks = JoinSet::new();
         tasks.spawn(records::run(link.clone()));

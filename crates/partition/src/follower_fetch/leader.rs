@@ -86,6 +86,10 @@ impl Partitions {
         selected
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the queue has each partition at most once"
+    )]
     fn start_renewing(self: &Arc<Self>, broker: u32, partition: &Arc<Partition>) {
         let mut renewers = self.lease_renewers.0.lock().unpoisoned();
         let queue = renewers.entry(broker).or_insert_with(|| {

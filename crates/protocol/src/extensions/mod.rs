@@ -51,6 +51,11 @@ pub const VERIFY: i32 = 7_289;
 
 /// The config resource type of roles and tenants. Kafka's own types are powers of two.
 pub const ROLE: i8 = 100;
+/// The config resource type of mirrors.
+pub const MIRROR: i8 = 101;
+/// A JSON message about a [`MIRROR`], in the resources of the IncrementalAlterConfigs request and
+/// of the DescribeConfigs request and response.
+pub const MIRROR_MESSAGE: i32 = 7_298;
 
 #[cfg(test)]
 mod tests {
@@ -69,8 +74,3 @@ mod tests {
         }
     }
 }
-/// The config resource type of mirrors.
-pub const MIRROR: i8 = 101;
-/// A JSON message about a [`MIRROR`], in the resources of the IncrementalAlterConfigs request and
-/// of the DescribeConfigs request and response.
-pub const MIRROR_MESSAGE: i32 = 7_298;
