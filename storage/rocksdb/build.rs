@@ -118,8 +118,6 @@ fn compiler(crate_dir: &Path, optimization: &str) -> Result<cc::Build, Box<dyn E
         .include(&source_dir)
         .include(crate_dir);
     build.flag("-include").flag("cstdint");
-    // GCC otherwise spends 8% of its time on garbage collection. The value is in KiB.
-    build.flag_if_supported("--param=ggc-min-heapsize=1048576");
     for name in PLATFORM {
         build.define(name, None);
     }
