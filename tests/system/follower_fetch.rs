@@ -238,7 +238,8 @@ fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
         network.heal(FOLLOWER as u32);
         read_from_follower(&cluster, &request(0), |data| count(data) == 1);
         network.cut(FOLLOWER as u32);
-        redirects(&fetch(&cluster, FOLLOWER, &waiting(1)), LEADER).then_some(())
+        let response = connect(&cluster, FOLLOWER).call(12, &waiting(1)).ok()?;
+        redirects(&response.responses[0].partitions[0], LEADER).then_some(())
     });
     append(&cluster);
     wait_served_by_leader(&cluster, &request(1));

@@ -25,7 +25,8 @@ use crate::problems;
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Allows for a large response on a slow link.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
-const FETCH_WAIT_MS: i32 = 500;
+/// How long the source waits for records, unless a fetcher is idle.
+pub(crate) const FETCH_WAIT_MS: i32 = 500;
 /// The first Fetch version that names topics by id, and so cannot read a recreated topic.
 const FETCH_BY_ID: i16 = 13;
 const CONSUMER: BrokerId = BrokerId(-1);
@@ -262,6 +263,7 @@ pub(crate) async fn fetch(
     leader: &Connection,
     wanted: &[(&Remote, i64)],
     bytes_max: usize,
+    wait_ms: i32,
 ) -> Result<Fetched, Problem> {
     let by_id = leader.supports::<FetchRequest>(FETCH_BY_ID)
         && wanted.iter().all(|(it, _)| !it.topic_id.is_nil());
@@ -285,7 +287,7 @@ pub(crate) async fn fetch(
             .with_partitions(partitions.collect())
     });
     let request = FetchRequest::default()
-        .with_max_wait_ms(FETCH_WAIT_MS)
+        .with_max_wait_ms(wait_ms)
         .with_min_bytes(1)
         .with_max_bytes(bytes_max as i32)
         .with_topics(topics.collect());

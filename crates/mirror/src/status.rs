@@ -21,7 +21,7 @@ use crate::progress::Observed;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// An older response of the source does not prove that a partition is still caught up.
-const FRESH: Duration = Duration::from_secs(3);
+const FRESH: Duration = Duration::from_secs(5);
 
 /// One broker's part of a mirror. Sent between brokers.
 #[derive(Debug, Default, Serialize, Deserialize)]

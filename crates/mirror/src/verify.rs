@@ -112,9 +112,20 @@ impl Mirroring {
         verified: &mut Verified,
     ) -> Result<(), Problem> {
         let source_end = source::offset(leader, remote, Bound::End).await?;
-        verified.start = verified
-            .start
-            .max(source::offset(leader, remote, Bound::Start).await?);
+        let source_start = source::offset(leader, remote, Bound::Start).await?;
+        let copied = replica.view.log_end();
+        if source_start > copied
+            && replica
+                .view
+                .read()
+                .import
+                .as_ref()
+                .is_some_and(|it| it.ended.is_none())
+        {
+            verified.next = copied;
+            return Err(problems::records_deleted(copied, source_start));
+        }
+        verified.start = verified.start.max(source_start);
         verified.next = verified.start;
         let started = Instant::now();
         while verified.next < verified.end
@@ -125,7 +136,13 @@ impl Mirroring {
             if offset >= source_end {
                 return Err(problems::truncated(source_end, verified.end));
             }
-            let mut fetched = source::fetch(leader, &[(remote, offset)], READ_BYTES).await?;
+            let mut fetched = source::fetch(
+                leader,
+                &[(remote, offset)],
+                READ_BYTES,
+                source::FETCH_WAIT_MS,
+            )
+            .await?;
             sleep(fetched.throttle.min(5 * QUERY_TIME)).await;
             // After a deletion on either side, the next query starts at the new log start offset.
             let is_retained = |code| code != ResponseError::OffsetOutOfRange.code();

@@ -34,7 +34,7 @@ pub struct Shared {
     /// Set if a mirror has written to this log.
     pub import: Option<Box<Import>>,
     /// How often this replica has restored a checkpoint. Not persisted.
-    pub(crate) restores: u64,
+    pub restores: u64,
 }
 
 impl Shared {

@@ -8,6 +8,7 @@ use drave_metadata::mirror_api::ProblemKind;
 use super::mock::Mock;
 use super::operator::Mirror;
 use super::{assert_mentions, assert_same, start, write};
+use crate::cluster::batch::Batch;
 use crate::cluster::damage::noise;
 use crate::cluster::kafka::eventually;
 use crate::cluster::small_disk::{self, FileSystem, MIB};
@@ -172,4 +173,32 @@ fn a_copy_continues_after_a_full_disk_is_freed() {
     mirror.wait_copied("orders", 80);
     assert_eq!(ours.read_all("orders", 0).len(), 80);
     mirror.run("verify");
+}
+
+#[test]
+fn a_partition_stops_if_compaction_may_have_removed_the_marker_of_an_open_transaction() {
+    let (source, (destination, ours)) = (Mock::start(), start(1));
+    let transactional = Batch {
+        attributes: 1 << 4,
+        ..Batch::of(&[("key", "value")]).by(7, 0, 0)
+    };
+    for topic in ["gone", "survives"] {
+        let mut log = source.log(topic);
+        log.configs
+            .extend([("cleanup.policy", "compact"), ("delete.retention.ms", "0")]);
+        log.put(0, &transactional);
+        // The transaction's second batch is in a later response than its first.
+        log.append(3, &"x".repeat(600_000)).put(4, &transactional);
+    }
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    for (topic, removed) in [("gone", &[0, 4][..]), ("survives", &[0])] {
+        mirror.wait_copied(topic, 5);
+        let mut log = source.log(topic);
+        log.batches.retain(|offset, _| !removed.contains(offset));
+        log.put(9, &transactional);
+    }
+    mirror.wait_copied("survives", 10);
+    let problem = mirror.wait_problem("gone", ProblemKind::RecordsDeleted);
+    assert_mentions(&problem, &["transaction at offset 0"]);
+    assert_eq!(ours.end("gone", 0), 5);
 }

@@ -51,7 +51,16 @@ impl Control<'_> {
             .resources
             .iter()
             .flat_map(|on| on.acls.iter().filter_map(move |it| acl(on, it)));
-        let wanted: BTreeSet<Acl> = all.filter(|acl| self.is_copied(acl, &topics)).collect();
+        let mirror = broker.mirror(name).map_err(problems::local)?;
+        // Operators revoke the source's ACLs on a promoted topic to fence its old clients.
+        let is_frozen = |acl: &Acl| {
+            let topic = image.mirrors.topics.get(&acl.name);
+            (acl.resource_type, acl.pattern) == (ResourceType::Topic, PatternType::Literal)
+                && topic.is_some_and(|it| !it.phase.follows_source())
+        };
+        let followed = all.filter(|acl| self.is_copied(acl, &topics) && !is_frozen(acl));
+        let frozen = mirror.acls.iter().filter(|acl| is_frozen(acl)).cloned();
+        let wanted: BTreeSet<Acl> = followed.chain(frozen).collect();
         let existing: BTreeSet<Acl> = broker.metadata.image().acls.iter().collect();
         if existing.union(&wanted).count() > ACLS_MAX {
             return Err(problems::conflict(
@@ -59,7 +68,6 @@ impl Control<'_> {
                 "delete unused ACLs",
             ));
         }
-        let mirror = broker.mirror(name).map_err(problems::local)?;
         if wanted.is_subset(&existing) && mirror.acls.is_subset(&wanted) {
             return Ok(());
         }

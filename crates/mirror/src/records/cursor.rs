@@ -30,6 +30,8 @@ pub(super) struct Assigned {
 pub(super) struct Cursor {
     /// The offset after the fetched batches, which may not be committed yet.
     pub next: i64,
+    /// The end of the local log when the cursor was created.
+    placed_at: i64,
     has_begun: bool,
     /// The CRC of the batch before `next`, or 0.
     last_crc: u32,
@@ -60,6 +62,7 @@ impl Cursor {
         }
         Ok(Cursor {
             next,
+            placed_at: 0,
             has_begun: false,
             last_crc: 0,
             start: 0,
@@ -73,6 +76,7 @@ impl Cursor {
         let unconfirmed = shared.import.as_ref()?.last;
         Some(Cursor {
             next: shared.log.next_offset(),
+            placed_at: shared.log.next_offset(),
             has_begun: true,
             last_crc: unconfirmed.map_or(0, |it| it.crc),
             start: 0,
@@ -143,7 +147,12 @@ impl Cursor {
             }
         }
         if let Some(horizon) = horizon {
-            markers::check((leader, remote), replica, new, horizon).await?;
+            let retained = markers::Retained {
+                horizon,
+                served_from: self.placed_at,
+                log_start_offset: data.log_start_offset,
+            };
+            markers::check((leader, remote), replica, new, retained).await?;
         }
         let step = Step {
             begin: (!self.has_begun).then_some(self.next),

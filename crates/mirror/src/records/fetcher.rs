@@ -28,6 +28,9 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// The least time between two requests without records, if the source does not wait.
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+/// The wait of an idle fetcher. New records end it at once, but new partitions do not.
+const IDLE_WAIT_MS: i32 = 3_000;
 /// After this many empty responses, a partition that lags is reported.
 const EMPTY_RESPONSES_MAX: u32 = 20;
 
@@ -48,6 +51,8 @@ struct Fetcher {
     connection: Option<Connection>,
     partitions: BTreeMap<GroupId, Tracked>,
     fetch_at: Instant,
+    /// When records last arrived.
+    active_at: Instant,
 }
 
 pub(super) async fn run(
@@ -64,6 +69,7 @@ pub(super) async fn run(
         connection: None,
         partitions: BTreeMap::new(),
         fetch_at: Instant::now(),
+        active_at: Instant::now(),
     };
     let mut steps: Vec<(Arc<Partition>, Step)> = Vec::new();
     while let Ok(has_changed) = assignment.has_changed() {
@@ -173,7 +179,17 @@ impl Fetcher {
             self.budget.fetch_bytes().min(rate.fetch_bytes()),
             Instant::now(),
         );
-        let fetched = source::fetch(&leader, &wanted, bytes_max).await?;
+        let is_idle =
+            self.active_at.elapsed() > IDLE_AFTER && wanted.len() == self.partitions.len();
+        let wait_ms = if is_idle {
+            IDLE_WAIT_MS
+        } else {
+            source::FETCH_WAIT_MS
+        };
+        let fetched = source::fetch(&leader, &wanted, bytes_max, wait_ms).await?;
+        if fetched.bytes > 0 {
+            self.active_at = Instant::now();
+        }
         link.progress
             .fetched_bytes
             .fetch_add(fetched.bytes as u64, Ordering::Relaxed);

@@ -30,6 +30,8 @@ use crate::{Link, TICK};
 
 /// The source's metadata is requested at least this often.
 const LAYOUT_AGE: Duration = Duration::from_secs(30);
+/// The longest time between two surveys of the local leaders.
+const SURVEY_TICKS: u32 = 10;
 
 /// The state that the fetchers of a mirror share.
 struct Shared {
@@ -79,7 +81,17 @@ pub(crate) async fn run(link: Arc<Link>) {
         } else if backoff.is_over() {
             backoff = Backoff::default();
         }
-        sleep(TICK).await;
+        // A survey visits every partition, so a stable mirror waits for a reason.
+        let won = link.broker.raft.leaderships_won();
+        for _ in 0..SURVEY_TICKS {
+            sleep(TICK).await;
+            if shared.is_layout_stale.load(Ordering::Relaxed)
+                || read_at.elapsed() < TICK * SURVEY_TICKS
+                || link.broker.raft.leaderships_won() != won
+            {
+                break;
+            }
+        }
     }
 }
 

@@ -358,11 +358,13 @@ async fn read_follower(
     let read = if offset > replica.view.high_watermark() {
         replica.expects_offset(offset).then_some(empty)
     } else {
+        let restores = replica.view.read().restores;
         let read = read_replica(partitions, &empty.from, asked, isolation, limit).await;
         if read.is_err() && is_valid_position(&replica.view, asked) {
             replica.give_up_lease();
         }
-        read.ok().filter(|read| read.diverging.is_none())
+        read.ok()
+            .filter(|read| read.diverging.is_none() && replica.view.read().restores == restores)
     };
     let read = read.ok_or_else(send_back)?;
     Ok(read.recheck_after(LEASE_CHECK_INTERVAL))
