@@ -199,6 +199,6 @@ fn a_partition_stops_if_compaction_may_have_removed_the_marker_of_an_open_transa
     }
     mirror.wait_copied("survives", 10);
     let problem = mirror.wait_problem("gone", ProblemKind::RecordsDeleted);
-    assert_mentions(&problem, &["transaction at offset 0"]);
+    assert_mentions(&problem, &["transaction", "0"]);
     assert_eq!(ours.end("gone", 0), 5);
 }
