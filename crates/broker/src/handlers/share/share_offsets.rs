@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use drave_groups::group_type::GroupType;
 use drave_metadata::state::image::Image;
@@ -26,6 +27,7 @@ use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::handlers::context::Context;
@@ -47,6 +49,8 @@ fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
 const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
      not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
      configs.";
+/// How long the deletion of a share group waits for partitions without a leader.
+const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
 
@@ -281,7 +285,28 @@ pub(crate) async fn delete_groups(
     response
 }
 
+/// Whether every partition has a leader that has loaded its share groups. A replica that is still
+/// opening reports none, and would keep the state of a deleted group.
+fn are_all_partitions_led(broker: &Broker) -> bool {
+    let (image, partitions) = (broker.metadata.image(), &broker.partitions);
+    let registry = partitions.registry();
+    broker.metadata.has_caught_up()
+        && image.topics.values().all(|topic| {
+            registry.by_id(&topic.id).is_some_and(|topic| {
+                topic.partitions.iter().all(|slot| {
+                    let leader = partitions.leadership(slot.group).map(|it| it.leader.broker);
+                    leader.is_some_and(|it| it != partitions.broker() || slot.leader().is_ok())
+                })
+            })
+        })
+}
+
 async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    // An offline partition must not block the deletion: its other replicas report the group.
+    let deadline = Instant::now() + LEADERS_WAIT;
+    while !are_all_partitions_led(broker) && Instant::now() < deadline {
+        sleep(LEADERS_WAIT / 100).await;
+    }
     let known = broker.partitions.shared_offsets(group).await;
     if !known.are_complete {
         return Err(ResponseError::CoordinatorNotAvailable);
@@ -294,6 +319,9 @@ async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseE
         .any(|it| *it == Err(ResponseError::NonEmptyGroup))
     {
         return Err(ResponseError::NonEmptyGroup);
+    }
+    if cleared.values().any(Result::is_err) {
+        return Err(ResponseError::CoordinatorNotAvailable);
     }
     let forgotten = forget(broker, group, known.by_partition.into_keys()).await;
     if forgotten.values().all(Result::is_ok) {
