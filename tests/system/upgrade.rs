@@ -159,7 +159,12 @@ fn keep_mirror(cluster: &Cluster) {
 
 fn promote_kept_mirror(cluster: &Cluster) {
     let kafka = cluster.kafka();
-    let produce = || kafka.produce("mirrored", 0, Batch::of(&[("k", "3")]).encode());
+    // The broker's clock is set back, so it would refuse the current time.
+    let batch = Batch {
+        base_timestamp: 1,
+        ..Batch::of(&[("k", "3")])
+    };
+    let produce = || kafka.produce("mirrored", 0, batch.encode());
     assert_eq!(produce().error_code, code::POLICY_VIOLATION);
     mirror(cluster, "promote old --now");
     eventually("a writable topic", || {
