@@ -317,9 +317,11 @@ async fn import(
         Ok(())
     }
     .await;
-    // Also on a full disk, where the deletion frees space.
-    if step.start > replica.view.log_start_offset() {
-        let decision = replica.decide(Trim { offset: step.start }, registry.image());
+    // Also on a full disk, where the deletion frees space. After a failed append, the source's
+    // start can be beyond the copy, where a delayed trim would delete a promoted topic's records.
+    let offset = step.start.min(replica.view.log_end());
+    if offset > replica.view.log_start_offset() {
+        let decision = replica.decide(Trim { offset }, registry.image());
         if let Ok(Ok(trim)) = timeout(TRIM_TIMEOUT, partitions.confirm(decision)).await {
             replica.delete_before(trim, COMMIT_TIMEOUT).await?;
         }
