@@ -49,7 +49,7 @@ fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
 const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
      not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
      configs.";
-/// How long the deletion of a share group waits for partitions without a leader.
+/// How long the deletion of a share group or its offsets waits for partitions without a leader.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
@@ -221,6 +221,7 @@ pub(crate) async fn delete(
             .with_error_code(error.code())
             .with_error_message(None);
     }
+    wait_for_leaders(&broker).await;
     let image = broker.metadata.image();
     let known = broker.partitions.shared_offsets(&request.group_id).await;
     let ids = request
@@ -301,12 +302,16 @@ fn are_all_partitions_led(broker: &Broker) -> bool {
         })
 }
 
-async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+async fn wait_for_leaders(broker: &Broker) {
     // An offline partition must not block the deletion: its other replicas report the group.
     let deadline = Instant::now() + LEADERS_WAIT;
     while !are_all_partitions_led(broker) && Instant::now() < deadline {
         sleep(LEADERS_WAIT / 100).await;
     }
+}
+
+async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    wait_for_leaders(broker).await;
     let known = broker.partitions.shared_offsets(group).await;
     if !known.are_complete {
         return Err(ResponseError::CoordinatorNotAvailable);
