@@ -213,7 +213,7 @@ struct Pass {
     bytes: usize,
     /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
     deferred_bytes: usize,
-    /// An error, a redirect or a diverging log, which the client is told at once.
+    /// An error, a redirect or a diverging log, which is returned without waiting.
     urgent: bool,
     /// The shortest [`PartitionRead::recheck`].
     recheck: Option<Duration>,
