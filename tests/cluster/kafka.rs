@@ -203,7 +203,7 @@ impl Kafka {
     }
 
     /// Waits until every broker lists `partitions` partitions of the topic, all with leaders.
-    /// Returns the topic's id.
+    /// Also waits until each serves the partitions that it leads. Returns the topic's id.
     pub fn wait_leaders(&self, topic: &str, partitions: usize) -> Uuid {
         let mut id = Uuid::nil();
         for address in &self.bootstrap {
@@ -214,7 +214,8 @@ impl Kafka {
                     .partitions
                     .iter()
                     .filter(|partition| partition.error_code == 0 && partition.leader_id.0 >= 0);
-                (found.error_code == 0 && led.count() == partitions).then_some(found.topic_id)
+                (found.error_code == 0 && led.count() == partitions && serves(address, &metadata)?)
+                    .then_some(found.topic_id)
             });
         }
         id
@@ -476,6 +477,33 @@ impl Kafka {
             error => Err(io::Error::other(format!("InitProducerId: error {error}"))),
         }
     }
+}
+
+/// Whether the broker at `address` serves its partitions of the first topic in `metadata`. A broker
+/// can name itself as a leader just before its replica accepts requests.
+fn serves(address: &str, metadata: &MetadataResponse) -> Option<bool> {
+    let broker = (metadata.brokers.iter()).find(|it| format!("{}:{}", it.host, it.port) == address);
+    let topic = &metadata.topics[0];
+    let led = (topic.partitions.iter())
+        .filter(|it| broker.is_some_and(|broker| broker.node_id == it.leader_id))
+        .map(|it| {
+            ListOffsetsPartition::default()
+                .with_partition_index(it.partition_index)
+                .with_timestamp(-2)
+        });
+    let wanted = ListOffsetsTopic::default()
+        .with_name(topic.name.clone()?)
+        .with_partitions(led.collect());
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(vec![wanted]);
+    let response = Kafka::new(address).any(7, &request).ok()?;
+    let early = [
+        code::NOT_LEADER_OR_FOLLOWER,
+        code::UNKNOWN_TOPIC_OR_PARTITION,
+    ];
+    let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+    Some(partitions.all(|it| !early.contains(&it.error_code)))
 }
 
 /// Appends a batch with `acks=all`, using Produce version 9.
