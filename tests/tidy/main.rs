@@ -103,6 +103,7 @@ fn crates_keep_to_their_layers() {
         "drave-broker",
         "drave-groups",
         "drave-mirror",
+        "drave-remote",
         "drave-partition",
     ];
     // The benchmark shares no code with the broker, so that one's bug cannot hide the other's.

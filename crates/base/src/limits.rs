@@ -79,6 +79,17 @@ pub const ENVELOPE_BYTES_MAX: usize = MIB;
 /// Buffer size of the pipe between the console's client and the inter-broker connections.
 pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
 
+/// Batches in a block of remote storage, unless one batch is larger. A default fetch takes a block.
+pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
+/// An object in remote storage, if the memory budget allows that size.
+pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
+/// Remote blocks that are read ahead of one consumer.
+pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 32 * REMOTE_BLOCK_BYTES_MAX;
+/// A catalog of the bucket, compressed or not.
+pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
+/// The JSON objects of a bucket, a credentials file, or a request about remote storage.
+pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
+
 /// Mirrors of a cluster.
 pub const MIRRORS_MAX: usize = 16;
 /// A request that creates or changes a mirror, including its certificates.

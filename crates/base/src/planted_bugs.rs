@@ -37,6 +37,13 @@ pub const COPY_SOURCE_EPOCHS: PlantedBug = PlantedBug::named("copy-source-epochs
 /// A promoted partition remembers the source's producers.
 pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported-producers");
 
+/// Local records are deleted when their upload has only been prepared.
+pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
+/// An upload that was prepared in an earlier term can be committed.
+pub const COMMIT_LATE_UPLOAD: PlantedBug = PlantedBug::named("commit-late-upload");
+/// A listing of the bucket alone selects the newest catalog.
+pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
+
 /// Crash points after each step of a compaction round.
 pub mod last_step {
     use super::PlantedBug;
@@ -100,6 +107,9 @@ pub fn check() -> anyhow::Result<()> {
         CHECK_IMPORTED_SEQUENCES,
         COPY_SOURCE_EPOCHS,
         KEEP_IMPORTED_PRODUCERS,
+        EVICT_BEFORE_COMMIT,
+        COMMIT_LATE_UPLOAD,
+        TRUST_LISTING,
     ];
     let all = [&bugs[..], &last_step::ALL].concat();
     let all: Vec<_> = all.into_iter().map(PlantedBug::name).collect();

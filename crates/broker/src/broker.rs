@@ -14,6 +14,7 @@ use drave_metadata::Metadata;
 use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_raft::RaftNode;
+use drave_remote::Remote;
 use drave_storage::SharedStore;
 
 use crate::metrics::collectors::Collectors;
@@ -37,6 +38,8 @@ pub struct Broker {
     pub transactions: Arc<Transactions>,
     /// Copies topics from other clusters.
     pub mirrors: Arc<Mirroring>,
+    /// Tiered storage, backup and restore.
+    pub remote: Arc<Remote>,
     /// The state for authenticating users by password.
     pub accounts: Accounts,
     /// The OAuth provider whose tokens authenticate users; `None` unless configured.

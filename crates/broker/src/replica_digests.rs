@@ -184,8 +184,8 @@ impl Scanner<'_> {
             }
             Ok(_) => unreadable("a read returns no records"),
             // Retention has deleted the offset meanwhile.
-            Err(_) if self.replica.view.log_start_offset() > self.next => {
-                self.next = self.replica.view.log_start_offset();
+            Err(_) if self.replica.view.local_start_offset() > self.next => {
+                self.next = self.replica.view.local_start_offset();
                 return Ok(());
             }
             // The broker is stopping, or a new leader has lowered its high watermark.
@@ -237,7 +237,7 @@ impl Scanner<'_> {
     /// All replicas may have lost it, so a comparison would not find it.
     fn check_compacted_start(&mut self) -> Result<(), ReadError> {
         let (log, view) = (&self.replica.log, &self.replica.view);
-        let (prefix, log_start) = (log.prefix(), view.log_start_offset());
+        let (prefix, log_start) = (log.prefix(), view.local_start_offset());
         let had_batch = (prefix.points.first()).is_some_and(|it| it.base_offset.0 <= log_start);
         if !had_batch || self.next >= self.compacted_end {
             return Ok(());
@@ -249,7 +249,7 @@ impl Scanner<'_> {
         let following = store.read_run(prefix.round, position, 1)?;
         let following = following.first().map(|batch| batch.position.cast_signed());
         // Otherwise a later trim has removed the batch.
-        if view.log_start_offset() == log_start {
+        if view.local_start_offset() == log_start {
             self.add(
                 following.unwrap_or(self.compacted_end),
                 unreadable("the compacted batch at the log start offset is lost"),

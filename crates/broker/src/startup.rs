@@ -22,6 +22,7 @@ use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_partition::disk::Disk;
 use drave_raft::RaftNode;
+use drave_remote::{Connector, Remote};
 use drave_storage::SharedStore;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
@@ -58,16 +59,18 @@ pub fn start_parts(
         disk,
         endpoints,
         persist_cluster_id,
+        Arc::new(drave_remote::connect),
     ))
 }
 
-async fn assemble(
+pub(crate) async fn assemble(
     config: Arc<Config>,
     raft: Arc<RaftNode>,
     store: SharedStore,
     disk: Arc<Disk>,
     endpoints: Vec<Endpoint>,
     persist_cluster_id: PersistClusterId,
+    connector: Connector,
 ) -> anyhow::Result<Started> {
     let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
     let token_provider = Provider::load(&config).await?;
@@ -113,10 +116,19 @@ async fn assemble(
         groups.clone(),
         partitions.clone(),
     );
+    let (remote, remote_task) = Remote::start(
+        config.clone(),
+        raft.clone(),
+        metadata.clone(),
+        groups.clone(),
+        partitions.clone(),
+        connector,
+    );
     let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);
     let mut tasks = vec![
         groups_task,
         mirrors_task,
+        remote_task,
         transactions_upkeep,
         tokio::spawn(offset_expiry::run(groups.clone(), metadata.clone())),
         tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
@@ -133,6 +145,7 @@ async fn assemble(
         groups,
         transactions,
         mirrors,
+        remote,
         accounts,
         token_provider,
         authorizer,

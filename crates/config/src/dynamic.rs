@@ -123,7 +123,6 @@ pub struct TopicConfig {
 
 const NO_FILES: &str = "partition logs are kept in one store per broker, not in segment files";
 const ALWAYS_SYNCED: &str = "every acknowledged record is synced to disk on a majority";
-const NO_TIERS: &str = "tiered storage is not supported";
 
 const fn row(
     name: &'static str,
@@ -198,10 +197,10 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             "Leaders that throttle replication to new replicas to \
              leader.replication.throttled.rate. A list of PARTITION:BROKER, or * for all."),
         row("local.retention.bytes", "log.local.retention.bytes", Long(-2, i64::MAX), "-2",
-            NoMeaning(NO_TIERS),
+            Acts,
             "Bytes retained locally after they are copied to remote storage."),
         row("local.retention.ms", "log.local.retention.ms", Long(-2, i64::MAX), "-2",
-            NoMeaning(NO_TIERS),
+            Acts,
             "How long records are retained locally after they are copied to remote storage."),
         row("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, i64::MAX),
             LONG_MAX, Acts,
@@ -235,17 +234,17 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
         row("preallocate", "log.preallocate", Boolean, "false", NoMeaning(NO_FILES),
             "Whether segment files are preallocated."),
         row("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, i64::MAX), "-1",
-            NoMeaning(NO_TIERS),
+            Acts,
             "Bytes of newer data after which records are copied to remote storage."),
         row("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, i64::MAX), "0",
-            NoMeaning(NO_TIERS), "Age at which records are copied to remote storage."),
+            Acts, "Age at which records are copied to remote storage."),
         row("remote.log.copy.disable", "remote.log.copy.disable", Boolean, "false",
-            OnlyDefault(NO_TIERS), "Whether copying to remote storage is disabled."),
+            Acts, "Whether copying to remote storage is disabled."),
         row("remote.log.delete.on.disable", "remote.log.delete.on.disable", Boolean, "false",
-            OnlyDefault(NO_TIERS),
+            Acts,
             "Whether remote data is deleted when remote storage is disabled."),
         row("remote.storage.enable", "remote.storage.enable", Boolean, "false",
-            OnlyDefault(NO_TIERS), "Whether old records are moved to remote storage."),
+            Acts, "Whether old records are moved to remote storage."),
         row("retention.bytes", "log.retention.bytes", Long(-1, i64::MAX), "-1", Acts,
             "Maximum size of a partition before old records are deleted. -1 means no limit."),
         row("retention.ms", "log.retention.ms", Long(-1, i64::MAX), "604800000", Acts,

@@ -475,6 +475,47 @@ settings! {
     /// Minimum retention of an unused transactional id. It is kept longer while the coordinator has
     /// capacity.
     "transactional.id.expiration.ms" transactional_id_expiration_ms: u64 = 604_800_000, min 1;
+    /// Bucket and prefix for tiered storage and backup: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
+    /// az://CONTAINER/PREFIX, or file:///PATH on a file system that all brokers share.
+    "remote.log.storage.url" remote_log_storage_url: Option<String> = None;
+    /// Whether the broker uses remote storage; default: true if remote.log.storage.url is set.
+    "remote.log.storage.system.enable" remote_log_storage_system_enable: Option<bool> = None;
+    /// URL of the object store's server, such as https://minio.example.com:9000; default: the cloud
+    /// provider's.
+    "remote.log.storage.endpoint" remote_log_storage_endpoint: Option<String> = None;
+    /// Region of an S3 bucket; default: AWS_REGION, or us-east-1.
+    "remote.log.storage.region" remote_log_storage_region: Option<String> = None;
+    /// Whether S3 requests name the bucket in the path instead of the host; default: true with a
+    /// custom endpoint.
+    "remote.log.storage.path.style" remote_log_storage_path_style: Option<bool> = None;
+    /// PEM file with the CAs of the object store's certificate; default: the system's CAs.
+    "remote.log.storage.ca.file" remote_log_storage_ca_file: Option<String> = None;
+    /// File with the object store's credentials; default: the provider's environment variables.
+    /// Reloaded when it changes.
+    "remote.log.storage.credentials.file" remote_log_storage_credentials_file: Option<String> = None;
+    /// Whether credentials may come from the cloud's instance metadata service.
+    "remote.log.storage.instance.credentials" remote_log_storage_instance_credentials: bool = false;
+    /// Deadline of a call to the object store, including its retries.
+    "remote.log.storage.timeout.ms" remote_log_storage_timeout_ms: u32 = 20_000, min 100;
+    /// Interval at which tiered topics upload amounts that are too small to fill an object.
+    "remote.log.manager.task.interval.ms" remote_log_manager_task_interval_ms: u64 = 30_000, min 1 => alterable;
+    /// Maximum bytes per second that this broker uploads.
+    "remote.log.manager.copy.max.bytes.per.second" remote_log_manager_copy_max_bytes_per_second: u64 = i64::MAX as u64, min 1 => alterable;
+    /// Maximum bytes per second that this broker downloads for consumers.
+    "remote.log.manager.fetch.max.bytes.per.second" remote_log_manager_fetch_max_bytes_per_second: u64 = i64::MAX as u64, min 1 => alterable;
+    /// Time that a fetch without other records waits for remote ones, if that exceeds the
+    /// consumer's fetch.max.wait.ms.
+    "remote.fetch.max.wait.ms" remote_fetch_max_wait_ms: u32 = 500, min 1 => alterable;
+    /// Interval of the search for unreferenced objects. An object is deleted when two consecutive
+    /// searches have found it.
+    "remote.log.collector.interval.ms" remote_log_collector_interval_ms: u64 = 600_000, min 100 => alterable;
+    /// Whether the bucket also holds a backup of all topics, configs, ACLs, users, quotas and group
+    /// offsets.
+    "remote.backup.enable" remote_backup_enable: bool = true => alterable;
+    /// Maximum lag of the backup while the object store keeps up.
+    "remote.backup.interval.ms" remote_backup_interval_ms: u64 = 60_000, min 200 => alterable;
+    /// Time for which a deleted topic stays in the bucket and can be restored.
+    "remote.deleted.topic.retention.ms" remote_deleted_topic_retention_ms: u64 = 86_400_000 => alterable;
     /// Log level: error, warn, info, debug, trace, or a filter such as info,drave_raft=debug. Logs
     /// go to standard error.
     "log" log: String = "info,openraft=error".to_owned();
@@ -484,6 +525,14 @@ settings! {
 pub const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 impl Config {
+    /// The URL of the bucket, if remote storage is enabled.
+    pub fn remote_url(&self) -> Option<&str> {
+        let is_enabled = self.remote_log_storage_system_enable != Some(false);
+        self.remote_log_storage_url
+            .as_deref()
+            .filter(|_| is_enabled)
+    }
+
     /// Ids and peer addresses of the brokers in `peers` and of this one.
     pub fn brokers(&self) -> Vec<(u32, HostPort)> {
         let mut brokers = self.peers.0.clone();

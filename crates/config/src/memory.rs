@@ -32,6 +32,10 @@ pub struct Memory {
     pub fetched: usize,
     /// Records that are read ahead for consumers of old data.
     pub read_ahead: usize,
+    /// Blocks and index pages from remote storage; 0 without remote storage.
+    pub remote_cache: usize,
+    /// Objects that are being built or uploaded; 0 without remote storage.
+    pub remote_uploads: usize,
     /// All responses that are not sent yet.
     pub responses: usize,
     /// Writes that are queued for the disk.
@@ -48,12 +52,16 @@ impl Memory {
         let set = |bytes: Option<u64>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
         // The largest request or record fits, however little there is.
         let largest = config.socket_request_max_bytes as usize;
+        let remote = |parts| config.remote_url().map_or(0, |_| share(parts));
+        let (remote_cache, remote_uploads) = (remote(9), remote(12));
         Memory {
+            remote_cache,
+            remote_uploads,
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
-            queued: share(4).max(PARTITION_QUEUED_BYTES_MAX),
+            queued: (share(4) - remote_uploads).max(PARTITION_QUEUED_BYTES_MAX),
             // Direct reads can use twice `read_ahead`: their slabs, and heap buffers.
-            fetched: (share(4) - 2 * share(32)).max(FETCH_BYTES_MAX + 1024),
+            fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),

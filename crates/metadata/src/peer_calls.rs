@@ -59,6 +59,16 @@ pub enum Service {
     MirrorOffsets = 23,
     /// Grants followers the leases to serve consumers.
     ReadLeases = 24,
+    /// Makes a broker upload the newest records of the partitions that it leads.
+    RemoteFlush = 25,
+    /// Fetches the manifests of partitions from their leader.
+    RemoteManifests = 26,
+    /// Reads group offsets for a backup, and stores restored ones.
+    RemoteOffsets = 27,
+    /// Fetches the progress of a restore.
+    RemoteRestore = 28,
+    /// Fetches a broker's status of remote storage.
+    RemoteStatus = 29,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

@@ -68,7 +68,7 @@ impl Mirroring {
                 .as_ref()
                 .and_then(|it| Some(it.ended.as_ref()?.offset));
             let end = ended.unwrap_or(i64::MAX).min(replica.view.high_watermark());
-            let start = from.max(replica.view.log_start_offset());
+            let start = from.max(replica.view.local_start_offset());
             let mut verified = Verified {
                 start,
                 next: start,

@@ -6,6 +6,7 @@ use drave_storage::Entry;
 
 use super::compaction::round::Order;
 use super::share::stored::ShareUpdate;
+use super::tiers::manifest::TierChange;
 
 /// Tag of [`Command::Append`].
 pub(crate) const APPEND_TAG: u8 = 16;
@@ -19,6 +20,7 @@ const CLEAN_PARTIALLY_TAG: u8 = 23;
 const BEGIN_IMPORT_TAG: u8 = 24;
 const IMPORT_TAG: u8 = 25;
 const END_IMPORT_TAG: u8 = 26;
+const TIERS_TAG: u8 = 27;
 
 /// Whether the payload of an entry consists of record batches.
 pub(crate) fn has_batches(entry: &Entry) -> bool {
@@ -63,6 +65,22 @@ pub(crate) enum Command {
     /// Makes the log writable, with an abort marker for each open transaction. Written from level 9
     /// on.
     EndImport(Bytes),
+    /// Changes the manifest of remote storage. Written from level 10 on.
+    Tiers(Box<TierChange>),
+}
+
+impl Command {
+    /// The offset at which this command makes an unused local log start.
+    pub(crate) fn first_offset(&self) -> Option<i64> {
+        match self {
+            Command::BeginImport { offset } => Some(*offset),
+            Command::Tiers(change) => match &**change {
+                TierChange::Attach { nodes, .. } => nodes.last().map(|it| it.offsets.end),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 /// For [`Command::Withhold`] without an offset.
@@ -91,6 +109,7 @@ impl drave_raft::Command for Command {
                 CONFIRM_ROUND_TAG,
                 codec::encode_fixed(VERSION, &(round, digest)),
             ),
+            Command::Tiers(change) => (TIERS_TAG, codec::encode(VERSION, &change)),
             Command::Share(updates) => (SHARE_TAG, codec::encode(VERSION, &updates)),
             Command::Withhold { from } => (WITHHOLD_TAG, number(from.unwrap_or(NOTHING))),
         }
@@ -121,6 +140,7 @@ impl drave_raft::Command for Command {
                 let (round, digest) = codec::decode_fixed(VERSION, payload)?;
                 Command::ConfirmRound { round, digest }
             }
+            TIERS_TAG => Command::Tiers(codec::decode(VERSION, payload)?),
             SHARE_TAG => Command::Share(codec::decode(VERSION, payload)?),
             WITHHOLD_TAG => Command::Withhold {
                 from: Some(number()?).filter(|offset| *offset != NOTHING),

@@ -13,6 +13,8 @@ use super::compaction::round::Order;
 use super::machine::Reply;
 use super::share::ShareError;
 use super::share::stored::ShareChange;
+use super::tiers::leader::TierError;
+use super::tiers::manifest::TierChange;
 use super::{Partition, Partitions};
 
 /// Deletes the records before an offset.
@@ -20,6 +22,15 @@ pub struct Trim {
     /// The new log start offset.
     pub offset: i64,
 }
+
+/// Deletes the local copies of uploaded records before an offset.
+pub struct Evict {
+    /// The new local log start offset.
+    pub offset: i64,
+}
+
+/// Forgets the remote copies of a partition whose records are all local.
+pub struct DropCopies;
 
 /// Sets where a share group begins to read. The group skips all records before that.
 pub struct ShareStart {
@@ -59,6 +70,17 @@ impl Partition {
             Reply::LogStart(start) => Ok(start),
             _ => unreachable!("the reply to a trim is the log start offset"),
         }
+    }
+
+    /// Moves the local log start offset up on all replicas, at most to the end of the uploads.
+    pub async fn evict(&self, evict: Confirmed<Evict>) -> Result<(), TierError> {
+        let Evict { offset } = evict.into_action();
+        self.change_tiers(TierChange::Evict { offset }).await
+    }
+
+    /// Empties the manifest, unless some records are only in remote storage.
+    pub async fn drop_copies(&self, _: Confirmed<DropCopies>) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Clear).await
     }
 
     /// Orders a round of compaction on all replicas.

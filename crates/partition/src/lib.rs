@@ -46,6 +46,7 @@ pub mod refused;
 pub mod registry;
 mod retention;
 pub mod share;
+pub mod tiers;
 pub mod traffic;
 pub(crate) mod transactions;
 pub mod unread;

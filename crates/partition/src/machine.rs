@@ -38,6 +38,8 @@ mod version {
     pub(super) const WITHHELD: u8 = 6;
     /// The import. From this version on, [`WITHHELD`] is optional and part of this field.
     pub(super) const IMPORT: u8 = 7;
+    /// The manifest of remote storage.
+    pub(super) const MANIFEST: u8 = 8;
 }
 /// Bound on producers where the log has set none.
 const NO_BOUND: i64 = -1;
@@ -82,6 +84,8 @@ pub(crate) enum Reply {
     Noted,
     /// To the commands of an import: whether the whole command took effect.
     Imported(bool),
+    /// To [`Command::Tiers`]: whether it took effect.
+    Tiered(bool),
 }
 
 /// The state machine of one partition.
@@ -168,9 +172,10 @@ impl PartitionMachine {
             outcomes.push(BatchOutcome::Refused(BatchRefusal::Malformed));
         }
         self.appended_bytes += appended.live_bytes as i64;
+        shared.appended_bytes += appended.live_bytes as u64;
         Appended {
             outcomes,
-            log_start_offset: log.start_offset(),
+            log_start_offset: shared.log_start_offset(),
         }
     }
 
@@ -198,7 +203,9 @@ impl PartitionMachine {
     /// Begins a round of cleaning. Stores its input, from which this replica runs it in the background.
     fn clean(&mut self, shared: &mut Shared, order: Order) -> bool {
         let offsets = shared.offsets();
-        let is_next = shared.rounds.order(&order, offsets.last_stable_offset);
+        // A round would remove the tombstones of keys whose values are in remote storage.
+        let is_local = offsets.log_start_offset == shared.log.start_offset();
+        let is_next = is_local && shared.rounds.order(&order, offsets.last_stable_offset);
         if is_next {
             let round = Round {
                 order,
@@ -215,6 +222,7 @@ impl PartitionMachine {
     fn observe(&mut self, shared: &mut Shared, entry: Applied) {
         if shared.log.observe(entry) {
             self.leader_changed = true;
+            shared.abort_uploads();
             if planted_bugs::FORGET_PRODUCERS.is_planted() {
                 shared.producers = Producers::default();
             }
@@ -224,7 +232,7 @@ impl PartitionMachine {
 
 /// Decodes a checkpoint of any version: the clock and the rest.
 fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::IMPORT, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::MANIFEST, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -241,6 +249,7 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         Some(both) => both,
         None => (fields.field(version::WITHHELD)?, None),
     };
+    let manifest = fields.field(version::MANIFEST)?.flatten();
     fields.finish()?;
     found.clear();
     let shared = Shared {
@@ -250,6 +259,8 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         shares,
         withheld,
         import,
+        manifest,
+        appended_bytes: 0,
         restores: 0,
     };
     Ok((clock, shared))
@@ -274,11 +285,8 @@ impl StateMachine for PartitionMachine {
             Command::EndImport(markers) => {
                 Reply::Imported(self.end_import(&mut shared, entry, &markers))
             }
-            Command::TrimPrefix { offset } => {
-                let start_offset = shared.log.trim(offset);
-                shared.shares.trim(start_offset);
-                Reply::LogStart(start_offset)
-            }
+            Command::TrimPrefix { offset } => Reply::LogStart(shared.trim(offset)),
+            Command::Tiers(change) => Reply::Tiered(shared.change_tiers(*change, &mut self.keys)),
             Command::BoundProducers { producers_max } => {
                 shared.producers.set_bound(producers_max);
                 Reply::Bounded
@@ -288,7 +296,7 @@ impl StateMachine for PartitionMachine {
                 Reply::Cleaning(shared.rounds.confirm(round, digest))
             }
             Command::Share(updates) => {
-                let log_start_offset = shared.log.start_offset();
+                let log_start_offset = shared.log_start_offset();
                 let updates = updates.into_iter();
                 let applied = updates.map(|it| shared.shares.apply(it, log_start_offset));
                 Reply::Shared(applied.collect())
@@ -343,6 +351,7 @@ impl StateMachine for PartitionMachine {
         let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
         let bound = producers.bound.map_or(NO_BOUND, i64::from);
         let used = [
+            (version::MANIFEST, shared.manifest.is_some()),
             (version::IMPORT, shared.import.is_some()),
             (version::WITHHELD, shared.withheld.is_some()),
             (version::SHARES, !shared.shares.is_unused()),
@@ -360,12 +369,12 @@ impl StateMachine for PartitionMachine {
             .field(version::TRANSACTIONS, &(transactions, aborted_end))
             .field(version::ROUNDS, &shared.rounds)
             .field(version::SHARES, &shared.shares);
-        if shared.import.is_some() {
+        if shared.import.is_some() || shared.manifest.is_some() {
             fields = fields.field(version::IMPORT, &(shared.withheld, &shared.import));
         } else if let Some(withheld) = &shared.withheld {
             fields = fields.field(version::WITHHELD, withheld);
         }
-        fields.finish()
+        fields.field(version::MANIFEST, &shared.manifest).finish()
     }
 
     fn restore(&mut self, index: u64, bytes: &[u8]) -> Result<(), FormatError> {

@@ -61,7 +61,7 @@ pub(crate) fn releases_deleted(error: &ReadError) -> bool {
 /// result, the round stays pending, and must not block the purging of later deletions.
 pub(crate) fn release_deleted(replica: &Partition) {
     // Read first: a round that is ordered after the next check starts at this offset or later.
-    let start = replica.view.log_start_offset();
+    let start = replica.view.local_start_offset();
     let rounds = replica.view.read().rounds;
     if rounds.unconfirmed().is_none() && rounds.last() > replica.log.prefix().round {
         replica.obsolete.extend_deleted(start);

@@ -71,7 +71,7 @@ impl Purger {
         is_full: bool,
     ) -> Result<(), ReadError> {
         // Read first: a round that is ordered after the next check starts at this offset or later.
-        let start = replica.view.log_start_offset();
+        let start = replica.view.local_start_offset();
         let group = replica.group();
         if is_full && replica.group.refuses_entries() {
             self.refusing.push(Arc::clone(replica));

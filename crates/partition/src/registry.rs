@@ -97,6 +97,9 @@ impl PartitionSlot {
     }
 }
 
+/// A partition that this broker leads, with its topic.
+pub type Led = (Arc<TopicHandle>, Arc<Partition>);
+
 /// A snapshot of all topics, for lookups by name or id.
 #[derive(Default)]
 pub struct Registry {
@@ -137,6 +140,22 @@ impl Registry {
     /// Iterates over the topics in arbitrary order, excluding [`Registry::internal()`].
     pub fn topics(&self) -> impl Iterator<Item = &Arc<TopicHandle>> {
         self.by_id.values()
+    }
+
+    /// The partitions among `groups` that this broker leads, in the order of their groups.
+    pub fn led(&self, groups: &Selection) -> Vec<Led> {
+        if matches!(groups, Selection::Only(groups) if groups.is_empty()) {
+            return Vec::new();
+        }
+        let all = self
+            .topics()
+            .flat_map(|topic| topic.replicas_among(groups).map(move |it| (topic, it)));
+        let led = all.filter(|(_, replica)| replica.serving_epoch().is_some());
+        let mut led: Vec<Led> = led
+            .map(|(topic, replica)| (topic.clone(), replica))
+            .collect();
+        led.sort_by_key(|(_, replica)| replica.group());
+        led
     }
 
     /// The image that it was built from.

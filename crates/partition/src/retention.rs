@@ -165,7 +165,7 @@ async fn check(
 ) -> Result<Option<Decision<Trim>>, ReadError> {
     let progress = &replica.retention;
     let (start, end) = (
-        replica.view.log_start_offset(),
+        replica.view.local_start_offset(),
         replica.view.high_watermark(),
     );
     if round.by_time {
@@ -183,7 +183,9 @@ async fn check(
     let size = (settings.retention_bytes)
         .map(|bytes| SizeCheck::new(end, bytes as u64, is_under_pressure))
         .filter(|size| Some(*size) != *progress.size_checked.lock().unpoisoned());
-    let ms = settings.retention_ms.filter(|_| by_time);
+    // Remote records can have later timestamps than local ones, and must expire first.
+    let is_local = replica.view.log_start_offset() >= start;
+    let ms = settings.retention_ms.filter(|_| by_time && is_local);
     if size.is_none() && ms.is_none() {
         return Ok(None);
     }
@@ -193,6 +195,8 @@ async fn check(
     let offset = partitions
         .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
         .await?;
+    // After an eviction during the search, the search has skipped retained records.
+    let offset = offset.filter(|_| replica.view.local_start_offset() == start);
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
     let time = cutoff.map(|_| Premise::Time(now_ms));
     Ok(offset.map(|offset| replica.decide(Trim { offset }, image).given(time)))

@@ -59,6 +59,8 @@ impl Partition {
         let next = committed.max(self.view.log_start_offset());
         let records = (self.view.high_watermark() - next).max(0);
         let age = |time_ms| self.clock.now_ms().saturating_sub(time_ms).max(0) as f64 / 1_000.0;
+        // For a remote record, the age of the first local one is a lower bound.
+        let next = next.max(self.view.local_start_offset());
         let seconds = match records {
             0 => Some(0.0),
             // Records need not have a timestamp.

@@ -3,8 +3,9 @@
 //! The state machine is the only writer. It takes the lock once per entry and a reader takes it for
 //! one lookup, so waits are short.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use drave_raft::Applied;
 use drave_storage::Unpoisoned;
@@ -15,6 +16,7 @@ use super::isolation::Isolation;
 use super::log::state::LogState;
 use super::producers::Producers;
 use super::share::stored::SharePartitions;
+use super::tiers::manifest::Manifest;
 use super::waiters::Waiters;
 use super::withheld::{Ends, HeldEntries, HighWatermarkHold};
 
@@ -33,14 +35,23 @@ pub struct Shared {
     pub withheld: Option<HighWatermarkHold>,
     /// Set if a mirror has written to this log.
     pub import: Option<Box<Import>>,
+    /// Set once the partition has used remote storage.
+    pub manifest: Option<Arc<Manifest>>,
+    /// Bytes of the batches that this replica has applied. Not persisted.
+    pub appended_bytes: u64,
     /// How often this replica has restored a checkpoint. Not persisted.
     pub restores: u64,
 }
 
 impl Shared {
+    /// The earliest offset in either tier.
+    pub fn log_start_offset(&self) -> i64 {
+        (self.manifest.as_ref()).map_or(self.log.start_offset(), |it| it.start_offset)
+    }
+
     /// Computes the partition's offsets from the log and the open transactions.
     pub fn offsets(&self) -> Offsets {
-        let (log_start_offset, high_watermark) = (self.log.start_offset(), self.log.next_offset());
+        let (log_start_offset, high_watermark) = (self.log_start_offset(), self.log.next_offset());
         let first_open = self.producers.first_open_offset();
         Offsets {
             log_start_offset,
@@ -69,6 +80,7 @@ pub struct PartitionView {
     high_watermark: AtomicI64,
     last_stable_offset: AtomicI64,
     log_start_offset: AtomicI64,
+    local_start_offset: AtomicI64,
     /// Committed entries that readers don't see yet.
     pub(crate) withheld: HeldEntries,
     /// Fetches that wait for records.
@@ -100,6 +112,18 @@ impl PartitionView {
     /// The earliest offset that can be fetched. Does not take the lock.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start_offset.load(Ordering::SeqCst)
+    }
+
+    /// The earliest offset on local disks. Does not take the lock.
+    pub fn local_start_offset(&self) -> i64 {
+        self.local_start_offset.load(Ordering::SeqCst)
+    }
+
+    /// The offsets that only remote storage has.
+    pub fn remote_offsets(&self) -> Range<i64> {
+        // A trim stores the log start offset first, so it never looks like an eviction.
+        let end = self.local_start_offset();
+        self.log_start_offset()..end
     }
 
     /// Reads the offsets without taking the lock, so they may stem from different entries.
@@ -152,12 +176,16 @@ impl PartitionView {
             return self.reset(shared);
         }
         // What is deleted needs no more replicas.
-        let log_start_offset = now.log_start_offset;
         self.show(Ends {
-            high_watermark: log_start_offset,
-            last_stable_offset: log_start_offset,
+            high_watermark: shared.log.start_offset(),
+            last_stable_offset: shared.log.start_offset(),
         });
-        (self.log_start_offset).store(log_start_offset, Ordering::SeqCst);
+        self.publish_starts(shared);
+    }
+
+    fn publish_starts(&self, shared: &Shared) {
+        (self.log_start_offset).store(shared.log_start_offset(), Ordering::SeqCst);
+        (self.local_start_offset).store(shared.log.start_offset(), Ordering::SeqCst);
     }
 
     /// Withholds what is committed from `offset` on, for as long as this replica leads `term` and too few replicas have it.
@@ -177,7 +205,7 @@ impl PartitionView {
         };
         if self.withheld.add(last, ends) {
             // What is deleted needs no more replicas.
-            let offset = offset.max(now.log_start_offset);
+            let offset = offset.max(shared.log.start_offset());
             (self.high_watermark).store(offset, Ordering::SeqCst);
             (self.last_stable_offset).fetch_min(offset, Ordering::SeqCst);
         }
@@ -208,6 +236,6 @@ impl PartitionView {
         let now = shared.offsets();
         (self.high_watermark).store(now.high_watermark, Ordering::SeqCst);
         (self.last_stable_offset).store(now.last_stable_offset, Ordering::SeqCst);
-        (self.log_start_offset).store(now.log_start_offset, Ordering::SeqCst);
+        self.publish_starts(shared);
     }
 }

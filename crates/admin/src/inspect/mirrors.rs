@@ -7,7 +7,7 @@ use drave_metadata::mirror_api::{
     Description, PartitionStatus, Problem, ProblemKind, Query, TopicStatus,
 };
 use drave_metadata::state::mirrors::Phase;
-use drave_protocol::extensions::{MIRROR, MIRROR_MESSAGE};
+use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -37,13 +37,13 @@ pub async fn query<T: DeserializeOwned>(
     let resource = DescribeConfigsResource::default()
         .with_resource_type(MIRROR)
         .with_resource_name(str_bytes(name))
-        .with_unknown_tagged_field(MIRROR_MESSAGE, message.into());
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, message.into());
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     // Leaves time for an attempt with another broker.
     let mut response = broker.call(&request, cluster.retry_timeout() / 2).await?;
     let result = response.results.pop().unwrap_or_default();
     check_response(name, result.error_code, result.error_message.as_deref())?;
-    let field = result.unknown_tagged_fields.get(&MIRROR_MESSAGE);
+    let field = result.unknown_tagged_fields.get(&RESOURCE_MESSAGE);
     serde_json::from_slice(&field.cloned().unwrap_or_default()).map_err(|error| {
         ClientError::Malformed {
             address: broker.address().to_owned(),

@@ -2,7 +2,7 @@
 
 use drave_client::{ClientError, Cluster, str_bytes};
 use drave_metadata::mirror_api::Action;
-use drave_protocol::extensions::{MIRROR, MIRROR_MESSAGE};
+use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
 use kafka_protocol::messages::IncrementalAlterConfigsRequest;
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 
@@ -14,7 +14,7 @@ pub async fn act(cluster: &Cluster, name: &str, action: &Action) -> Result<(), C
     let resource = AlterConfigsResource::default()
         .with_resource_type(MIRROR)
         .with_resource_name(str_bytes(name))
-        .with_unknown_tagged_field(MIRROR_MESSAGE, message.into());
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, message.into());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let attempt = || async {
         cluster.metadata_with_retry(Some(&[])).await?;

@@ -111,6 +111,11 @@ async fn read(
         let log = Arc::clone(&replica.log);
         read = (broker.partitions.run_blocking(move || log.read(range))).await;
     }
+    if read.is_err()
+        && let Some(remote) = broker.remote.reader.load(replica, range).await
+    {
+        read = Ok(remote.ok()?);
+    }
     let batches = match read {
         Ok(records) => Bytes::from(records.chunks.concat()),
         // They were deleted meanwhile.

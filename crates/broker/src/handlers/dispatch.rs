@@ -157,7 +157,8 @@ fn dispatch(
         ApiKey::Fetch => {
             let (broker, api_key) = (broker.clone(), request.header.api_key);
             return record_calls::fetch(request, move |body| async move {
-                let answer = fetch::fetch(&broker.partitions, &context, body).await;
+                let answer =
+                    fetch::fetch(&broker.partitions, &broker.remote.reader, &context, body).await;
                 broker.request_metrics.errors.count(api_key, &answer);
                 answer
             });
@@ -169,13 +170,15 @@ fn dispatch(
     let operator = || Operator::new(broker, connection);
     let session = || Session::new(broker, connection);
     match key {
-        ApiKey::ListOffsets => call.on(partitions, offset_lookup::list_offsets),
+        ApiKey::ListOffsets => call.on(partitions, |partitions, context, request| {
+            offset_lookup::list_offsets(partitions, broker.remote.reader.clone(), context, request)
+        }),
         ApiKey::OffsetForLeaderEpoch => call.on(partitions, offset_lookup::offset_for_leader_epoch),
         ApiKey::DeleteRecords => {
             call.change(operator(), partitions, delete_records::delete_records)
         }
         ApiKey::DescribeProducers => call.on(partitions, describe_producers::describe_producers),
-        ApiKey::ShareFetch => call.on(partitions, share_fetch::share_fetch),
+        ApiKey::ShareFetch => call.on(broker, share_fetch::share_fetch),
         ApiKey::ShareAcknowledge => call.on(partitions, share_acknowledge::share_acknowledge),
         ApiKey::InitProducerId => call.on(broker, producer_ids::init_producer_id),
         ApiKey::TxnOffsetCommit => call.on(broker, offset_commit::txn_offset_commit),

@@ -44,6 +44,8 @@ mod version {
     pub(super) const SECRET: u8 = 10;
     /// Mirrors.
     pub(super) const MIRRORS: u8 = 11;
+    /// Remote storage.
+    pub(super) const REMOTE: u8 = 12;
 }
 
 /// Configs by name of their owner.
@@ -89,6 +91,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let tokens: Vec<&Token> = image.tokens.iter().collect();
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
     let version = match image.feature_level {
+        _ if image.remote != Arc::default() => version::REMOTE,
         _ if !image.mirrors.by_name.is_empty() => version::MIRRORS,
         _ if image.secret.is_some() => version::SECRET,
         _ if !roles.is_empty() => version::ROLES,
@@ -111,6 +114,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::ROLES, &roles)
         .field(version::SECRET, &image.secret)
         .field(version::MIRRORS, &image.mirrors)
+        .field(version::REMOTE, &image.remote)
         .finish()
 }
 
@@ -122,7 +126,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::MIRRORS, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::REMOTE, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -146,6 +150,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     let secret: Option<Option<Secret>> = fields.field(version::SECRET)?;
     image.secret = secret.flatten();
     image.mirrors = fields.field(version::MIRRORS)?.unwrap_or_default();
+    image.remote = fields.field(version::REMOTE)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -233,6 +238,7 @@ mod format1 {
                 roles: Default::default(),
                 secret: None,
                 mirrors: Default::default(),
+                remote: Default::default(),
                 cluster_id: old.image.cluster_id,
                 brokers: old.image.brokers.into(),
                 topics: old.image.topics.into_iter().map(topic).collect(),

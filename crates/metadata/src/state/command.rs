@@ -16,6 +16,7 @@ use crate::state::acls::Acl;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{BrokerRegistration, Endpoint, Place, PlacementChange};
 use crate::state::mirror_changes::{MirrorChange, MirrorError};
+use crate::state::remote::RemoteChange;
 use crate::state::tokens::{Secret, Token};
 
 /// Version of the format; anything else is refused.
@@ -146,6 +147,8 @@ pub enum Command {
         /// The change.
         change: Box<MirrorChange>,
     },
+    /// Changes the state of remote storage. From feature level 10 on.
+    Remote(Box<RemoteChange>),
 }
 
 /// A topic with its placement and validated configs.

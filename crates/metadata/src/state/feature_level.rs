@@ -20,12 +20,13 @@
 //! | 7 | a new replica id for each reassignment to a broker; log entries that mark records as held back for `min.insync.replicas`; ACLs; broker listeners; delegation tokens; roles and tenants; the cluster's secret |
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
+//! | 10 | tiered storage, backup and restore |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports.
-pub const KNOWN: Levels = Levels { min: 1, max: 9 };
+pub const KNOWN: Levels = Levels { min: 1, max: 10 };
 /// From this level on there are transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// From this level on logs are compacted.
@@ -67,6 +68,8 @@ pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 pub const PACKS: FeatureLevel = FeatureLevel(8);
 /// From this level on there are mirrors.
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
+/// From this level on brokers use remote storage.
+pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 

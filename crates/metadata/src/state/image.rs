@@ -18,6 +18,7 @@ use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::mirrors::Mirrors;
 use crate::state::names::summarize;
+use crate::state::remote::RemoteState;
 use crate::state::roles::Roles;
 use crate::state::shared_map;
 use crate::state::tokens::{Secret, Tokens};
@@ -69,6 +70,9 @@ pub struct Image {
     /// Stored beside the image, from level 9 on.
     #[serde(skip)]
     pub mirrors: Mirrors,
+    /// Stored beside the image, from level 10 on.
+    #[serde(skip)]
+    pub remote: Arc<RemoteState>,
     /// Configs by consumer group. Stored beside the image, from level 4 on.
     #[serde(skip)]
     pub group_configs: OrdMap<String, BTreeMap<String, String>>,

@@ -137,6 +137,8 @@ impl MetadataMachine {
             Command::Mirror { name, id, change } => {
                 (self.image().change_mirror(&name, id, *change)).map_err(Refusal::from)
             }
+            Command::Remote(change) => (Arc::make_mut(&mut self.image().remote).apply(*change))
+                .or_else(|error| refuse(ResponseError::PolicyViolation, error.to_string())),
             Command::SetSecret(secret) => {
                 self.image().secret.get_or_insert(secret);
                 Ok(())

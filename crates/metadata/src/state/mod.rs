@@ -18,6 +18,7 @@ pub mod mirror_changes;
 pub mod mirrors;
 pub(crate) mod moves;
 pub mod names;
+pub mod remote;
 pub mod roles;
 pub(crate) mod shared_map;
 pub mod stored_image;

@@ -23,7 +23,7 @@ pub use drave_config::dynamic::{
 use drave_config::{Config, SETTINGS, Setting};
 use kafka_protocol::ResponseError;
 
-pub use self::settings::{Compaction, TimestampType, TopicSettings};
+pub use self::settings::{Compaction, RemoteStorage, Tiering, TimestampType, TopicSettings};
 use crate::state::command::Refusal;
 use crate::state::feature_level::{COMPACTION, DEAD_LETTERS, FeatureLevel};
 use crate::state::image::{Image, Topic};

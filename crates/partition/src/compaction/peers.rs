@@ -107,12 +107,12 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
             }
         },
         Question::StartOffset => {
-            let start = replica.view.log_start_offset();
+            let start = replica.view.local_start_offset();
             Response::StartOffset(start.max(replica.log.prefix_start()))
         }
         Question::ObsoleteEnd => {
             // Read first: a round that is ordered after the next check starts at this offset or later.
-            let start = replica.view.log_start_offset();
+            let start = replica.view.local_start_offset();
             match replica.view.read().rounds.unconfirmed() {
                 // A majority has yet to run it, from the log start offset of its time.
                 Some(_) => Response::Nothing,

@@ -91,7 +91,7 @@ pub(super) async fn check_fit(
     let (replica, pace) = (Arc::clone(replica), Arc::clone(&partitions.cleaning));
     let may_be_partial = partitions.image().feature_level >= PARTIAL_ROUNDS;
     let checked = partitions.run_blocking(move || {
-        let (prefix, start_offset) = (replica.log.prefix(), replica.view.log_start_offset());
+        let (prefix, start_offset) = (replica.log.prefix(), replica.view.local_start_offset());
         let round = Round {
             order,
             start_offset,

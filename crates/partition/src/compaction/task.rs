@@ -109,6 +109,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 if replica.compaction.is_paused(Instant::now()) {
                     continue;
                 }
+                let configs = configs.filter(|_| replica.view.remote_offsets().is_empty());
                 let Some(step) = replica.next_cleaning_step(configs) else {
                     continue;
                 };

@@ -108,7 +108,7 @@ impl Partition {
         (lease.leader, lease.leader_epoch) = (leader, renewal.leader_epoch);
         let applied_end = self.applied_end();
         let restores = Some(self.view.read().restores);
-        if self.view.log_start_offset() >= renewal.log_start_offset {
+        if self.view.local_start_offset() >= renewal.log_start_offset {
             lease.trimmed_after = restores;
         }
         let accepts = !std::mem::take(&mut lease.has_failed)

@@ -191,7 +191,7 @@ fn next_renewal(partition: &Partition, broker: u32, now: Instant) -> (Renewal, b
         index: partition.index,
         group: partition.group().0,
         leader_epoch: grant.leader_epoch,
-        log_start_offset: partition.view.log_start_offset(),
+        log_start_offset: partition.view.local_start_offset(),
         applied_end_min: applied_end_min.filter(|_| !has_ended),
     };
     if has_ended {

@@ -33,6 +33,8 @@ pub(crate) struct Expired {
 #[derive(Debug, Default)]
 pub(super) struct Searches {
     retention: Mutex<Option<Search>>,
+    local_retention: Mutex<Option<Search>>,
+    copy_lag: Mutex<Option<Search>>,
     compaction_lag: Mutex<Option<Search>>,
 }
 
@@ -98,8 +100,21 @@ impl Search {
 impl<R: RaftLog> PartitionLog<R> {
     /// Finds the end of the records from the log start on that are older than `cutoff`. Blocks.
     pub(crate) fn end_of_expired(&self, cutoff: i64) -> Result<Expired, ReadError> {
-        let start = Offset(self.view.log_start_offset());
-        let last = &self.searches.retention;
+        self.expired(&self.searches.retention, cutoff)
+    }
+
+    /// The same for `local.retention.ms`.
+    pub(crate) fn end_of_evictable(&self, cutoff: i64) -> Result<Expired, ReadError> {
+        self.expired(&self.searches.local_retention, cutoff)
+    }
+
+    /// The same for `remote.copy.lag.ms`.
+    pub(crate) fn end_of_copyable(&self, cutoff: i64) -> Result<Expired, ReadError> {
+        self.expired(&self.searches.copy_lag, cutoff)
+    }
+
+    fn expired(&self, last: &Mutex<Option<Search>>, cutoff: i64) -> Result<Expired, ReadError> {
+        let start = Offset(self.view.local_start_offset());
         let search = self.search(last, start, cutoff, EXPIRY_SCAN_BYTES_MAX)?;
         Ok(Expired {
             end: search.end.0,
@@ -110,7 +125,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the end of the records after the compacted prefix that are older than `cutoff`.
     /// Blocks.
     pub(crate) fn end_of_cleanable(&self, cutoff: i64) -> Result<i64, ReadError> {
-        let start = Offset(self.view.log_start_offset());
+        let start = Offset(self.view.local_start_offset());
         let start = start.max(self.prefix.load().end.base_offset);
         let last = &self.searches.compaction_lag;
         Ok(self.search(last, start, cutoff, usize::MAX)?.end.0)

@@ -61,7 +61,7 @@ impl<R: RaftLog> PartitionLog<R> {
         {
             return Ok(indexed.max(*first));
         }
-        let start = Offset(self.view.log_start_offset());
+        let start = Offset(self.view.local_start_offset());
         if known.is_some() || start == Offset(0) || indexed.base_offset > start {
             return Ok(indexed);
         }

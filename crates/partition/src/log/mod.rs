@@ -4,7 +4,8 @@
 //! are stored in Raft log entries, whose indexes differ from offsets.
 //!
 //! [`scan`] reads compacted batches from the [`prefix`] and all other batches from the Raft log,
-//! whose newest entries are in memory.
+//! whose newest entries are in memory. The log begins at the *local* log start offset: see
+//! [`crate::tiers`] for earlier records.
 
 mod aborted;
 pub(crate) mod batch;
@@ -12,6 +13,7 @@ mod cursors;
 mod dead;
 mod epochs;
 pub(crate) mod expiry;
+pub mod export;
 mod index;
 pub(crate) mod keys;
 mod locate;

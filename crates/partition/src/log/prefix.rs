@@ -113,7 +113,7 @@ impl Prefix {
 impl<R: RaftLog> PartitionLog<R> {
     /// Bytes of the prefix that the log start offset has not passed.
     pub(crate) fn prefix_bytes(&self) -> u64 {
-        let start_offset = self.view.log_start_offset();
+        let start_offset = self.view.local_start_offset();
         self.prefix.load().retained_bytes(start_offset)
     }
 

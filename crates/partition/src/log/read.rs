@@ -16,6 +16,7 @@ use drave_storage::StorageError;
 
 use super::batch::LogBatch;
 use super::position::{Offset, Position};
+use super::prefix::Prefix;
 use super::raft_log::RaftLog;
 use super::scan::Reach;
 use super::{PartitionLog, ReadError};
@@ -68,6 +69,20 @@ impl<R: RaftLog> PartitionLog<R> {
         self.collect(range, Reach::Disk)
     }
 
+    /// Called after a read from `offset`: a trim during the read may have deleted records, or the
+    /// aborted transactions of records that were already collected.
+    pub(super) fn check_retained(&self, prefix: &Prefix, offset: Offset) -> Result<(), ReadError> {
+        let start = self.view.local_start_offset();
+        if offset.0 < start {
+            return Err(ReadError::OutOfRange {
+                offset: offset.0,
+                start,
+                end: self.view.high_watermark(),
+            });
+        }
+        self.check_untrimmed(prefix, offset)
+    }
+
     fn collect(&self, range: ReadRange, reach: Reach) -> Result<Records, ReadError> {
         // Kept to the end: nothing that was replaced by a newer one is deleted before.
         let prefix = self.prefix();
@@ -102,17 +117,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 collector.records.aborted = self.aborted_listed(from.0, collector.end.0, reach)?;
             }
         }
-        // Checked last: a trim during the read may have deleted records, or the aborted
-        // transactions of records that were already collected.
-        let start = self.view.log_start_offset();
-        if offset.0 < start {
-            return Err(ReadError::OutOfRange {
-                offset: offset.0,
-                start,
-                end: self.view.high_watermark(),
-            });
-        }
-        self.check_untrimmed(&prefix, offset)?;
+        self.check_retained(&prefix, offset)?;
         if let Some(cursor) = collector.cursor
             && cursor.base_offset.0 < self.view.end_offset(isolation)
         {

@@ -21,7 +21,7 @@ const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 impl<R: RaftLog> PartitionLog<R> {
     /// Bytes from the entry with `offset` on. Blocks.
-    pub(crate) fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
+    pub fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
         let (prefix, offset) = (self.prefix(), Offset(offset));
         let position = self.position_after(&prefix, offset)?;
         let compacted = if prefix.covers(offset) {
@@ -32,11 +32,21 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(compacted + self.raft.bytes_from(position.index)?)
     }
 
+    /// As [`PartitionLog::bytes_from`], without the entries between the index and `offset`. Blocks.
+    pub fn bytes_after(&self, offset: i64) -> Result<u64, ReadError> {
+        if offset >= self.view.log_end() {
+            return Ok(0);
+        } else if self.prefix().covers(Offset(offset)) {
+            return self.bytes_from(offset);
+        }
+        Ok(self.raft.bytes_from(self.entry_at(Offset(offset))?.index)?)
+    }
+
     /// Returns the offset from which on the log has at least `bytes`; the log start offset if it has
     /// fewer. The log then exceeds `bytes` by at most `excess_max` or by less than one entry, unless
     /// the offset is in the compacted prefix. Blocks.
     pub(crate) fn start_of_newest(&self, bytes: u64, excess_max: u64) -> Result<i64, ReadError> {
-        let (prefix, start_offset) = (self.prefix(), Offset(self.view.log_start_offset()));
+        let (prefix, start_offset) = (self.prefix(), Offset(self.view.local_start_offset()));
         if prefix.covers(start_offset) {
             let uncompacted = self.raft.bytes_from(prefix.end.index)?;
             if uncompacted < bytes {
@@ -109,7 +119,7 @@ impl PartitionLog {
     /// Bytes on disk, approximately; 0 without records, whatever Raft has written. Blocks.
     pub fn size_on_disk(&self) -> u64 {
         let applied = self.raft.status().applied;
-        if self.view.log_end() == self.view.log_start_offset() {
+        if self.view.log_end() == self.view.local_start_offset() {
             // Followers learn a moment later that records are committed, and have them already.
             let unapplied = applied.map_or(0, |index| index + 1);
             return records_size(self.raft.log(), unapplied);

@@ -50,16 +50,16 @@ impl<R: RaftLog> PartitionLog<R> {
     ) -> Result<(), ReadError> {
         let mut start = self.view.read().log.start(offset);
         let is_committed = offset < start.high_watermark;
-        let log_start_offset = self.view.log_start_offset();
+        let local_start_offset = self.view.local_start_offset();
         let mut end = Offset(self.view.end_offset(isolation));
         if planted_bugs::READ_UNCOMMITTED.is_planted() {
             start.end = RaftIndex(self.raft.store().state().next_index());
             (start.high_watermark, end) = (Offset(i64::MAX), Offset(i64::MAX));
         }
-        if offset.0 < log_start_offset || offset > start.high_watermark {
+        if offset.0 < local_start_offset || offset > start.high_watermark {
             return Err(ReadError::OutOfRange {
                 offset: offset.0,
-                start: log_start_offset,
+                start: local_start_offset,
                 end: start.high_watermark.0,
             });
         }
@@ -89,7 +89,7 @@ impl<R: RaftLog> PartitionLog<R> {
                 return Ok(());
             }
         }
-        if reach == Reach::Disk && offset.0 > log_start_offset {
+        if reach == Reach::Disk && offset.0 > local_start_offset {
             start.position = start.position.max(self.cursors.at(offset));
         }
         let mut from = self.locate(prefix, offset, start.position, reach)?;
@@ -193,7 +193,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// Returns the offset after the records of all entries before the one at `index`, or the log's start if that is later. May block.
     pub(crate) fn offset_at(&self, index: u64) -> Result<Offset, ReadError> {
         let end = RaftIndex(index);
-        let (mut first, mut last) = (self.view.log_start_offset(), self.view.log_end());
+        let (mut first, mut last) = (self.view.local_start_offset(), self.view.log_end());
         // The last offset with a known position before `end`: positions ascend with the offsets.
         while first < last {
             let middle = last - (last - first) / 2;
@@ -209,7 +209,7 @@ impl<R: RaftLog> PartitionLog<R> {
             offset = batch.end_offset();
             ControlFlow::Continue(())
         })?;
-        Ok(offset.max(Offset(self.view.log_start_offset())))
+        Ok(offset.max(Offset(self.view.local_start_offset())))
     }
 
     fn dead_batches(

@@ -81,7 +81,7 @@ pub struct LogState {
     latest: Latest,
     /// Offset of the next record: the high watermark.
     next_offset: Offset,
-    /// Log start offset.
+    /// Local log start offset.
     start_offset: Offset,
     applied_end: RaftIndex,
     /// All batches from this offset on have timestamps. Not persisted.
@@ -94,14 +94,14 @@ impl LogState {
         self.next_offset.0
     }
 
-    /// Log start offset.
+    /// Local log start offset.
     pub fn start_offset(&self) -> i64 {
         self.start_offset.0
     }
 
-    /// Leader epoch of the first record, -1 if unknown.
-    pub fn start_epoch(&self) -> i32 {
-        self.epochs.at(self.start_offset)
+    /// Leader epoch of the record at `offset`, -1 if unknown.
+    pub fn epoch_at(&self, offset: i64) -> i32 {
+        self.epochs.at(Offset(offset))
     }
 
     /// Returns the largest epoch not above `epoch` and its end offset, as in Kafka's

@@ -23,7 +23,8 @@ pub fn offset_before(log: &SharedLog, index: u64) -> Result<i64, ReadError> {
         let Some(last) = entries.last() else { break };
         next = last.index + 1;
         for entry in &entries {
-            if let Ok(Command::BeginImport { offset }) = Command::decode(entry.tag, &entry.payload)
+            if let Ok(command) = Command::decode(entry.tag, &entry.payload)
+                && let Some(offset) = command.first_offset()
                 && base_offset == Offset(0)
             {
                 base_offset = Offset(offset);

@@ -40,7 +40,7 @@ impl<R: RaftLog> PartitionLog<R> {
             }
             log.applied_end()
         };
-        let start_offset = Offset(self.view.log_start_offset());
+        let start_offset = Offset(self.view.local_start_offset());
         let mut found = None;
         let mut visitor = |batch: LogBatch<'_>| {
             if batch.batch.timestamp_max() >= timestamp && batch.end_offset() > start_offset {
@@ -72,7 +72,7 @@ impl<R: RaftLog> PartitionLog<R> {
         if latest.timestamp < 0 {
             return Ok(None);
         }
-        let is_deleted = latest.base_offset.0 < self.view.log_start_offset();
+        let is_deleted = latest.base_offset.0 < self.view.local_start_offset();
         if is_deleted || self.prefix.load().covers(latest.base_offset) {
             return self.latest_left();
         }
@@ -92,7 +92,7 @@ impl<R: RaftLog> PartitionLog<R> {
     /// timestamps go back. Blocks.
     fn latest_left(&self) -> Result<Option<TimestampAndOffset>, ReadError> {
         let prefix = self.prefix();
-        let start_offset = Offset(self.view.log_start_offset());
+        let start_offset = Offset(self.view.local_start_offset());
         let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
         let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
         let mut visitor = |batch: LogBatch<'_>| {
@@ -144,7 +144,7 @@ impl<R: RaftLog> PartitionLog<R> {
             Some(position) => position,
             None => self.stored_position_by_time(timestamp)?,
         };
-        let start_offset = Offset(self.view.log_start_offset());
+        let start_offset = Offset(self.view.local_start_offset());
         if position.base_offset <= start_offset {
             return self.position_after(prefix, start_offset);
         }

@@ -20,7 +20,7 @@ impl<R: RaftLog> PartitionLog<R> {
 
     /// Returns where the part begins that was never cleaned. May block.
     pub(crate) fn uncompacted_start(&self) -> Result<Position, ReadError> {
-        self.position(Offset(self.view.log_start_offset()))
+        self.position(Offset(self.view.local_start_offset()))
     }
 
     /// Returns the last position that only records before `limit` precede. May block.

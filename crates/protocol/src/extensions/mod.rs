@@ -53,9 +53,11 @@ pub const VERIFY: i32 = 7_289;
 pub const ROLE: i8 = 100;
 /// The config resource type of mirrors.
 pub const MIRROR: i8 = 101;
-/// A JSON message about a [`MIRROR`], in the resources of the IncrementalAlterConfigs request and
-/// of the DescribeConfigs request and response.
-pub const MIRROR_MESSAGE: i32 = 7_298;
+/// The config resource type of remote storage.
+pub const REMOTE: i8 = 102;
+/// A JSON message about a [`MIRROR`] or about [`REMOTE`] storage, in the resources of the
+/// IncrementalAlterConfigs request and of the DescribeConfigs request and response.
+pub const RESOURCE_MESSAGE: i32 = 7_298;
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use drave_base::limits::MIRROR_REQUEST_BYTES_MAX;
 use drave_metadata::mirror_api::{Action, Query};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
-use drave_protocol::extensions::MIRROR_MESSAGE;
+use drave_protocol::extensions::RESOURCE_MESSAGE;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
@@ -23,7 +23,7 @@ pub(crate) type Tags = BTreeMap<i32, Bytes>;
 /// The error omits the parser's message, which can quote a credential.
 pub(super) fn message<T: DeserializeOwned>(tags: &Tags) -> Result<T, Refusal> {
     let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
-    let field = tags.get(&MIRROR_MESSAGE).cloned().unwrap_or_default();
+    let field = tags.get(&RESOURCE_MESSAGE).cloned().unwrap_or_default();
     if field.len() > MIRROR_REQUEST_BYTES_MAX {
         return Err(invalid(format!(
             "The mirror request exceeds {MIRROR_REQUEST_BYTES_MAX} bytes."

@@ -24,11 +24,12 @@ use drave_protocol::fetch::{
 };
 use drave_protocol::pack::Compression;
 use drave_protocol::wire::TopicRef;
+use drave_remote::read::{Loading, Reader};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::leader_hints::LeaderHints;
-use super::record_reads::{self, DiskLimit};
+use super::record_reads::{self, DiskLimit, RemoteReads};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
 use crate::handlers::lookup::Readable;
@@ -46,6 +47,7 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn fetch(
     partitions: &Arc<Partitions>,
+    remote: &Arc<Reader>,
     context: &Context,
     request: FetchRequest,
 ) -> FetchResponse {
@@ -63,7 +65,6 @@ pub(crate) async fn fetch(
     };
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let arrived = Instant::now();
-    let deadline = arrived + wait;
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(FETCH_BYTES_MAX);
@@ -88,8 +89,16 @@ pub(crate) async fn fetch(
             bytes_max,
             at_least_one: true,
             disk: DiskLimit::new(disk_bytes),
+            remote: RemoteReads::new(remote),
         };
-        let pass = read_all(partitions, consumer, &reading, limit).await;
+        let (pass, loading) = read_all(partitions, consumer, &reading, limit).await;
+        let is_loading = pass.bytes == 0 && !loading.is_empty();
+        let deadline = arrived
+            + if is_loading {
+                wait.max(remote.fetch_wait())
+            } else {
+                wait
+            };
         let available = pass.bytes + pass.deferred_bytes;
         let enough = available >= bytes_min || pass.urgent || pass.watched.is_empty();
         if enough || Instant::now() >= deadline {
@@ -100,7 +109,11 @@ pub(crate) async fn fetch(
         let until = (pass.recheck).map_or(deadline, |after| deadline.min(Instant::now() + after));
         // Records are read again after the wait: kept, they would use up the budget meanwhile.
         let empty = Some(pass).filter(|pass| pass.bytes == 0 && until == deadline);
-        let woken = wait.until(until).await;
+        let woken = tokio::select! {
+            biased;
+            woken = wait.until(until) => woken,
+            () = loading.any() => true,
+        };
         if let Some(pass) = empty.filter(|pass| !woken && pass.is_current(isolation)) {
             break pass;
         }
@@ -168,11 +181,12 @@ impl From<ResponseError> for NotServed {
 }
 
 /// The limits on the rest of a response.
-struct Limit {
+struct Limit<'a> {
     bytes_max: usize,
     /// Whether the next batch may exceed them.
     at_least_one: bool,
     disk: DiskLimit,
+    remote: RemoteReads<'a>,
 }
 
 struct PartitionRead {
@@ -238,8 +252,8 @@ async fn read_all(
     partitions: &Arc<Partitions>,
     consumer: Consumer<'_>,
     reading: &FetchContext,
-    mut limit: Limit,
-) -> Pass {
+    mut limit: Limit<'_>,
+) -> (Pass, Loading) {
     let registry = partitions.registry();
     let mut pass = Pass::default();
     pass.answers.resize_with(reading.partitions.len(), || None);
@@ -268,7 +282,7 @@ async fn read_all(
         }
         pass.answers[position] = Some(answer);
     }
-    pass
+    (pass, limit.remote.loading)
 }
 
 /// Reads a partition.
@@ -277,7 +291,7 @@ async fn read_one(
     registry: &Registry,
     consumer: Consumer<'_>,
     asked: &SessionPartition,
-    limit: &mut Limit,
+    limit: &mut Limit<'_>,
 ) -> Result<PartitionRead, NotServed> {
     let (context, isolation) = (consumer.context, consumer.isolation);
     let partition = &asked.partition;
@@ -340,7 +354,7 @@ async fn read_follower(
     rack: &str,
     asked: &SessionPartition,
     isolation: Isolation,
-    limit: &mut Limit,
+    limit: &mut Limit<'_>,
 ) -> Result<PartitionRead, NotServed> {
     let client_epoch = asked.partition.current_leader_epoch;
     let send_back = || back_to_leader(partitions, slot, client_epoch);
@@ -395,7 +409,7 @@ async fn read_replica(
     from: &Readable,
     asked: &SessionPartition,
     isolation: Isolation,
-    limit: &mut Limit,
+    limit: &mut Limit<'_>,
 ) -> Result<PartitionRead, ResponseError> {
     let partition = &asked.partition;
     let end_offset = from.view.end_offset(isolation);
@@ -429,8 +443,14 @@ async fn read_replica(
         at_least_one: limit.at_least_one,
         isolation,
     };
-    let (mut records, permit) =
-        record_reads::read(partitions, replica, wanted, &mut limit.disk).await?;
+    let (mut records, permit) = record_reads::read(
+        partitions,
+        replica,
+        wanted,
+        &mut limit.disk,
+        &mut limit.remote,
+    )
+    .await?;
     record_reads::keep_until_sent(&mut records.chunks, permit);
     Ok(PartitionRead {
         records,

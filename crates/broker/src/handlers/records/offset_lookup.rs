@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use drave_partition::Partitions;
 use drave_partition::isolation::Isolation;
-use drave_partition::log::ReadError;
 use drave_partition::log::times::TimestampAndOffset;
 use drave_partition::registry::Registry;
-use drave_partition::{Partition, Partitions};
+use drave_partition::tiers::manifest::ChainKind;
+use drave_partition::view::Shared;
+use drave_remote::read::Reader;
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
@@ -20,8 +23,8 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use tracing::error;
 
+use super::record_reads::code_of_remote;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::lookup::{self, Readable};
@@ -35,6 +38,9 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// Partitions of a topic that are searched at the same time.
+const SEARCHES_MAX: usize = 16;
+
 /// Response when no record has the timestamp.
 const NOT_FOUND: TimestampAndOffset = TimestampAndOffset {
     offset: -1,
@@ -44,6 +50,7 @@ const NOT_FOUND: TimestampAndOffset = TimestampAndOffset {
 
 pub(crate) async fn list_offsets(
     partitions: Arc<Partitions>,
+    remote: Arc<Reader>,
     context: Context,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
@@ -55,23 +62,33 @@ pub(crate) async fn list_offsets(
     }));
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
+        let mut outcomes = Vec::with_capacity(topic.partitions.len());
         let mut answers = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let index = asked.partition_index;
-            let found = if duplicates.contains(&(topic.name.clone(), index)) {
-                Err(ResponseError::InvalidRequest)
-            } else {
-                let version = context.version;
-                find(
-                    &partitions,
+        for asked in topic.partitions.chunks(SEARCHES_MAX) {
+            let mut searches = Vec::with_capacity(asked.len());
+            for asked in asked {
+                let is_duplicate =
+                    duplicates.contains(&(topic.name.clone(), asked.partition_index));
+                let search = find(
+                    (&partitions, &remote),
                     &registry,
                     &topic.name,
-                    version,
+                    context.version,
                     isolation,
                     asked,
-                )
-                .await
-            };
+                );
+                searches.push(async move {
+                    let found = if is_duplicate {
+                        Err(ResponseError::InvalidRequest)
+                    } else {
+                        search.await
+                    };
+                    (asked.partition_index, found)
+                });
+            }
+            outcomes.extend(join_all(searches).await);
+        }
+        for (index, found) in outcomes {
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(index);
             answers.push(match found {
                 Ok(found) => answer
@@ -99,7 +116,7 @@ pub(crate) async fn list_offsets(
 }
 
 async fn find(
-    partitions: &Arc<Partitions>,
+    (partitions, remote): (&Partitions, &Arc<Reader>),
     registry: &Registry,
     topic: &str,
     version: i16,
@@ -120,32 +137,34 @@ async fn find(
         timestamp: -1,
         leader_epoch,
     };
-    match asked.timestamp {
+    let timestamp = match asked.timestamp {
         LATEST => return Ok(at(view.end_offset(isolation), epoch)),
-        EARLIEST | EARLIEST_LOCAL => {
-            let log = &view.read().log;
-            return Ok(at(log.start_offset(), log.start_epoch()));
+        EARLIEST | EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let is_tiered = registry
+                .by_name(topic)
+                .is_some_and(|it| it.settings.remote.is_enabled());
+            let shared = view.read();
+            let offset = boundary(&shared, asked.timestamp, is_tiered);
+            let attached_end = shared.manifest.as_ref().map_or(0, |it| it.attached_end);
+            let epoch_at = |offset| {
+                if offset < attached_end {
+                    -1
+                } else {
+                    shared.log.epoch_at(offset)
+                }
+            };
+            return Ok(offset.map_or(NOT_FOUND, |offset| at(offset, epoch_at(offset))));
         }
-        _ => {}
-    }
+        MAX_TIMESTAMP => None,
+        timestamp => Some(timestamp),
+    };
     let Some(replica) = replica else {
         return Ok(NOT_FOUND);
     };
-    let found = match asked.timestamp {
-        // There is no remote storage.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-        MAX_TIMESTAMP => {
-            let log = Arc::clone(&replica.log);
-            partitions.run_blocking(move || log.latest()).await
-        }
-        timestamp => {
-            let log = Arc::clone(&replica.log);
-            partitions
-                .run_blocking(move || log.find_by_timestamp(timestamp))
-                .await
-        }
-    };
-    let found = found.map_err(|error| code_of(&replica, &error))?;
+    let found = remote
+        .find_by_timestamp(partitions, &replica, timestamp)
+        .await;
+    let found = found.map_err(|error| code_of_remote(&replica, &error))?;
     let readable = found.filter(|found| found.offset < view.end_offset(isolation));
     Ok(readable.unwrap_or(NOT_FOUND))
 }
@@ -161,14 +180,17 @@ fn is_supported(version: i16, timestamp: i64) -> bool {
     }
 }
 
-fn code_of(replica: &Partition, error: &ReadError) -> ResponseError {
-    match error {
-        ReadError::Stopping => ResponseError::NotLeaderOrFollower,
-        error => {
-            let (topic, partition) = (&replica.topic, replica.index);
-            error!(topic, partition, %error, "cannot look up an offset");
-            ResponseError::KafkaStorageError
-        }
+/// The offset at a boundary of the tiers. The uploads of a backup alone do not count.
+fn boundary(shared: &Shared, timestamp: i64, is_tiered: bool) -> Option<i64> {
+    let manifest = shared.current_manifest();
+    let uploaded_end = is_tiered.then(|| manifest.end(ChainKind::Stable));
+    match timestamp {
+        EARLIEST => Some(manifest.start_offset),
+        EARLIEST_LOCAL => Some(shared.log.start_offset()),
+        LATEST_TIERED => uploaded_end
+            .filter(|end| *end > manifest.start_offset)
+            .map(|end| end - 1),
+        _ => uploaded_end,
     }
 }
 

@@ -8,6 +8,8 @@ use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::log::ReadError;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::{Partition, Partitions};
+use drave_remote::error::RemoteError;
+use drave_remote::read::{Loading, Miss, Reader};
 use drave_storage::StorageError;
 use kafka_protocol::ResponseError;
 use tracing::error;
@@ -40,13 +42,53 @@ impl DiskLimit {
     }
 }
 
-/// Reads from memory, or else from the disk. The permit belongs to the records until they are sent: see [`keep_until_sent`].
+/// The remote reads of one response.
+pub(crate) struct RemoteReads<'a> {
+    pub reader: &'a Arc<Reader>,
+    /// The loads of the partitions that had no records yet.
+    pub loading: Loading,
+}
+
+impl RemoteReads<'_> {
+    pub(crate) fn new(reader: &Arc<Reader>) -> RemoteReads<'_> {
+        RemoteReads {
+            reader,
+            loading: Loading::default(),
+        }
+    }
+}
+
+/// Reads from memory, the disk or remote storage. Never waits for remote storage.
+/// The permit belongs to the records until they are sent: see [`keep_until_sent`].
 pub(crate) async fn read(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
     disk: &mut DiskLimit,
+    remote: &mut RemoteReads<'_>,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
+    // Local first, because records can be evicted at any moment, and never return.
+    let error = match read_local(partitions, replica, wanted, disk).await {
+        Ok(read) => return Ok(read),
+        Err(error) => error,
+    };
+    match remote.reader.read(replica, wanted) {
+        None => Err(code_of(replica, &error)),
+        Some(Ok(records)) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
+        Some(Err(Miss::Failed(error))) => Err(code_of_remote(replica, &error)),
+        Some(Err(Miss::Loading(loading))) => {
+            remote.loading.extend(loading);
+            Ok((Records::default(), None))
+        }
+    }
+}
+
+async fn read_local(
+    partitions: &Arc<Partitions>,
+    replica: &Arc<Partition>,
+    wanted: ReadRange,
+    disk: &mut DiskLimit,
+) -> Result<(Records, Option<BudgetPermit>), ReadError> {
     match replica.log.read_cached(wanted) {
         Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
         Err(ReadError::NotInMemory) => {
@@ -60,7 +102,7 @@ pub(crate) async fn read(
             disk.has_skipped |= records.bytes == 0 && bytes_max < wanted.bytes_max;
             Ok((records, permit))
         }
-        Err(error) => Err(code_of(replica, error)),
+        Err(error) => Err(error),
     }
 }
 
@@ -68,7 +110,7 @@ async fn read_stored(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
-) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
+) -> Result<(Records, Option<BudgetPermit>), ReadError> {
     let first = wanted.at_least_one;
     if wanted.bytes_max == 0 && !first {
         return Ok((Records::default(), None));
@@ -77,10 +119,8 @@ async fn read_stored(
         return Ok((Records::default(), None));
     };
     let log = Arc::clone(&replica.log);
-    match partitions.run_blocking(move || log.read(wanted)).await {
-        Ok(records) => Ok((records, Some(permit))),
-        Err(error) => Err(code_of(replica, error)),
-    }
+    let records = partitions.run_blocking(move || log.read(wanted)).await?;
+    Ok((records, Some(permit)))
 }
 
 /// Takes budget for `records`. Returns no records if the budget is used up, unless they are the
@@ -124,8 +164,18 @@ pub(crate) fn keep_until_sent(chunks: &mut [Bytes], permit: Option<BudgetPermit>
     }
 }
 
+/// Clients retry a failure of remote storage. The reader has logged it.
+pub(crate) fn code_of_remote(replica: &Partition, error: &RemoteError) -> ResponseError {
+    match error {
+        RemoteError::Local(error) if !matches!(**error, ReadError::OutOfRange { .. }) => {
+            code_of(replica, error)
+        }
+        _ => ResponseError::KafkaStorageError,
+    }
+}
+
 /// Kafka's error for records that can't be read.
-pub(crate) fn code_of(replica: &Partition, error: ReadError) -> ResponseError {
+fn code_of(replica: &Partition, error: &ReadError) -> ResponseError {
     match error {
         ReadError::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
         ReadError::Stopping => ResponseError::NotLeaderOrFollower,

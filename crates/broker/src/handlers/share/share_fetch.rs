@@ -11,6 +11,7 @@ use drave_partition::delayed_fetch::DelayedFetch;
 use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::share::sessions::{FINAL, INITIAL, SessionChange, TopicPartition};
 use drave_protocol::newer_versions::{fetch_renews, has_record_limit};
+use drave_remote::read::Reader;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::share_fetch_request::FetchTopic;
@@ -25,8 +26,10 @@ use super::share_acknowledge::{
     Acknowledged, Acknowledgements, acknowledge, begin, end_session, read_batches,
 };
 use super::share_reads::{Delivered, Delivery, Member, deliver};
+use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::records::leader_hints::LeaderHints;
+use crate::handlers::records::record_reads::RemoteReads;
 
 /// Bounds a request's `max_wait_ms`.
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
@@ -35,11 +38,11 @@ const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 type Fetched = BTreeMap<TopicPartition, Result<Delivered, ResponseError>>;
 
 pub(crate) async fn share_fetch(
-    partitions: Arc<Partitions>,
+    broker: Arc<Broker>,
     context: Context,
     request: ShareFetchRequest,
 ) -> (ShareFetchResponse, Option<BudgetPermit>) {
-    match answer(&partitions, &context, request).await {
+    match answer(&broker, &context, request).await {
         Ok(response) => response,
         Err(error) => {
             let response = ShareFetchResponse::default()
@@ -51,10 +54,11 @@ pub(crate) async fn share_fetch(
 }
 
 async fn answer(
-    partitions: &Arc<Partitions>,
+    broker: &Broker,
     context: &Context,
     request: ShareFetchRequest,
 ) -> Result<(ShareFetchResponse, Option<BudgetPermit>), ResponseError> {
+    let partitions = &broker.partitions;
     let epoch = request.share_session_epoch;
     let (key, settings) = begin(partitions, &request.group_id, &request.member_id)?;
     let renews = fetch_renews(&request);
@@ -110,6 +114,7 @@ async fn answer(
     let mut fetched = if request.max_records > 0 {
         fetch(
             partitions,
+            &broker.remote.reader,
             &member,
             &order,
             bytes_max,
@@ -173,13 +178,14 @@ fn acknowledgements(topics: &[FetchTopic], renews: bool) -> Acknowledgements {
 /// Hands out records of the partitions, or waits for some.
 async fn fetch(
     partitions: &Arc<Partitions>,
+    remote: &Arc<Reader>,
     member: &Member,
     wanted: &[TopicPartition],
     bytes_max: usize,
     deadline: Instant,
 ) -> Fetched {
     loop {
-        let mut fetched = Fetched::new();
+        let (mut fetched, mut remote) = (Fetched::new(), RemoteReads::new(remote));
         let (mut views, mut shared) = (Vec::new(), Vec::new());
         let (mut wake_at, mut is_urgent) = (deadline, wanted.is_empty());
         let (mut records_left, mut bytes_left) = (member.records_max, bytes_max);
@@ -190,6 +196,7 @@ async fn fetch(
             let has_none = records_left == member.records_max;
             match deliver(
                 partitions,
+                &mut remote,
                 member,
                 *at,
                 (records_left, bytes_left, has_none),
@@ -220,7 +227,11 @@ async fn fetch(
         for (sharing, releases) in shared {
             wait.watch_releases(sharing, releases);
         }
-        wait.until(wake_at).await;
+        tokio::select! {
+            biased;
+            _ = wait.until(wake_at) => {}
+            () = remote.loading.any() => {}
+        }
     }
 }
 

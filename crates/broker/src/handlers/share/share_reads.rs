@@ -22,11 +22,12 @@ use drave_partition::{Partition, Partitions};
 use drave_protocol::batches::Batches;
 use drave_protocol::fetch::AbortedTransaction;
 use drave_protocol::marker::Marker;
+use drave_remote::read::Reader;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::share_acknowledge::find;
-use crate::handlers::records::record_reads;
+use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// A quorum that has not confirmed its leader after this time is taken for lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
@@ -99,13 +100,14 @@ pub(crate) enum Delivery {
 /// into the response, and whether the response is empty so far.
 pub(crate) async fn deliver(
     partitions: &Arc<Partitions>,
+    remote: &mut RemoteReads<'_>,
     member: &Member,
     at: TopicPartition,
     (records_left, bytes_left, has_none): (i64, usize, bool),
 ) -> Result<Delivery, ResponseError> {
     let registry = partitions.registry();
     let (replica, epoch) = find(&registry, at)?.leader()?;
-    let sharing = sharing(partitions, &replica, epoch, member).await?;
+    let sharing = sharing(partitions, remote.reader, &replica, epoch, member).await?;
     let (shares, settings) = (&replica.shares, &member.settings);
     let reading = sharing.reading.lock().await;
     let releases = sharing.releases();
@@ -123,7 +125,7 @@ pub(crate) async fn deliver(
             isolation: settings.isolation,
         };
         let disk = &mut record_reads::DiskLimit::new(usize::MAX);
-        let (read, permit) = record_reads::read(partitions, &replica, range, disk).await?;
+        let (read, permit) = record_reads::read(partitions, &replica, range, disk, remote).await?;
         let records = Bytes::from(read.chunks.concat());
         let batches = batches(&records, read.aborted);
         let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
@@ -171,6 +173,7 @@ pub(crate) async fn deliver(
 /// its `share.auto.offset.reset` selects.
 async fn sharing(
     partitions: &Arc<Partitions>,
+    remote: &Arc<Reader>,
     replica: &Arc<Partition>,
     epoch: i32,
     member: &Member,
@@ -184,11 +187,9 @@ async fn sharing(
         OffsetReset::Latest => replica.view.high_watermark(),
         OffsetReset::ByDuration { ms } => {
             let now_ms = *time.insert(partitions.now_ms());
-            let (log, from) = (Arc::clone(&replica.log), now_ms.saturating_sub(ms));
-            let found = partitions
-                .run_blocking(move || log.find_by_timestamp(from))
-                .await;
-            let found = found.map_err(|error| record_reads::code_of(replica, error))?;
+            let from = Some(now_ms.saturating_sub(ms));
+            let found = remote.find_by_timestamp(partitions, replica, from).await;
+            let found = found.map_err(|error| record_reads::code_of_remote(replica, &error))?;
             found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
         }
     };

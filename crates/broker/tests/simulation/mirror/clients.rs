@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use drave_client::str_bytes;
 use drave_metadata::mirror_api::{Action, Description, Query};
 use drave_metadata::state::mirrors::{Credentials, Phase, Settings, Verdict};
-use drave_protocol::extensions::{MIRROR, MIRROR_MESSAGE};
+use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
 use futures_util::future::{try_join, try_join_all};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -150,7 +150,7 @@ async fn act(client: &mut Client, action: &Action) -> Result<()> {
     let resource = AlterConfigsResource::default()
         .with_resource_type(MIRROR)
         .with_resource_name(str_bytes(NAME))
-        .with_unknown_tagged_field(MIRROR_MESSAGE, serde_json::to_vec(action)?.into());
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, serde_json::to_vec(action)?.into());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let answer = client
         .ask(To::Any, 1, &request, |it| it.responses[0].error_code)
@@ -166,14 +166,17 @@ async fn act(client: &mut Client, action: &Action) -> Result<()> {
 async fn wait_for<T>(client: &mut Client, select: impl Fn(Description) -> Option<T>) -> Result<T> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(MIRROR)
-        .with_unknown_tagged_field(MIRROR_MESSAGE, serde_json::to_vec(&Query::Describe)?.into());
+        .with_unknown_tagged_field(
+            RESOURCE_MESSAGE,
+            serde_json::to_vec(&Query::Describe)?.into(),
+        );
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     loop {
         let answer = client
             .ask(To::Any, 4, &request, |it| it.results[0].error_code)
             .await;
         answer.error.map_or(Ok(()), Err)?;
-        let json = &answer.response.results[0].unknown_tagged_fields[&MIRROR_MESSAGE];
+        let json = &answer.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE];
         if let Some(mirror) = serde_json::from_slice::<Vec<Description>>(json)?.pop() {
             debug!(target: "simulation::mirror", ?mirror, "described");
             if let Some(selected) = select(mirror) {

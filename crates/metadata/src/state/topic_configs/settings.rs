@@ -32,6 +32,67 @@ pub struct Compaction {
     pub segment_ms: i64,
 }
 
+/// Configs of a topic whose records are copied to remote storage. `None` means no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tiering {
+    /// `local.retention.ms`
+    pub local_retention_ms: Option<i64>,
+    /// `local.retention.bytes`
+    pub local_retention_bytes: Option<i64>,
+    /// `remote.copy.lag.ms`. A record is copied when it has reached either lag.
+    pub copy_lag_ms: Option<i64>,
+    /// `remote.copy.lag.bytes`
+    pub copy_lag_bytes: Option<i64>,
+}
+
+/// A topic's use of tiered storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteStorage {
+    /// `remote.storage.enable` is false, or the topic is compacted.
+    Disabled,
+    /// As `Disabled`, and the records that are not local are deleted.
+    Deleted,
+    /// `remote.log.copy.disable` is true: no more records leave the local disks.
+    ReadOnly,
+    /// Old records move to remote storage.
+    Tiered(Tiering),
+}
+
+impl RemoteStorage {
+    /// Whether `remote.storage.enable` is in effect.
+    pub fn is_enabled(self) -> bool {
+        matches!(self, RemoteStorage::ReadOnly | RemoteStorage::Tiered(_))
+    }
+
+    /// The configs, if old records move to remote storage.
+    pub fn tiering(self) -> Option<Tiering> {
+        match self {
+            RemoteStorage::Tiered(tiering) => Some(tiering),
+            _ => None,
+        }
+    }
+}
+
+impl Tiering {
+    fn of(number: impl Fn(&str) -> i64) -> Tiering {
+        // The lowest value of each config stands for the value of another one.
+        let or = |name, lowest, other| {
+            Some(number(name))
+                .filter(|it| *it != lowest)
+                .unwrap_or(other)
+        };
+        let limit = |value: i64| Some(value).filter(|it| *it >= 0);
+        let local_ms = or("local.retention.ms", -2, number("retention.ms"));
+        let local_bytes = or("local.retention.bytes", -2, number("retention.bytes"));
+        Tiering {
+            local_retention_ms: limit(local_ms),
+            local_retention_bytes: limit(local_bytes),
+            copy_lag_ms: limit(or("remote.copy.lag.ms", -1, local_ms)),
+            copy_lag_bytes: limit(or("remote.copy.lag.bytes", -1, local_bytes)),
+        }
+    }
+}
+
 /// Effective configs of a topic. Valid until the topic's configs or the brokers' dynamic configs change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
@@ -57,6 +118,8 @@ pub struct TopicSettings {
     pub retention_bytes: Option<i64>,
     /// `min.insync.replicas`
     pub min_insync_replicas: usize,
+    /// The use of tiered storage.
+    pub remote: RemoteStorage,
 }
 
 impl TopicSettings {
@@ -111,7 +174,17 @@ impl TopicSettings {
             segment_ms: number("segment.ms"),
         });
         let limit = |name| Some(number(name)).filter(|limit| *limit >= 0 && has("delete"));
+        let flag =
+            |name| text(name).is_some_and(|(_, value, _)| value.eq_ignore_ascii_case("true"));
+        let remote = match flag("remote.storage.enable") {
+            false if flag("remote.log.delete.on.disable") => RemoteStorage::Deleted,
+            false => RemoteStorage::Disabled,
+            true if compaction.is_some() => RemoteStorage::Disabled,
+            true if flag("remote.log.copy.disable") => RemoteStorage::ReadOnly,
+            true => RemoteStorage::Tiered(Tiering::of(number)),
+        };
         Self {
+            remote,
             max_message_bytes: number("max.message.bytes") as usize,
             max_unpacked_record_bytes: number("max.decompressed.message.bytes") as u64,
             compression,

@@ -148,6 +148,7 @@ fn a_topic_overrides_its_broker_overrides_the_cluster_overrides_the_file() {
     assert_eq!(
         defaults,
         TopicSettings {
+            remote: RemoteStorage::Disabled,
             max_message_bytes: 1_048_588,
             max_unpacked_record_bytes: 2_147_483_639,
             compression: None,

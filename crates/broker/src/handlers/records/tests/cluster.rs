@@ -274,7 +274,7 @@ impl Cluster {
     pub(super) async fn fetch(&self, request: FetchRequest) -> FetchResponse {
         timeout(
             Duration::from_secs(60),
-            fetch::fetch(&self.partitions, &client(FETCH), request),
+            fetch::fetch(&self.partitions, &no_remote(), &client(FETCH), request),
         )
         .await
         .expect("answered in time")
@@ -311,8 +311,13 @@ impl Cluster {
         let request = ListOffsetsRequest::default()
             .with_isolation_level(isolation_level)
             .with_topics(vec![topic]);
-        let response =
-            offset_lookup::list_offsets(self.partitions.clone(), context(version), request).await;
+        let response = offset_lookup::list_offsets(
+            self.partitions.clone(),
+            no_remote(),
+            context(version),
+            request,
+        )
+        .await;
         let found = &response.topics[0].partitions[0];
         (found.error_code, found.offset, found.timestamp)
     }
@@ -414,4 +419,12 @@ pub(super) fn now_ms() -> i64 {
     )]
     let since = std::time::SystemTime::UNIX_EPOCH.elapsed();
     since.expect("a clock after 1970").as_millis() as i64
+}
+
+/// The reader of a broker without remote storage.
+pub(super) fn no_remote() -> Arc<drave_remote::read::Reader> {
+    let images = tokio::sync::watch::channel(Arc::default()).1;
+    let bucket =
+        drave_remote::bucket::Bucket::new(Arc::default(), images, Arc::new(drave_remote::connect));
+    drave_remote::read::Reader::new(bucket)
 }

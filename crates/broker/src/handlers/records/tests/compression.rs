@@ -147,8 +147,13 @@ async fn consumers_that_do_not_know_zstd_are_told_so() {
         .create("orders", 1, &[("compression.type", "zstd")])
         .await;
     for (version, error) in [(9, UnsupportedCompressionType.code()), (10, 0)] {
-        let answer =
-            fetch::fetch(&cluster.partitions, &client(version), from("orders", 0, 0)).await;
+        let answer = fetch::fetch(
+            &cluster.partitions,
+            &no_remote(),
+            &client(version),
+            from("orders", 0, 0),
+        )
+        .await;
         assert_eq!(answer.topics[0].partitions[0].error_code, error);
     }
     cluster.raft.shutdown().await;

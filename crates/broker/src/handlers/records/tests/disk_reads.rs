@@ -40,7 +40,7 @@ async fn cold_partitions() -> (TempDir, Cluster, FetchRequest) {
 
 /// The bytes that a fetch returns for each partition.
 async fn fetched(cluster: &Cluster, context: &Context, request: &FetchRequest) -> Vec<usize> {
-    let response = fetch::fetch(&cluster.partitions, context, request.clone()).await;
+    let response = fetch::fetch(&cluster.partitions, &no_remote(), context, request.clone()).await;
     let partitions = response.topics.iter().map(|topic| &topic.partitions[0]);
     partitions
         .map(|it| it.records.iter().map(|chunk| chunk.len()).sum())

@@ -1,0 +1,205 @@
+//! Access to an object store. Keys are relative to the prefix in the store's URL.
+//!
+//! A [`Store`] gives every call a deadline and counts it. It does not verify contents.
+
+mod library;
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_config::Config;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt};
+
+pub use self::library::connect;
+
+/// Why a call failed. A failed write may have taken effect. No message contains a secret.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// No object has this key.
+    #[error("object {0} does not exist")]
+    NotFound(String),
+    /// The object with this key is shorter than the range, or longer than the limit.
+    #[error("object {0} has an unexpected size")]
+    WrongSize(String),
+    /// The store has refused the credentials.
+    #[error("the object store denies access: {0}")]
+    Denied(String),
+    /// A setting or the credentials file is unusable.
+    #[error("{0}")]
+    Invalid(String),
+    /// The deadline has passed.
+    #[error("the object store did not respond within {} ms", .0.as_millis())]
+    TimedOut(Duration),
+    /// Any other failure.
+    #[error("the object store is unavailable: {0}")]
+    Unavailable(String),
+}
+
+/// An entry of a listing, which may be stale.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The object's key.
+    pub key: String,
+    /// The object's size.
+    pub bytes: u64,
+}
+
+/// A call in progress.
+pub type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// A real or simulated object store.
+pub trait Backend: Send + Sync {
+    /// Stores the concatenated `parts` durably and atomically.
+    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Call<'a, ()>;
+    /// Reads a whole object of at most `bytes_max`.
+    fn get<'a>(&'a self, key: &'a str, bytes_max: usize) -> Call<'a, Bytes>;
+    /// Reads a part of an object.
+    fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> Call<'a, Bytes>;
+    /// Returns the size of an object.
+    fn size<'a>(&'a self, key: &'a str) -> Call<'a, u64>;
+    /// Deletes an object.
+    fn delete<'a>(&'a self, key: &'a str) -> Call<'a, ()>;
+    /// Lists all objects below a folder, in any order.
+    fn list<'a>(&'a self, folder: &'a str) -> BoxStream<'a, Result<Listed, StoreError>>;
+}
+
+/// Opens the store at a URL, as [`connect`] does.
+pub type Connector =
+    Arc<dyn Fn(&str, &Config) -> Result<Arc<dyn Backend>, StoreError> + Send + Sync>;
+
+/// The totals of one kind of call.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// All calls.
+    pub calls: AtomicU64,
+    /// Failed calls, except for missing objects.
+    pub errors: AtomicU64,
+    /// The bytes of successful calls.
+    pub bytes: AtomicU64,
+}
+
+/// The totals of all stores of a broker.
+#[derive(Debug, Default)]
+pub struct Statistics {
+    /// Uploads.
+    pub put: Counters,
+    /// Downloads.
+    pub get: Counters,
+    /// Size queries.
+    pub head: Counters,
+    /// Deletions.
+    pub delete: Counters,
+    /// Listings.
+    pub list: Counters,
+}
+
+/// An open object store; cheap to clone.
+#[derive(Clone)]
+pub struct Store {
+    backend: Arc<dyn Backend>,
+    timeout: Duration,
+    statistics: Arc<Statistics>,
+}
+
+impl Store {
+    /// Wraps a backend with the deadline of `config`.
+    pub fn new(backend: Arc<dyn Backend>, config: &Config, statistics: Arc<Statistics>) -> Store {
+        let timeout = Duration::from_millis(config.remote_log_storage_timeout_ms.into());
+        Store {
+            backend,
+            timeout,
+            statistics,
+        }
+    }
+
+    /// Stores an object, and checks that the store then has it with the right size.
+    pub async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        self.call(&self.statistics.put, self.backend.put(key, parts))
+            .await?;
+        self.statistics
+            .put
+            .bytes
+            .fetch_add(bytes, Ordering::Relaxed);
+        if self.size(key).await? != bytes {
+            return Err(StoreError::WrongSize(key.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Reads a whole object of at most `bytes_max`.
+    pub async fn get(&self, key: &str, bytes_max: usize) -> Result<Bytes, StoreError> {
+        self.download(self.backend.get(key, bytes_max)).await
+    }
+
+    /// Reads a part of an object.
+    pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
+        self.download(self.backend.get_range(key, range)).await
+    }
+
+    /// Returns the size of an object.
+    pub async fn size(&self, key: &str) -> Result<u64, StoreError> {
+        self.call(&self.statistics.head, self.backend.size(key))
+            .await
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, key: &str) -> Result<(), StoreError> {
+        match self
+            .call(&self.statistics.delete, self.backend.delete(key))
+            .await
+        {
+            Err(StoreError::NotFound(_)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Visits all objects below a folder. The deadline applies to each page of the listing.
+    pub async fn list(
+        &self,
+        folder: &str,
+        mut visit: impl FnMut(Listed),
+    ) -> Result<(), StoreError> {
+        let counters = &self.statistics.list;
+        counters.calls.fetch_add(1, Ordering::Relaxed);
+        let mut listing = self.backend.list(folder);
+        while let Some(listed) = self
+            .finish(counters, async { listing.next().await.transpose() })
+            .await?
+        {
+            visit(listed);
+        }
+        Ok(())
+    }
+
+    async fn download(&self, call: Call<'_, Bytes>) -> Result<Bytes, StoreError> {
+        let bytes = self.call(&self.statistics.get, call).await?;
+        self.statistics
+            .get
+            .bytes
+            .fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+
+    async fn call<T>(&self, counters: &Counters, call: Call<'_, T>) -> Result<T, StoreError> {
+        counters.calls.fetch_add(1, Ordering::Relaxed);
+        self.finish(counters, call).await
+    }
+
+    async fn finish<T>(
+        &self,
+        counters: &Counters,
+        call: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let outcome = tokio::time::timeout(self.timeout, call).await;
+        let outcome = outcome.unwrap_or(Err(StoreError::TimedOut(self.timeout)));
+        if !matches!(outcome, Ok(_) | Err(StoreError::NotFound(_))) {
+            counters.errors.fetch_add(1, Ordering::Relaxed);
+        }
+        outcome
+    }
+}

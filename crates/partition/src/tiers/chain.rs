@@ -1,0 +1,118 @@
+//! A chain: the roots of the trees that index consecutive offsets in remote storage.
+//!
+//! A *block* holds record batches. A *page* holds the nodes of the next lower level. Old roots are
+//! folded into pages, so a chain grows with the logarithm of the partition's size. All types here
+//! are persisted, in checkpoints and in the bucket.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// Identifies an immutable object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ObjectId {
+    /// The last 64 bits of the id of the cluster that wrote it.
+    pub origin: u64,
+    /// Random.
+    pub nonce: Uuid,
+}
+
+/// A byte range of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Extent {
+    /// The object.
+    pub object: ObjectId,
+    /// The position of the first byte.
+    pub position: u32,
+    /// The number of bytes.
+    pub length: u32,
+    /// The CRC-32C of the bytes.
+    pub crc: u32,
+}
+
+/// Refers to a block or a page.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Node {
+    /// 0 for a block.
+    pub level: u8,
+    /// Never empty. The first batch can begin earlier or later.
+    pub offsets: Range<i64>,
+    /// The size of all its batches.
+    pub bytes: u64,
+    /// The greatest timestamp of its records, or -1.
+    pub timestamp_max: i64,
+    /// The same, with the time of the upload for batches without timestamps.
+    pub retained_since_ms: i64,
+    /// Its location.
+    pub extent: Extent,
+}
+
+/// Nodes with consecutive offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chain {
+    /// Ascending by offset.
+    pub nodes: Vec<Node>,
+    /// The round of compaction that the log had when the chain was begun.
+    pub first_round: u64,
+    /// When the chain was begun, or last reached the uncompacted part of the log.
+    pub synced: Synced,
+}
+
+/// A state of the local log, from which a tombstone's earliest removal can be computed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Synced {
+    /// The round of compaction.
+    pub round: u64,
+    /// The time in ms since 1970.
+    pub at_ms: i64,
+}
+
+impl Chain {
+    /// The offset after the last node, and at least `start`.
+    pub fn end(&self, start: i64) -> i64 {
+        self.nodes
+            .last()
+            .map_or(start, |it| it.offsets.end.max(start))
+    }
+
+    /// The bytes from `start` on. Those of a partly deleted node are estimated by its offsets.
+    pub fn bytes_from(&self, start: i64) -> u64 {
+        let share = |Node { offsets, bytes, .. }: &Node| {
+            let kept = (offsets.end - offsets.start.max(start)).max(0) as u128;
+            (u128::from(*bytes) * kept / (offsets.end - offsets.start).max(1) as u128) as u64
+        };
+        self.nodes.iter().map(share).sum()
+    }
+
+    /// Adds a node in place of those that it covers. Returns `false` if the chain would not be
+    /// consecutive from `start` on.
+    pub(super) fn put(&mut self, node: &Node, start: i64) -> bool {
+        let Range {
+            start: from,
+            end: to,
+        } = node.offsets;
+        if to <= start {
+            return true;
+        }
+        let first = self.nodes.partition_point(|it| it.offsets.end <= from);
+        let after = self.nodes.partition_point(|it| it.offsets.end <= to);
+        let follows = self.nodes[..first]
+            .last()
+            .map_or(from <= start, |it| it.offsets.end == from);
+        let precedes = self
+            .nodes
+            .get(after)
+            .is_none_or(|it| it.offsets.start == to);
+        let fits = from < to && follows && precedes;
+        if fits {
+            self.nodes.splice(first..after, [node.clone()]);
+        }
+        fits
+    }
+
+    /// Forgets the nodes that end at or before `start`.
+    pub(super) fn trim(&mut self, start: i64) {
+        self.nodes.retain(|it| it.offsets.end > start);
+    }
+}

@@ -1,0 +1,184 @@
+//! The requests with which the controller gathers the manifests from the partitions' leaders.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_base::scaled;
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_partition::Partition;
+use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use drave_raft::{FormatError, GroupId, Selection};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::{Remote, TICK};
+
+/// Partitions in one response.
+const PAGE_PARTITIONS: usize = scaled!(128, 4);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time for the markers of a transaction whose offsets are already in the backup.
+const MARKERS_WAIT: Duration = Duration::from_secs(1);
+
+/// A leader's report. A quorum has confirmed its leadership after the request.
+pub(super) struct Report {
+    pub manifest: Arc<Manifest>,
+    /// Its high watermark during the flush, if it was the leader then.
+    pub high_watermark: Option<i64>,
+}
+
+/// Uploads the records of all partitions that a broker leads, and waits for that.
+#[derive(Serialize, Deserialize)]
+struct Flush {
+    wait: Duration,
+}
+
+impl PeerRequest for Flush {
+    /// The high watermarks, by group and leader epoch.
+    type Response = BTreeMap<(u64, i32), i64>;
+    const SERVICE: Service = Service::RemoteFlush;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        BTreeMap::new()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Manifests {
+    groups: Vec<u64>,
+}
+
+impl PeerRequest for Manifests {
+    /// Each with its group and leader epoch.
+    type Response = Vec<((u64, i32), Arc<Manifest>)>;
+    const SERVICE: Service = Service::RemoteManifests;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}
+
+pub(crate) fn serve(remote: &Arc<Remote>) {
+    peer_calls::serve(&remote.raft, remote, |remote, _, request| {
+        flush(remote, request)
+    });
+    peer_calls::serve(
+        &remote.raft,
+        remote,
+        |remote, _, Manifests { groups }| async move {
+            let groups = Selection::Only(groups.into_iter().map(GroupId).collect());
+            let led = remote.partitions.registry().led(&groups);
+            let reports: Vec<_> = led
+                .into_iter()
+                .map(|(_, replica)| confirmed_manifest(replica))
+                .collect();
+            join_all(reports).await.into_iter().flatten().collect()
+        },
+    );
+}
+
+async fn confirmed_manifest(replica: Arc<Partition>) -> Option<((u64, i32), Arc<Manifest>)> {
+    let epoch = replica.serving_epoch()?;
+    replica.confirm_leadership(QUORUM_TIMEOUT).await.ok()?;
+    let manifest = replica.view.read().current_manifest();
+    (replica.serving_epoch() == Some(epoch)).then_some(((replica.group().0, epoch), manifest))
+}
+
+/// A partition with its leader epoch and high watermark.
+type Target = (Arc<Partition>, i32, i64);
+
+async fn flush(remote: Arc<Remote>, Flush { wait }: Flush) -> BTreeMap<(u64, i32), i64> {
+    let targets = || -> Vec<Target> {
+        let led = remote
+            .partitions
+            .registry()
+            .led(&Selection::All)
+            .into_iter();
+        led.filter_map(|(_, it)| Some((it.clone(), it.serving_epoch()?, it.view.high_watermark())))
+            .collect()
+    };
+    wait_for(targets(), MARKERS_WAIT.min(wait / 4), |it| {
+        it.view.last_stable_offset()
+    })
+    .await;
+    let targets = targets();
+    let response = targets
+        .iter()
+        .map(|(it, epoch, end)| ((it.group().0, *epoch), *end))
+        .collect();
+    remote.flush.set();
+    wait_for(targets, wait, |it| {
+        it.view.read().current_manifest().end(ChainKind::Unstable)
+    })
+    .await;
+    response
+}
+
+/// Waits until `offset` has reached each target, or its leader has changed.
+async fn wait_for(mut targets: Vec<Target>, wait: Duration, offset: fn(&Partition) -> i64) {
+    let started = Instant::now();
+    loop {
+        targets.retain(|(it, epoch, end)| offset(it) < *end && it.serving_epoch() == Some(*epoch));
+        if targets.is_empty() || started.elapsed() >= wait {
+            return;
+        }
+        sleep(TICK / 2).await;
+    }
+}
+
+/// Returns the reports of those `groups` that have a leader, after a flush if `flush` is set.
+pub(super) async fn gather(
+    remote: &Remote,
+    groups: Vec<u64>,
+    flush: Option<Duration>,
+) -> BTreeMap<u64, Report> {
+    let mut by_leader: BTreeMap<u32, Vec<u64>> = BTreeMap::new();
+    for group in groups {
+        if let Some(leadership) = remote.raft.leadership(GroupId(group)) {
+            by_leader
+                .entry(leadership.leader.broker)
+                .or_default()
+                .push(group);
+        }
+    }
+    let calls = by_leader
+        .into_iter()
+        .map(|(broker, groups)| gather_from(remote, broker, groups, flush));
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+async fn gather_from(
+    remote: &Remote,
+    broker: u32,
+    groups: Vec<u64>,
+    flush: Option<Duration>,
+) -> Vec<(u64, Report)> {
+    let ends = match flush {
+        Some(wait) => peer_calls::call(&remote.raft, broker, &Flush { wait }, wait + CALL_TIMEOUT)
+            .await
+            .unwrap_or_default(),
+        None => BTreeMap::new(),
+    };
+    let mut reports = Vec::new();
+    for page in groups.chunks(PAGE_PARTITIONS) {
+        let request = Manifests {
+            groups: page.to_vec(),
+        };
+        let Ok(manifests) = peer_calls::call(&remote.raft, broker, &request, CALL_TIMEOUT).await
+        else {
+            break;
+        };
+        for (key, manifest) in manifests {
+            reports.push((
+                key.0,
+                Report {
+                    manifest,
+                    high_watermark: ends.get(&key).copied(),
+                },
+            ));
+        }
+    }
+    reports
+}

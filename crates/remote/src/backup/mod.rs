@@ -1,0 +1,266 @@
+//! Publishes catalogs, on the controller. Without backup, they list only the tiered topics.
+//!
+//! A round takes these steps, twice per `remote.backup.interval.ms`:
+//!
+//! 1. It reads the metadata and the group offsets.
+//! 2. The [`leaders`] upload their newest records and report their manifests. The records are
+//!    therefore never older than the offsets.
+//! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
+//!    points `latest.json` to it.
+//!
+//! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
+
+pub(crate) mod leaders;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::broker::confirmation::{Decision, Premise};
+use drave_metadata::state::image::{Image, Topic};
+use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
+use drave_object_store::Store;
+use drave_partition::tiers::manifest::ChainKind;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+use uuid::Uuid;
+
+use self::leaders::Report;
+use crate::bucket::{read_catalog, read_json, write_json};
+use crate::catalog::{Catalog, PartitionBackup, TopicBackup};
+use crate::error::RemoteError;
+use crate::format::{Key, LATEST_KEY};
+use crate::problems::Activity;
+use crate::{Remote, TICK};
+
+/// The previous catalog is given up after it was missing or corrupt in this many rounds.
+const DAMAGED_READS_MAX: u32 = 8;
+/// The longest wait for uploads, and the longest pause after an incomplete round.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+
+/// A catalog that was published.
+pub(crate) struct Published {
+    pub catalog: Arc<Catalog>,
+    /// The partitions whose entries are from an earlier catalog.
+    pub unreported: usize,
+}
+
+#[derive(Default)]
+struct Previous {
+    catalog: Option<Arc<Catalog>>,
+    damaged_reads: u32,
+}
+
+/// Runs one round at a time, during one term of the controller.
+pub(crate) struct Publisher {
+    remote: Arc<Remote>,
+    previous: Mutex<Previous>,
+}
+
+impl Publisher {
+    pub(crate) fn new(remote: Arc<Remote>) -> Publisher {
+        Publisher {
+            remote,
+            previous: Mutex::default(),
+        }
+    }
+
+    pub(crate) async fn run(&self) {
+        let bucket = &self.remote.bucket;
+        loop {
+            let (started, has_backup) = (Instant::now(), bucket.settings().remote_backup_enable);
+            let outcome = self.publish().await;
+            bucket.problems.report(Activity::Backup, &outcome);
+            let is_complete = outcome.is_ok_and(|it| {
+                !has_backup || it.catalog.complete_at_ms() == it.catalog.taken_at_ms
+            });
+            let pause = || {
+                if is_complete {
+                    self.interval() / 2
+                } else {
+                    WAIT_MAX.min(self.interval() / 8)
+                }
+            };
+            sleep(TICK).await;
+            while started.elapsed() < pause() {
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.remote.bucket.settings().remote_backup_interval_ms)
+    }
+
+    /// Runs a round that begins after this call.
+    pub(crate) async fn publish(&self) -> Result<Published, RemoteError> {
+        let (remote, mut known) = (&self.remote, self.previous.lock().await);
+        let store = remote.bucket.owned().await?;
+        let latest: Option<CatalogId> = read_json(&store, LATEST_KEY).await?;
+        // Deleted topics expire by this time. The confirmation also brings the image up to date.
+        let now_ms = remote.partitions.now_ms();
+        let decision =
+            Decision::new(now_ms, remote.metadata.image()).given([Premise::Time(now_ms)]);
+        let now_ms = remote.metadata.confirm(decision).await?.into_action();
+        let image = remote.metadata.image();
+        let previous_id = image.remote.catalog_id();
+        let sequence = previous_id.map_or(0, |it| it.sequence);
+        if let Some(latest) =
+            latest.filter(|it| it.sequence >= sequence && Some(*it) != previous_id)
+        {
+            return Err(RemoteError::UnknownCatalog(latest.sequence));
+        }
+        let previous = known.load(&store, previous_id).await?;
+        let has_backup = remote.bucket.settings().remote_backup_enable;
+        let mut catalog = Catalog {
+            id: CatalogId {
+                sequence: sequence + 1,
+                nonce: Uuid::new_v4(),
+            },
+            cluster_id: image.cluster_id,
+            taken_at_ms: now_ms,
+            sources: image.remote.sources.clone(),
+            topics: BTreeMap::new(),
+        };
+        let unreported = self
+            .add_topics(&mut catalog, &image, previous.as_deref(), has_backup)
+            .await;
+        let (id, catalog) = (catalog.id, Arc::new(catalog));
+        let encoded = catalog.clone();
+        let bytes = remote.compute(move || encoded.encode()).await?;
+        let store = remote.bucket.owned().await?;
+        store
+            .put(&Key::Catalog(id).to_string(), vec![bytes])
+            .await?;
+        let complete_at_ms = has_backup.then(|| catalog.complete_at_ms());
+        remote
+            .change(RemoteChange::Publish(
+                previous_id,
+                CatalogRef { id, complete_at_ms },
+            ))
+            .await?;
+        *known = Previous {
+            catalog: Some(catalog.clone()),
+            damaged_reads: 0,
+        };
+        write_json(&store, LATEST_KEY, &id).await?;
+        Ok(Published {
+            catalog,
+            unreported,
+        })
+    }
+
+    /// Returns the number of partitions without a report.
+    async fn add_topics(
+        &self,
+        catalog: &mut Catalog,
+        image: &Image,
+        previous: Option<&Catalog>,
+        has_backup: bool,
+    ) -> usize {
+        let placements = image.topics.values().flat_map(|topic| &topic.partitions);
+        let groups: Vec<u64> = placements.map(|it| it.group).collect();
+        let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
+        let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
+        let reports = leaders::gather(&self.remote, groups, flush).await;
+        for topic in image.topics.values() {
+            let entry = topic_entry(topic, &reports, previous, now_ms);
+            let has_objects = |it: &PartitionBackup| {
+                it.manifest.roots().next().is_some() || !it.manifest.prepared.is_empty()
+            };
+            if has_backup || entry.partitions.iter().any(has_objects) {
+                catalog.topics.insert(topic.id, entry);
+            }
+        }
+        let retention_ms = self
+            .remote
+            .bucket
+            .settings()
+            .remote_deleted_topic_retention_ms;
+        for (id, topic) in previous.iter().flat_map(|it| &it.topics) {
+            let deleted_at_ms = topic.deleted_at_ms.unwrap_or(now_ms);
+            if !image.topic_names.contains_key(id)
+                && now_ms < deleted_at_ms.saturating_add_unsigned(retention_ms)
+            {
+                catalog.topics.insert(
+                    *id,
+                    TopicBackup {
+                        deleted_at_ms: Some(deleted_at_ms),
+                        ..topic.clone()
+                    },
+                );
+            }
+        }
+        count - reports.len()
+    }
+}
+
+impl Previous {
+    async fn load(
+        &mut self,
+        store: &Store,
+        id: Option<CatalogId>,
+    ) -> Result<Option<Arc<Catalog>>, RemoteError> {
+        let Some(id) = id else { return Ok(None) };
+        if self.catalog.as_ref().is_none_or(|it| it.id != id) {
+            self.catalog = match read_catalog(store, id).await {
+                Ok(catalog) => Some(Arc::new(catalog)),
+                Err(error) if error.is_damage() && self.damaged_reads >= DAMAGED_READS_MAX => {
+                    warn!(%error, "the previous catalog is lost: deleted topics can no longer be restored");
+                    None
+                }
+                Err(error) => {
+                    self.damaged_reads += u32::from(error.is_damage());
+                    return Err(error);
+                }
+            };
+        }
+        Ok(self.catalog.clone())
+    }
+}
+
+fn topic_entry(
+    topic: &Topic,
+    reports: &BTreeMap<u64, Report>,
+    previous: Option<&Catalog>,
+    now_ms: i64,
+) -> TopicBackup {
+    let known = previous.and_then(|it| it.topics.get(&topic.id));
+    let partitions = topic
+        .partitions
+        .iter()
+        .enumerate()
+        .map(|(index, placement)| {
+            let entry = known.and_then(|it| it.partitions.get(index)).cloned();
+            let mut entry = entry.unwrap_or_else(|| PartitionBackup {
+                complete_at_ms: previous.map_or(now_ms - 1, |it| it.taken_at_ms),
+                ..PartitionBackup::default()
+            });
+            if let Some(report) = reports.get(&placement.group) {
+                entry.manifest = report.manifest.clone();
+                let targets = [
+                    entry.awaited.take(),
+                    report.high_watermark.map(|end| (end, now_ms)),
+                ];
+                for (end, at_ms) in targets.into_iter().flatten() {
+                    if entry.manifest.end(ChainKind::Unstable) >= end {
+                        entry.complete_at_ms = at_ms;
+                    } else {
+                        entry.awaited.get_or_insert((end, at_ms));
+                    }
+                }
+            }
+            entry
+        });
+    TopicBackup {
+        name: topic.name.clone(),
+        configs: topic.configs.clone(),
+        replication_factor: topic
+            .partitions
+            .first()
+            .map_or(1, |it| it.replicas.len() as u16),
+        deleted_at_ms: None,
+        partitions: partitions.collect(),
+    }
+}

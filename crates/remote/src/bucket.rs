@@ -1,0 +1,258 @@
+//! Verified reads from the cluster's bucket and from those of restored topics, and the check of
+//! who owns a bucket.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use drave_base::limits::{IS_SIMULATED, REMOTE_CATALOG_BYTES_MAX, REMOTE_TEXT_BYTES_MAX};
+use drave_base::planted_bugs;
+use drave_config::Config;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::kafka_uuid;
+use drave_metadata::state::remote::CatalogId;
+use drave_metadata::state::topic_configs::config_in_force;
+use drave_object_store::{Connector, Statistics, Store, StoreError};
+use drave_partition::log::ReadError;
+use drave_partition::tiers::chain::{Node, ObjectId};
+use drave_raft::blocking;
+use drave_storage::Unpoisoned;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::catalog::Catalog;
+use crate::error::RemoteError;
+use crate::format::{
+    self, Block, CATALOG_FOLDER, DATA_FOLDER, Key, LATEST_KEY, MARKER_KEY, Marker, VERSION,
+};
+use crate::problems::Problems;
+
+/// A broker's access to remote storage.
+pub struct Bucket {
+    /// The totals of all calls.
+    pub statistics: Arc<Statistics>,
+    /// The current failures.
+    pub problems: Problems,
+    config: Arc<Config>,
+    images: watch::Receiver<Arc<Image>>,
+    /// The result of [`Bucket::settings`], and its input.
+    in_force: Mutex<(Arc<Config>, Arc<Image>)>,
+    connector: Connector,
+    /// By URL.
+    stores: Mutex<BTreeMap<String, Store>>,
+}
+
+impl Bucket {
+    /// Stores are opened when they are first used.
+    pub fn new(
+        config: Arc<Config>,
+        images: watch::Receiver<Arc<Image>>,
+        connector: Connector,
+    ) -> Arc<Bucket> {
+        Arc::new(Bucket {
+            statistics: Arc::default(),
+            problems: Problems::default(),
+            in_force: Mutex::new((config.clone(), Arc::default())),
+            config,
+            images,
+            connector,
+            stores: Mutex::default(),
+        })
+    }
+
+    /// The broker's settings, with the dynamic configs applied.
+    pub fn settings(&self) -> Arc<Config> {
+        let (image, mut known) = (self.image(), self.in_force.lock().unpoisoned());
+        if !known.1.broker_configs.ptr_eq(&image.broker_configs) {
+            *known = (Arc::new(config_in_force(&image, &self.config)), image);
+        }
+        known.0.clone()
+    }
+
+    /// The URL of the cluster's bucket.
+    pub fn url(&self) -> Result<&str, RemoteError> {
+        self.config.remote_url().ok_or(RemoteError::Disabled)
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.images.borrow().clone()
+    }
+
+    /// Opens a store with the broker's endpoint and credentials.
+    pub(crate) async fn open(&self, url: &str) -> Result<Store, RemoteError> {
+        if let Some(store) = self.stores.lock().unpoisoned().get(url) {
+            return Ok(store.clone());
+        }
+        let (connector, config, wanted) =
+            (self.connector.clone(), self.config.clone(), url.to_owned());
+        let backend = blocking::run(IS_SIMULATED, move || connector(&wanted, &config)).await;
+        let backend = backend.map_err(|_| ReadError::Stopping)??;
+        let store = Store::new(backend, &self.config, self.statistics.clone());
+        Ok(self
+            .stores
+            .lock()
+            .unpoisoned()
+            .entry(url.to_owned())
+            .or_insert(store)
+            .clone())
+    }
+
+    /// The store that holds a data object.
+    pub(crate) async fn store_of(&self, object: ObjectId) -> Result<Store, RemoteError> {
+        let (image, own) = (self.image(), self.url()?);
+        self.open(
+            image
+                .remote
+                .sources
+                .get(&object.origin)
+                .map_or(own, String::as_str),
+        )
+        .await
+    }
+
+    /// The cluster's store, if its marker names this cluster now. Every write and deletion uses it.
+    pub(crate) async fn owned(&self) -> Result<Store, RemoteError> {
+        let url = self.url()?.to_owned();
+        let store = self.open(&url).await?;
+        match read_marker(&store).await?.map(|it| it.cluster_id) {
+            Some(cluster) if cluster == kafka_uuid(self.image().cluster_id) => Ok(store),
+            Some(cluster) => Err(RemoteError::Foreign { url, cluster }),
+            None => Err(RemoteError::Unmarked(url)),
+        }
+    }
+
+    /// Checks the credentials, and that the bucket is this cluster's or still to be claimed.
+    pub async fn check_access(&self) -> Result<(), RemoteError> {
+        let is_claimed = self.image().remote.is_claimed;
+        match self.owned().await {
+            Err(RemoteError::Unmarked(_)) if !is_claimed => Ok(()),
+            outcome => outcome.map(drop),
+        }
+    }
+
+    /// Marks an unused bucket as this cluster's. A bucket that has only lost its marker is refused,
+    /// because the collector would empty it.
+    pub(crate) async fn claim(&self) -> Result<(), RemoteError> {
+        let outcome = self.owned().await;
+        let Err(RemoteError::Unmarked(url)) = &outcome else {
+            return outcome.map(drop);
+        };
+        let store = self.open(url).await?;
+        let mut is_used = newest_catalog(&store).await?.is_some();
+        store
+            .list(DATA_FOLDER, |it| is_used |= Key::parse(&it.key).is_some())
+            .await?;
+        if is_used {
+            return outcome.map(drop);
+        }
+        self.write_marker(&store).await
+    }
+
+    pub(crate) async fn write_marker(&self, store: &Store) -> Result<(), RemoteError> {
+        let marker = Marker {
+            format: VERSION.into(),
+            cluster_id: kafka_uuid(self.image().cluster_id),
+        };
+        write_json(store, MARKER_KEY, &marker).await
+    }
+
+    /// Reads a node of level 0.
+    pub async fn block(&self, node: &Node) -> Result<Block, RemoteError> {
+        self.read(node, Block::decode).await
+    }
+
+    /// Reads the children of a node.
+    pub async fn page(&self, node: &Node) -> Result<Vec<Node>, RemoteError> {
+        self.read(node, format::decode_page).await
+    }
+
+    async fn read<T>(
+        &self,
+        node: &Node,
+        decode: fn(&Node, Bytes) -> Option<T>,
+    ) -> Result<T, RemoteError> {
+        let (extent, key) = (node.extent, Key::Data(node.extent.object).to_string());
+        let attempt = || async {
+            let start = u64::from(extent.position);
+            let store = self.store_of(extent.object).await?;
+            let bytes = store
+                .get_range(&key, start..start + u64::from(extent.length))
+                .await?;
+            let is_intact =
+                bytes.len() == extent.length as usize && crc32c::crc32c(&bytes) == extent.crc;
+            (is_intact.then(|| decode(node, bytes)).flatten())
+                .ok_or_else(|| RemoteError::Corrupt(key.clone()))
+        };
+        let outcome = match attempt().await {
+            // The response may have been damaged on its way.
+            Err(RemoteError::Corrupt(_)) => attempt().await,
+            outcome => outcome,
+        };
+        outcome.map_err(|cause| RemoteError::Unreadable {
+            offsets: node.offsets.clone(),
+            cause: Box::new(cause),
+        })
+    }
+}
+
+/// Reads a bucket's marker, and refuses a newer format.
+pub(crate) async fn read_marker(store: &Store) -> Result<Option<Marker>, RemoteError> {
+    match read_json::<Marker>(store, MARKER_KEY).await? {
+        Some(Marker { format, .. }) if format > u32::from(VERSION) => {
+            Err(RemoteError::NewerFormat {
+                key: MARKER_KEY.to_owned(),
+                version: format,
+            })
+        }
+        marker => Ok(marker),
+    }
+}
+
+/// Finds the newest catalog from the bucket alone. The listing can be stale, and a delayed write
+/// can set the pointer back, so the later of the two counts.
+pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
+    let mut newest: Option<CatalogId> = read_json(store, LATEST_KEY).await?;
+    if planted_bugs::TRUST_LISTING.is_planted() {
+        newest = None;
+    }
+    store
+        .list(CATALOG_FOLDER, |listed| {
+            if let Some(Key::Catalog(id)) = Key::parse(&listed.key)
+                && newest.is_none_or(|it| it.sequence < id.sequence)
+            {
+                newest = Some(id);
+            }
+        })
+        .await?;
+    Ok(newest)
+}
+
+pub(crate) async fn read_catalog(store: &Store, id: CatalogId) -> Result<Catalog, RemoteError> {
+    let bytes = store
+        .get(&Key::Catalog(id).to_string(), REMOTE_CATALOG_BYTES_MAX)
+        .await?;
+    let decoded = blocking::run(IS_SIMULATED, move || Catalog::decode(id, &bytes)).await;
+    decoded.map_err(|_| ReadError::Stopping)?
+}
+
+pub(crate) async fn read_json<T: DeserializeOwned>(
+    store: &Store,
+    key: &str,
+) -> Result<Option<T>, RemoteError> {
+    match store.get(key, REMOTE_TEXT_BYTES_MAX).await {
+        Err(StoreError::NotFound(_)) => Ok(None),
+        bytes => serde_json::from_slice(&bytes?)
+            .map(Some)
+            .map_err(|_| RemoteError::Corrupt(key.to_owned())),
+    }
+}
+
+pub(crate) async fn write_json(
+    store: &Store,
+    key: &str,
+    value: &impl Serialize,
+) -> Result<(), RemoteError> {
+    let text = serde_json::to_vec(value).expect("the value contains no maps");
+    Ok(store.put(key, vec![text.into()]).await?)
+}

@@ -1,0 +1,114 @@
+//! The catalog: everything that a restore needs besides the data objects. Persisted in the bucket.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_base::limits::REMOTE_CATALOG_BYTES_MAX;
+use drave_metadata::state::remote::CatalogId;
+use drave_partition::tiers::manifest::Manifest;
+use drave_raft::{FormatError, codec};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::error::RemoteError;
+use crate::format::{Key, VERSION};
+
+const MAGIC: &[u8] = b"DRAVE-C";
+
+/// The contents of the bucket at one time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Catalog {
+    /// Determines its key.
+    pub id: CatalogId,
+    /// The cluster that wrote it.
+    pub cluster_id: Uuid,
+    /// When it was begun, in ms since 1970.
+    pub taken_at_ms: i64,
+    /// The URLs of the objects of other origins.
+    pub sources: BTreeMap<u64, String>,
+    /// Existing and recently deleted topics, by topic id.
+    pub topics: BTreeMap<Uuid, TopicBackup>,
+}
+
+/// A topic in the bucket.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TopicBackup {
+    /// The name, which deleted topics can share.
+    pub name: String,
+    /// The config overrides.
+    pub configs: BTreeMap<String, String>,
+    /// The replicas of its first partition.
+    pub replication_factor: u16,
+    /// When the controller found the topic deleted, in ms since 1970.
+    pub deleted_at_ms: Option<i64>,
+    /// By partition index.
+    pub partitions: Vec<PartitionBackup>,
+}
+
+/// A partition in the bucket.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct PartitionBackup {
+    /// Locates its records.
+    pub manifest: Arc<Manifest>,
+    /// The manifest has all records that were acknowledged before this time, in ms since 1970.
+    /// While existing records are first uploaded, it is the time at which the backup began.
+    pub complete_at_ms: i64,
+    /// A high watermark that the uploads have not reached yet, with its time.
+    pub awaited: Option<(i64, i64)>,
+}
+
+impl Catalog {
+    /// The earliest [`PartitionBackup::complete_at_ms`] of the existing topics.
+    pub fn complete_at_ms(&self) -> i64 {
+        let existing = self.topics.values().filter(|it| it.deleted_at_ms.is_none());
+        let times = existing
+            .flat_map(|it| &it.partitions)
+            .map(|it| it.complete_at_ms);
+        times.fold(self.taken_at_ms, i64::min)
+    }
+
+    /// The manifests of all topics.
+    pub fn manifests(&self) -> impl Iterator<Item = &Manifest> {
+        self.topics
+            .values()
+            .flat_map(|it| &it.partitions)
+            .map(|it| &*it.manifest)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut bytes = MAGIC.to_vec();
+        zstd::stream::copy_encode(&*codec::encode(VERSION, self), &mut bytes, 1)
+            .expect("compressing in memory cannot fail");
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        bytes.into()
+    }
+
+    /// Decodes the catalog that was stored as `id`.
+    pub fn decode(id: CatalogId, bytes: &[u8]) -> Result<Catalog, RemoteError> {
+        let key = Key::Catalog(id).to_string();
+        match decompress(bytes).map(|it| codec::decode::<Catalog>(VERSION, &it)) {
+            Some(Ok(catalog)) if catalog.id == id => Ok(catalog),
+            Some(Err(FormatError::Version(version))) => Err(RemoteError::NewerFormat {
+                key,
+                version: version.into(),
+            }),
+            _ => Err(RemoteError::Corrupt(key)),
+        }
+    }
+}
+
+fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (checked, crc) = bytes.split_last_chunk()?;
+    let frame = checked
+        .strip_prefix(MAGIC)
+        .filter(|_| crc32c::crc32c(checked).to_be_bytes() == *crc)?;
+    let mut record = Vec::new();
+    zstd::Decoder::with_buffer(frame)
+        .ok()?
+        .take(REMOTE_CATALOG_BYTES_MAX as u64)
+        .read_to_end(&mut record)
+        .ok()?;
+    Some(record)
+}

@@ -1,0 +1,95 @@
+//! The errors of remote storage.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use drave_metadata::broker::confirmation::Unconfirmed;
+use drave_metadata::state::command::Refusal;
+use drave_object_store::StoreError;
+use drave_partition::log::ReadError;
+
+/// Why remote storage cannot do something now.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum RemoteError {
+    /// The broker has no bucket.
+    #[error("remote storage is disabled on this broker: set remote.log.storage.url")]
+    Disabled,
+    /// A call has failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The object with this key does not have the content that was written.
+    #[error("object {0} is corrupt")]
+    Corrupt(String),
+    /// A block or page cannot be read.
+    #[error("offsets {} to {} are unreadable: {cause}", .offsets.start, .offsets.end - 1)]
+    Unreadable {
+        /// The offsets that it holds.
+        offsets: Range<i64>,
+        /// The fault.
+        cause: Box<RemoteError>,
+    },
+    /// The manifest breaks its invariant.
+    #[error("no object holds offset {0}")]
+    Uncovered(i64),
+    /// A later release has written an object.
+    #[error("object {key} has format version {version}, which is newer than this release supports")]
+    NewerFormat {
+        /// The object's key.
+        key: String,
+        /// Its format version.
+        version: u32,
+    },
+    /// The marker names another cluster.
+    #[error(
+        "{url} belongs to cluster {cluster}: use another prefix, or take it over with `drave remote restore --adopt`"
+    )]
+    Foreign {
+        /// The bucket.
+        url: String,
+        /// The id of its owner.
+        cluster: String,
+    },
+    /// The bucket at this URL has no marker, although it should.
+    #[error(
+        "{0} has no cluster.json: check that the URL is right, and that all brokers reach the same bucket"
+    )]
+    Unmarked(String),
+    /// The bucket is ahead of the cluster's metadata.
+    #[error(
+        "the bucket has catalog {0}, which this cluster has not written: a copy of the cluster uses the bucket, or the cluster was rolled back"
+    )]
+    UnknownCatalog(u64),
+    /// The leaders of this many partitions have not reported their manifests.
+    #[error("{0} partitions have no leader that reports their uploads")]
+    Unreported(usize),
+    /// The cache has no room for another read.
+    #[error("too many remote reads are waiting")]
+    Busy,
+    /// The local log cannot be read.
+    #[error(transparent)]
+    Local(Arc<ReadError>),
+    /// The controller has refused a change.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// A decision was not confirmed.
+    #[error(transparent)]
+    Unconfirmed(#[from] Unconfirmed),
+}
+
+impl From<ReadError> for RemoteError {
+    fn from(error: ReadError) -> RemoteError {
+        RemoteError::Local(Arc::new(error))
+    }
+}
+
+impl RemoteError {
+    /// Whether the store has responded, but with a missing or changed object.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            RemoteError::Unreadable { cause, .. } => cause.is_damage(),
+            RemoteError::Corrupt(_)
+            | RemoteError::Store(StoreError::NotFound(_) | StoreError::WrongSize(_)) => true,
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! The keys of a bucket and the layout of its data objects. docs/REMOTE-FORMAT.md describes them.
+
+use bytes::Bytes;
+use drave_metadata::state::remote::CatalogId;
+use drave_partition::log::export::AbortedRange;
+use drave_partition::tiers::chain::{Node, ObjectId};
+use drave_raft::codec;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// The version of all formats in the bucket.
+pub const VERSION: u8 = 1;
+/// The key of the [`Marker`].
+pub const MARKER_KEY: &str = "cluster.json";
+/// The key of the newest [`CatalogId`], as JSON.
+pub const LATEST_KEY: &str = "latest.json";
+/// The folder of the objects with blocks and pages.
+pub const DATA_FOLDER: &str = "data";
+/// The folder of the catalogs.
+pub const CATALOG_FOLDER: &str = "catalog";
+/// The first bytes of a data object.
+pub(crate) const DATA_HEADER: &[u8] = &[b'D', b'R', b'A', b'V', b'E', b'-', b'D', VERSION];
+
+/// Names the cluster that may write to a bucket.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Marker {
+    /// The bucket's [`VERSION`].
+    pub format: u32,
+    /// The cluster id, as Kafka's tools show it.
+    #[serde(default)]
+    pub cluster_id: String,
+}
+
+/// An immutable object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key {
+    /// Blocks and pages.
+    Data(ObjectId),
+    /// A catalog.
+    Catalog(CatalogId),
+}
+
+impl std::fmt::Display for Key {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Key::Data(ObjectId { origin, nonce }) => {
+                let folder = nonce.as_bytes()[0];
+                write!(
+                    f,
+                    "{DATA_FOLDER}/{folder:02x}/{origin:016x}-{}",
+                    nonce.simple()
+                )
+            }
+            Key::Catalog(CatalogId { sequence, nonce }) => {
+                write!(f, "{CATALOG_FOLDER}/{sequence:016x}-{}", nonce.simple())
+            }
+        }
+    }
+}
+
+impl Key {
+    /// Returns `None` for a key that drave would not write.
+    pub fn parse(key: &str) -> Option<Key> {
+        let (number, nonce) = key.rsplit_once('/')?.1.split_once('-')?;
+        let (number, nonce) = (u64::from_str_radix(number, 16).ok()?, nonce.parse().ok()?);
+        let data = Key::Data(ObjectId {
+            origin: number,
+            nonce,
+        });
+        let catalog = Key::Catalog(CatalogId {
+            sequence: number,
+            nonce,
+        });
+        [data, catalog].into_iter().find(|it| it.to_string() == key)
+    }
+}
+
+/// The [`ObjectId::origin`] of a cluster's objects.
+pub fn origin_of(cluster_id: Uuid) -> u64 {
+    cluster_id.as_u64_pair().1
+}
+
+/// The content of a node of level 0.
+#[derive(Debug)]
+pub struct Block {
+    /// Record batches, as a Fetch response has them.
+    pub batches: Bytes,
+    /// The aborted transactions that overlap the block. Empty in the unstable chain.
+    pub aborted: Vec<AbortedRange>,
+}
+
+impl Block {
+    /// The bytes that follow the batches.
+    pub(crate) fn trailer(aborted: &[AbortedRange]) -> Bytes {
+        codec::encode(VERSION, &aborted)
+    }
+
+    pub(crate) fn decode(node: &Node, mut batches: Bytes) -> Option<Block> {
+        let length = usize::try_from(node.bytes).ok()?;
+        let aborted = codec::decode(VERSION, batches.get(length..)?).ok()?;
+        batches.truncate(length);
+        Some(Block { batches, aborted })
+    }
+}
+
+pub(crate) fn encode_page(children: &[Node]) -> Bytes {
+    codec::encode(VERSION, &children)
+}
+
+/// Returns `None` unless the children cover exactly the page's offsets.
+pub(crate) fn decode_page(page: &Node, bytes: Bytes) -> Option<Vec<Node>> {
+    let children: Vec<Node> = codec::decode(VERSION, &bytes).ok()?;
+    let end = children.iter().try_fold(page.offsets.start, |next, it| {
+        let follows = it.offsets.start == next && !it.offsets.is_empty();
+        (follows && it.level < page.level).then_some(it.offsets.end)
+    });
+    (end == Some(page.offsets.end)).then_some(children)
+}

@@ -1,0 +1,180 @@
+//! Tiered storage, backup and restore. The object store is never on the write path.
+//!
+//! Each partition's manifest ([`drave_partition::tiers`]) says which object holds which offsets.
+//! These tasks maintain the manifests and the [`bucket`]:
+//!
+//! - [`upload`] copies the records of the partitions that the broker leads into shared objects.
+//! - [`retention`] deletes uploaded records from the local disks, and expired ones from manifests.
+//! - [`backup`] runs on the controller. It writes all manifests and the cluster's state into a
+//!   [`catalog`], from which a cluster can be restored.
+//! - [`collector`] runs on the controller. It is the only code that deletes objects.
+//!
+//! Consumers [`read`] through a cache, and never wait for the store while they hold a thread or a
+//! budget of local reads.
+
+// The simulation can pause the tasks of a broker.
+#[cfg(feature = "simulation")]
+extern crate drave_simulation as tokio;
+
+mod backup;
+pub mod bucket;
+pub mod catalog;
+mod collector;
+pub mod error;
+pub mod format;
+pub mod problems;
+mod rate;
+pub mod read;
+mod retention;
+mod upload;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_config::Config;
+use drave_groups::Groups;
+use drave_metadata::state::command::Command;
+use drave_metadata::state::feature_level::REMOTE_STORAGE;
+use drave_metadata::state::image::METADATA_GROUP;
+use drave_metadata::state::remote::RemoteChange;
+use drave_metadata::{Metadata, done_or_refusal};
+pub use drave_object_store::{Connector, connect};
+use drave_partition::Partitions;
+use drave_raft::RaftNode;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::sleep;
+
+use self::bucket::Bucket;
+use self::error::RemoteError;
+use self::problems::Activity;
+use self::read::Reader;
+
+/// How often a task checks for work.
+const TICK: Duration = Duration::from_millis(100);
+/// How often a broker checks that it can use the bucket.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Remote storage, as one broker runs it.
+pub struct Remote {
+    /// The cluster's bucket.
+    pub bucket: Arc<Bucket>,
+    /// Serves records that are no longer local.
+    pub reader: Arc<Reader>,
+    raft: Arc<RaftNode>,
+    metadata: Arc<Metadata>,
+    groups: Arc<Groups>,
+    partitions: Arc<Partitions>,
+    flush: upload::FlushRequest,
+}
+
+impl Remote {
+    /// Spawns the tasks, without waiting for the store. The caller must abort them at shutdown.
+    pub fn start(
+        config: Arc<Config>,
+        raft: Arc<RaftNode>,
+        metadata: Arc<Metadata>,
+        groups: Arc<Groups>,
+        partitions: Arc<Partitions>,
+        connector: Connector,
+    ) -> (Arc<Remote>, JoinHandle<()>) {
+        let bucket = Bucket::new(config, metadata.watch(), connector);
+        let remote = Arc::new(Remote {
+            reader: Reader::new(bucket.clone()),
+            bucket,
+            raft,
+            metadata,
+            groups,
+            partitions,
+            flush: upload::FlushRequest::default(),
+        });
+        backup::leaders::serve(&remote);
+        (remote.clone(), tokio::spawn(remote.supervise()))
+    }
+
+    async fn supervise(self: Arc<Self>) {
+        if self.bucket.url().is_err() {
+            return;
+        }
+        while !self.metadata.has_caught_up() || self.metadata.image().feature_level < REMOTE_STORAGE
+        {
+            sleep(TICK).await;
+        }
+        let mut tasks = JoinSet::new();
+        tasks.spawn(self.clone().probe());
+        tasks.spawn(upload::run(self.clone()));
+        tasks.spawn(retention::run(self.clone()));
+        tasks.spawn(self.control());
+        tasks.join_all().await;
+    }
+
+    /// Claims an unused bucket as the controller, and reports a bucket that cannot be used.
+    async fn probe(self: Arc<Self>) {
+        loop {
+            let is_claimed = self.metadata.image().remote.is_claimed;
+            let outcome = if !is_claimed && self.controller_term().is_some() {
+                self.claim().await
+            } else {
+                self.bucket.check_access().await
+            };
+            self.bucket.problems.report(Activity::Access, &outcome);
+            sleep(if is_claimed && outcome.is_ok() {
+                PROBE_INTERVAL
+            } else {
+                PROBE_INTERVAL / 10
+            })
+            .await;
+        }
+    }
+
+    async fn claim(&self) -> Result<(), RemoteError> {
+        self.bucket.claim().await?;
+        self.change(RemoteChange::Claim).await
+    }
+
+    /// Runs the controller's tasks during each of its terms.
+    async fn control(self: Arc<Self>) {
+        loop {
+            sleep(TICK).await;
+            let term = self.controller_term();
+            if term.is_none() || !self.metadata.image().remote.is_claimed {
+                continue;
+            }
+            let publisher = backup::Publisher::new(self.clone());
+            let deposed = async {
+                while self.controller_term() == term {
+                    sleep(TICK).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = deposed => {}
+                () = publisher.run() => {}
+                () = collector::run(&self, &publisher) => {}
+            }
+            for activity in [Activity::Backup, Activity::Collection] {
+                self.bucket.problems.report(activity, &Ok(()));
+            }
+        }
+    }
+
+    /// The term in which this broker is the controller.
+    fn controller_term(&self) -> Option<u64> {
+        self.raft.group(METADATA_GROUP)?.ready_term()
+    }
+
+    async fn change(&self, change: RemoteChange) -> Result<(), RemoteError> {
+        let outcome = self
+            .metadata
+            .submit(Command::Remote(Box::new(change)))
+            .await;
+        Ok(done_or_refusal(outcome)?)
+    }
+
+    /// Runs CPU-bound work off the async threads.
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, RemoteError> {
+        Ok(self.partitions.run_blocking(move || Ok(work())).await?)
+    }
+}

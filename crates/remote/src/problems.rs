@@ -1,0 +1,107 @@
+//! The current failures of a broker's remote storage, for its log, health and metrics.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use crate::error::RemoteError;
+
+/// A failure is logged once in this time. The failure of a partition is also forgotten after it.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// What can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    /// Reading the bucket's marker.
+    Access,
+    /// Uploading records.
+    Upload,
+    /// Reading a partition's local log for an upload.
+    Export,
+    /// Reading a partition's remote records or index.
+    Read,
+    /// Writing a catalog.
+    Backup,
+    /// Deleting unreferenced objects.
+    Collection,
+}
+
+impl Activity {
+    /// The name in logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Activity::Access => "access",
+            Activity::Upload => "upload",
+            Activity::Export => "export",
+            Activity::Read => "read",
+            Activity::Backup => "backup",
+            Activity::Collection => "collection",
+        }
+    }
+}
+
+struct Problem {
+    message: String,
+    logged_at: Option<Instant>,
+    expires_at: Option<Instant>,
+}
+
+/// The last failure of each activity.
+#[derive(Default)]
+pub struct Problems(Mutex<BTreeMap<Activity, Problem>>);
+
+impl Problems {
+    /// The failures that have not been resolved.
+    pub fn current(&self) -> Vec<(Activity, String)> {
+        let mut all = self.0.lock().unpoisoned();
+        all.retain(|_, it| it.expires_at.is_none_or(|at| at > Instant::now()));
+        all.iter()
+            .map(|(activity, it)| (*activity, it.message.clone()))
+            .collect()
+    }
+
+    /// Notes the outcome of an activity of the whole broker.
+    pub(crate) fn report<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
+        if let Err(error) = outcome {
+            self.add(activity, error.to_string(), None);
+        } else if self.0.lock().unpoisoned().remove(&activity).is_some() {
+            info!(activity = activity.name(), "remote storage no longer fails");
+        }
+    }
+
+    /// Notes the failure of one partition, which the success of another does not resolve.
+    pub(crate) fn report_partition(
+        &self,
+        activity: Activity,
+        replica: &drave_partition::Partition,
+        error: &RemoteError,
+    ) {
+        let message = format!("{}-{}: {error}", replica.topic, replica.index);
+        self.add(activity, message, Some(Instant::now() + PERIOD));
+    }
+
+    fn add(&self, activity: Activity, message: String, expires_at: Option<Instant>) {
+        let mut all = self.0.lock().unpoisoned();
+        let mut logged_at = all.get(&activity).and_then(|it| it.logged_at);
+        if logged_at.is_none_or(|at| at.elapsed() >= PERIOD) {
+            warn!(
+                activity = activity.name(),
+                error = message,
+                "remote storage has failed"
+            );
+            logged_at = Some(Instant::now());
+        }
+        all.insert(
+            activity,
+            Problem {
+                message,
+                logged_at,
+                expires_at,
+            },
+        );
+    }
+}

@@ -1,0 +1,308 @@
+//! Serves records from remote storage.
+//!
+//! A read only takes what the [`cache`] has, and starts loads for the rest. The number of blocks
+//! that are read ahead doubles whenever a reader has to wait, so it follows the store's latency.
+
+mod cache;
+mod search;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_base::limits::REMOTE_READ_AHEAD_BYTES_MAX;
+use drave_config::memory::Memory;
+use drave_partition::Partition;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::read::{ReadRange, Records};
+use drave_partition::tiers::chain::Node;
+use drave_partition::tiers::manifest::Manifest;
+use drave_protocol::batch_layout::PATCHED_BYTES;
+use drave_protocol::batches::Batches;
+use drave_protocol::fetch::AbortedTransaction;
+use tokio::sync::Semaphore;
+
+use self::cache::{Cache, Entry};
+pub use self::cache::{Loading, Miss};
+use crate::bucket::Bucket;
+use crate::error::RemoteError;
+use crate::format::Block;
+use crate::problems::Activity;
+use crate::rate::RateLimit;
+
+/// Blocks that are read ahead of one consumer.
+const WINDOW_MAX: usize = 32;
+/// Requests for consumers that are in flight.
+pub const DOWNLOADS_MAX: usize = 64;
+/// Pages get this fraction of the cache.
+const PAGES_FRACTION: usize = 8;
+
+/// A broker's reads from remote storage.
+pub struct Reader {
+    bucket: Arc<Bucket>,
+    blocks: Arc<Cache<Block>>,
+    pages: Arc<Cache<Vec<Node>>>,
+    downloads: Semaphore,
+    rate: RateLimit,
+}
+
+impl Reader {
+    /// Creates a reader with an empty cache.
+    pub fn new(bucket: Arc<Bucket>) -> Arc<Reader> {
+        let bytes = Memory::of(&bucket.settings()).remote_cache;
+        Arc::new(Reader {
+            bucket,
+            blocks: Cache::new(bytes - bytes / PAGES_FRACTION),
+            pages: Cache::new(bytes / PAGES_FRACTION),
+            downloads: Semaphore::new(DOWNLOADS_MAX),
+            rate: RateLimit::default(),
+        })
+    }
+
+    /// The memory that the cache uses.
+    pub fn cached_bytes(&self) -> usize {
+        self.blocks.used_bytes() + self.pages.used_bytes()
+    }
+
+    /// `remote.fetch.max.wait.ms`
+    pub fn fetch_wait(&self) -> Duration {
+        Duration::from_millis(self.bucket.settings().remote_fetch_max_wait_ms.into())
+    }
+
+    /// Reads records that have left the local log, without waiting. Returns `None` if the offset is
+    /// not in the remote tier.
+    pub fn read(
+        self: &Arc<Self>,
+        replica: &Partition,
+        wanted: ReadRange,
+    ) -> Option<Result<Records, Miss>> {
+        let (manifest, end) = remote_tier(replica);
+        (manifest.start_offset..end)
+            .contains(&wanted.offset)
+            .then(|| {
+                let read = self.read_blocks(&manifest, end, wanted);
+                if let Err(Miss::Failed(error)) = &read {
+                    self.bucket
+                        .problems
+                        .report_partition(Activity::Read, replica, error);
+                }
+                read
+            })
+    }
+
+    /// As [`Reader::read`], and waits for the store.
+    pub async fn load(
+        self: &Arc<Self>,
+        replica: &Partition,
+        wanted: ReadRange,
+    ) -> Option<Result<Records, RemoteError>> {
+        loop {
+            match self.read(replica, wanted)? {
+                Ok(records) => return Some(Ok(records)),
+                Err(Miss::Failed(error)) => return Some(Err(error)),
+                Err(Miss::Loading(loading)) => loading.any().await,
+            }
+        }
+    }
+
+    fn read_blocks(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        end: i64,
+        wanted: ReadRange,
+    ) -> Result<Records, Miss> {
+        let mut records = Records::default();
+        if wanted.bytes_max == 0 && !wanted.at_least_one {
+            return Ok(records);
+        }
+        let mut nodes = Vec::new();
+        let listed = self.list_blocks(&manifest.stable.nodes, wanted.offset, end, &mut nodes);
+        let Some(first) = nodes
+            .first()
+            .filter(|it| it.offsets.contains(&wanted.offset))
+        else {
+            return listed.and(Err(Miss::Failed(RemoteError::Uncovered(wanted.offset))));
+        };
+        let entry = self
+            .block_entry(manifest, first, false)
+            .map_err(Miss::Failed)?;
+        let entries = self.read_ahead(manifest, entry, &nodes[1..]);
+        for (node, entry) in nodes.iter().zip(entries) {
+            let block = match entry.content() {
+                Ok(block) => block,
+                Err(_) if records.bytes > 0 => break,
+                Err(miss) => return Err(miss),
+            };
+            if take_batches(&block, wanted, &mut records).is_break() {
+                break;
+            }
+            entry.unpin();
+            // The next block lists such a transaction again. After a restore, it can also have
+            // another producer with the same id.
+            let is_aborting = block
+                .aborted
+                .iter()
+                .any(|it| it.marker_offset >= node.offsets.end);
+            if is_aborting || records.bytes >= wanted.bytes_max / 4 * 3 {
+                break;
+            }
+        }
+        records.deferred_bytes = wanted.bytes_max.saturating_sub(records.bytes);
+        Ok(records)
+    }
+
+    /// Appends the first blocks of `from..end`, as far as their pages are cached.
+    fn list_blocks(
+        self: &Arc<Self>,
+        nodes: &[Node],
+        from: i64,
+        end: i64,
+        blocks: &mut Vec<Node>,
+    ) -> Result<(), Miss> {
+        for node in nodes
+            .iter()
+            .filter(|it| it.offsets.end > from && it.offsets.start < end)
+        {
+            if blocks.len() > WINDOW_MAX {
+                break;
+            } else if node.level == 0 {
+                blocks.push(node.clone());
+            } else {
+                // A page stays pinned until the pages below it have been loaded.
+                let page = self.page_entry(node).map_err(Miss::Failed)?;
+                self.list_blocks(&page.content()?, from, end, blocks)?;
+                page.unpin();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `first` and the entries of the following blocks that are read ahead.
+    fn read_ahead(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        first: Arc<Entry<Block>>,
+        next: &[Node],
+    ) -> Vec<Arc<Entry<Block>>> {
+        let is_late = first.content().is_err();
+        let was_late = first.was_late.fetch_or(is_late, Relaxed) || is_late;
+        let window = (first.window.load(Relaxed) << usize::from(was_late)).clamp(1, WINDOW_MAX);
+        let (mut entries, mut bytes) = (vec![first], 0);
+        for node in next.iter().take(window) {
+            let Ok(entry) = self.block_entry(manifest, node, true) else {
+                break;
+            };
+            entry.window.fetch_max(window, Relaxed);
+            entries.push(entry);
+            bytes += node.extent.length as usize;
+            if bytes >= REMOTE_READ_AHEAD_BYTES_MAX {
+                break;
+            }
+        }
+        entries
+    }
+
+    fn block_entry(
+        self: &Arc<Self>,
+        manifest: &Manifest,
+        node: &Node,
+        is_early: bool,
+    ) -> Result<Arc<Entry<Block>>, RemoteError> {
+        let is_attached = node.offsets.end <= manifest.attached_end;
+        self.blocks.get((node.extent, is_attached), is_early, || {
+            let (reader, node) = (self.clone(), node.clone());
+            Box::pin(async move {
+                let rate = || {
+                    reader
+                        .bucket
+                        .settings()
+                        .remote_log_manager_fetch_max_bytes_per_second
+                };
+                reader.rate.take(node.extent.length as usize, rate).await;
+                let _download = reader.downloads.acquire().await;
+                let mut block = reader.bucket.block(&node).await?;
+                if is_attached {
+                    block.batches = without_epochs(&block.batches);
+                }
+                Ok(block)
+            })
+        })
+    }
+
+    fn page_entry(self: &Arc<Self>, node: &Node) -> Result<Arc<Entry<Vec<Node>>>, RemoteError> {
+        self.pages.get((node.extent, false), false, || {
+            let (reader, node) = (self.clone(), node.clone());
+            Box::pin(async move {
+                let _download = reader.downloads.acquire().await;
+                reader.bucket.page(&node).await
+            })
+        })
+    }
+
+    /// The children of a page, through the cache.
+    pub(crate) async fn children(
+        self: &Arc<Self>,
+        page: &Node,
+    ) -> Result<Arc<Vec<Node>>, RemoteError> {
+        self.page_entry(page)?.take().await
+    }
+}
+
+/// A replica's manifest and local log start offset, from the same entry.
+pub(crate) fn remote_tier(replica: &Partition) -> (Arc<Manifest>, i64) {
+    let shared = replica.view.read();
+    (shared.current_manifest(), shared.log.start_offset())
+}
+
+/// Adds the wanted batches of a block. Breaks if they do not all fit.
+fn take_batches(block: &Block, wanted: ReadRange, records: &mut Records) -> ControlFlow<()> {
+    let (mut place, mut end_offset, mut flow) = (0..0, 0, ControlFlow::Continue(()));
+    for batch in Batches::of(&block.batches) {
+        let after = batch.start + batch.bytes.len();
+        let batch_end = batch.base_offset().saturating_add(batch.offset_count());
+        let is_first = records.bytes + place.len() == 0 && wanted.at_least_one;
+        if batch_end <= wanted.offset {
+            place = after..after;
+        } else if is_first || records.bytes + (after - place.start) <= wanted.bytes_max {
+            (place.end, end_offset) = (after, batch_end);
+        } else {
+            flow = ControlFlow::Break(());
+            break;
+        }
+    }
+    if place.is_empty() {
+        return flow;
+    }
+    records.bytes += place.len();
+    // A small slice would keep the whole block in memory, outside of any budget.
+    records
+        .chunks
+        .push(if place.len() < block.batches.len() / 2 {
+            Bytes::copy_from_slice(&block.batches[place])
+        } else {
+            block.batches.slice(place)
+        });
+    if wanted.isolation == Isolation::ReadCommitted {
+        let overlapping = (block.aborted.iter())
+            .filter(|it| it.marker_offset >= wanted.offset && it.first_offset < end_offset);
+        records
+            .aborted
+            .extend(overlapping.map(|it| AbortedTransaction {
+                producer_id: it.producer_id,
+                first_offset: it.first_offset,
+            }));
+    }
+    flow
+}
+
+/// Clients would take the leader epochs of another partition for a truncation of this one.
+fn without_epochs(batches: &[u8]) -> Bytes {
+    let mut patched = Vec::with_capacity(batches.len());
+    for batch in Batches::of(batches) {
+        patched.extend(batch.patched_head(batch.base_offset(), -1));
+        patched.extend_from_slice(&batch.bytes[PATCHED_BYTES..]);
+    }
+    patched.into()
+}

@@ -1,0 +1,275 @@
+//! Applies retention to the two tiers, on a partition's leader.
+//!
+//! Local retention needs no request to the store. Total retention is decided here while a partition
+//! has records that are only remote, and deletes whole blocks. Their objects are left to the
+//! collector.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::broker::confirmation::Premise;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::{RemoteStorage, Tiering};
+use drave_partition::Partition;
+use drave_partition::irreversible::{DropCopies, Evict, Trim};
+use drave_partition::registry::TopicHandle;
+use drave_partition::tiers::chain::Node;
+use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use drave_raft::Selection;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use crate::Remote;
+use crate::error::RemoteError;
+use crate::problems::Activity;
+use crate::read::remote_tier;
+
+/// The interval of the checks of active partitions.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Retention by time begins at most this long after the start.
+const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
+const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A partition runs at most one check of each kind, so a slow store does not delay evictions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Evict,
+    Expire,
+    DropCopies,
+}
+
+#[derive(Clone)]
+struct Check {
+    remote: Arc<Remote>,
+    /// The source of the topic's settings.
+    image: Arc<Image>,
+    topic: Arc<TopicHandle>,
+    replica: Arc<Partition>,
+    /// Set if retention by time is due.
+    now_ms: Option<i64>,
+    /// Whether a replica's disk is nearly full.
+    is_pressed: bool,
+}
+
+pub(crate) async fn run(remote: Arc<Remote>) {
+    let interval = Duration::from_millis(remote.bucket.settings().log_retention_check_interval_ms);
+    let (mut timed_at, mut pause) = (Instant::now(), interval.min(TIME_CHECK_DELAY_MAX));
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
+    let mut seen = Arc::<Image>::default();
+    loop {
+        sleep(ROUND_INTERVAL).await;
+        while let Some(ended) = tasks.try_join_next() {
+            running.remove(&ended.expect("a retention check is never aborted and does not panic"));
+        }
+        let by_time = timed_at.elapsed() >= pause;
+        if by_time {
+            (timed_at, pause) = (Instant::now(), interval);
+        }
+        let registry = remote.partitions.registry();
+        let (image, pressed) = (registry.image(), remote.partitions.brokers_under_pressure());
+        let is_full = by_time || !pressed.is_empty() || image.broker_configs != seen.broker_configs;
+        let mut groups = if is_full {
+            Selection::All
+        } else {
+            remote.raft.active_groups()
+        };
+        for topic in image.topics_since(&seen).filter_map(|change| change.now) {
+            groups.add(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|it| drave_raft::GroupId(it.group)),
+            );
+        }
+        seen = image.clone();
+        let has_backup = remote.bucket.settings().remote_backup_enable;
+        for (topic, replica) in registry.led(&groups) {
+            let placement = &topic.topic.partitions[replica.index as usize];
+            let check = Check {
+                is_pressed: pressed.iter().any(|broker| placement.is_on(*broker)),
+                now_ms: by_time.then(|| remote.partitions.now_ms()),
+                remote: remote.clone(),
+                image: image.clone(),
+                topic,
+                replica,
+            };
+            for kind in [Kind::Evict, Kind::Expire, Kind::DropCopies] {
+                let key = (check.replica.group(), kind);
+                if check.is_needed(kind, has_backup) && running.insert(key) {
+                    let check = check.clone();
+                    tasks.spawn(async move {
+                        check.run(kind).await;
+                        key
+                    });
+                }
+            }
+        }
+    }
+}
+
+impl Check {
+    fn is_needed(&self, kind: Kind, has_backup: bool) -> bool {
+        let (shared, settings) = (self.replica.view.read(), &self.topic.settings);
+        let Some(manifest) = &shared.manifest else {
+            return false;
+        };
+        let is_local = manifest.start_offset == shared.log.start_offset();
+        let by_time = self.now_ms.is_some();
+        match kind {
+            Kind::Evict => settings.remote.tiering().is_some_and(|it| {
+                shared.evictable_end() > shared.log.start_offset()
+                    && (by_time || self.is_pressed || it.local_retention_bytes.is_some())
+            }),
+            Kind::Expire => {
+                !is_local
+                    && (by_time
+                        || settings.retention_bytes.is_some()
+                        || settings.remote == RemoteStorage::Deleted)
+            }
+            Kind::DropCopies => {
+                is_local
+                    && !has_backup
+                    && !settings.remote.is_enabled()
+                    && manifest.roots().next().is_some()
+            }
+        }
+    }
+
+    /// A failed proposal is repeated by a later check.
+    async fn run(&self, kind: Kind) {
+        let outcome = match kind {
+            Kind::Evict => self.evict().await,
+            Kind::Expire => self.expire().await,
+            Kind::DropCopies => self.drop_copies().await,
+        };
+        match outcome {
+            Err(error @ RemoteError::Unreadable { .. }) => {
+                self.remote
+                    .bucket
+                    .problems
+                    .report_partition(Activity::Read, &self.replica, &error);
+            }
+            Err(error) => {
+                debug!(group = %self.replica.group(), ?kind, %error, "retention is postponed")
+            }
+            Ok(()) => {}
+        }
+    }
+
+    async fn evict(&self) -> Result<(), RemoteError> {
+        let (partitions, replica) = (&self.remote.partitions, &self.replica);
+        let mut offset = replica.view.read().evictable_end();
+        if let Some(tiering) = self
+            .topic
+            .settings
+            .remote
+            .tiering()
+            .filter(|_| !self.is_pressed)
+        {
+            let tiering = Tiering {
+                local_retention_ms: self.now_ms.and(tiering.local_retention_ms),
+                ..tiering
+            };
+            let (replica, now_ms) = (replica.clone(), partitions.now_ms());
+            offset = offset.min(
+                partitions
+                    .run_blocking(move || replica.end_of_local_retention(tiering, now_ms))
+                    .await?,
+            );
+        }
+        if offset > replica.view.local_start_offset() {
+            let evict = partitions
+                .confirm(replica.decide(Evict { offset }, &self.image))
+                .await?;
+            drop(replica.evict(evict).await);
+        }
+        Ok(())
+    }
+
+    async fn drop_copies(&self) -> Result<(), RemoteError> {
+        let decision = self.replica.decide(DropCopies, &self.image);
+        drop(
+            self.replica
+                .drop_copies(self.remote.partitions.confirm(decision).await?)
+                .await,
+        );
+        Ok(())
+    }
+
+    async fn expire(&self) -> Result<(), RemoteError> {
+        let (settings, (manifest, local_start)) =
+            (&self.topic.settings, remote_tier(&self.replica));
+        let mut offset = manifest.start_offset;
+        if settings.remote == RemoteStorage::Deleted {
+            offset = local_start;
+        } else {
+            if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
+                offset = self
+                    .end_of_expired(&manifest, now_ms.saturating_sub(ms))
+                    .await?;
+            }
+            if let Some(bytes) = settings.retention_bytes {
+                offset = offset.max(self.end_of_excess(&manifest, bytes.cast_unsigned()).await?);
+            }
+        }
+        if offset > manifest.start_offset {
+            let decision = self.replica.decide(Trim { offset }, &self.image);
+            let trim = self
+                .remote
+                .partitions
+                .confirm(decision.given(self.now_ms.map(Premise::Time)))
+                .await?;
+            drop(self.replica.delete_before(trim, TRIM_TIMEOUT).await);
+        }
+        Ok(())
+    }
+
+    /// The end of the oldest blocks that have only records from before `cutoff`.
+    async fn end_of_expired(&self, manifest: &Manifest, cutoff: i64) -> Result<i64, RemoteError> {
+        let mut end = manifest.start_offset;
+        let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
+        while let Some(node) = stack.pop() {
+            if node.offsets.end <= end || node.retained_since_ms < cutoff {
+                end = end.max(node.offsets.end);
+            } else if node.level > 0 {
+                stack.extend(
+                    self.remote
+                        .reader
+                        .children(&node)
+                        .await?
+                        .iter()
+                        .rev()
+                        .cloned(),
+                );
+            } else {
+                break;
+            }
+        }
+        Ok(end)
+    }
+
+    /// The end of the oldest blocks without which the log still has `bytes`. A record that is in
+    /// both tiers counts once.
+    async fn end_of_excess(&self, manifest: &Manifest, bytes: u64) -> Result<i64, RemoteError> {
+        let (log, mut end) = (self.replica.log.clone(), manifest.end(ChainKind::Stable));
+        let mut kept = self
+            .remote
+            .partitions
+            .run_blocking(move || log.bytes_after(end))
+            .await?;
+        let mut stack = manifest.stable.nodes.clone();
+        while kept < bytes
+            && end > manifest.start_offset
+            && let Some(node) = stack.pop()
+        {
+            if node.level > 0 && kept + node.bytes > bytes {
+                stack.extend_from_slice(&self.remote.reader.children(&node).await?);
+            } else {
+                (kept, end) = (kept + node.bytes, node.offsets.start);
+            }
+        }
+        Ok(end)
+    }
+}

@@ -1,0 +1,251 @@
+//! Turns the pending records of one partition into blocks, pages and edits. Blocks on local reads.
+//!
+//! A job works on a copy of the manifest, so that it can fill the next object while the previous
+//! one is uploaded. The state machine refuses a commit whose predecessor has failed.
+
+use std::sync::Arc;
+
+use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_partition::Partition;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::ReadError;
+use drave_partition::registry::TopicHandle;
+use drave_partition::tiers::chain::Synced;
+use drave_partition::tiers::manifest::ChainKind::{self, Rebuilt, Stable, Unstable};
+use drave_partition::tiers::manifest::{Edit, Manifest, Upload};
+
+use super::object::Object;
+use super::shape;
+
+/// Merged blocks span about this fraction of `retention.ms`, because a block expires as a whole.
+const MERGE_RETENTION_FRACTION: i64 = 32;
+
+/// Which records a job uploads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// Those that have reached the topic's copy lag.
+    Lagged,
+    /// Those below the last stable offset.
+    Stable,
+    /// Those below the high watermark.
+    All,
+}
+
+/// The result of a job's turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// All records are in objects.
+    Done,
+    /// The object is full.
+    More,
+    /// The log has changed under the job. A new job continues.
+    Outdated,
+}
+
+pub(super) struct Job {
+    pub replica: Arc<Partition>,
+    pub topic: Arc<TopicHandle>,
+    pub has_begun: bool,
+    scope: Scope,
+    manifest: Manifest,
+    stable_end: i64,
+    high_watermark: i64,
+    now_ms: i64,
+    edits: Vec<Edit>,
+}
+
+impl Job {
+    /// Returns `None` if there is certainly nothing to upload.
+    pub(super) fn new(
+        topic: &Arc<TopicHandle>,
+        replica: &Arc<Partition>,
+        scope: Scope,
+        now_ms: i64,
+    ) -> Option<Job> {
+        let (manifest, offsets) = (
+            replica.view.read().current_manifest(),
+            replica.view.offsets(),
+        );
+        let has_work = manifest.end(Stable) < offsets.last_stable_offset
+            || (scope == Scope::All && manifest.end(Unstable) < offsets.high_watermark)
+            || manifest.stable.first_round != replica.log.prefix().round
+            || !manifest.rebuilt.nodes.is_empty();
+        has_work.then(|| Job {
+            replica: replica.clone(),
+            topic: topic.clone(),
+            has_begun: false,
+            scope,
+            manifest: Arc::unwrap_or_clone(manifest),
+            stable_end: offsets.last_stable_offset,
+            high_watermark: offsets.high_watermark,
+            now_ms,
+            edits: Vec::new(),
+        })
+    }
+
+    /// Orders jobs by how long their blocks stay in use. An object is deleted with its last block.
+    pub(super) fn lifetime(&self) -> (bool, Option<i64>, bool) {
+        let settings = &self.topic.settings;
+        (
+            settings.compaction.is_some(),
+            settings.retention_ms,
+            settings.retention_bytes.is_some(),
+        )
+    }
+
+    /// Adds blocks to the object until it is full. Those before an error are kept.
+    pub(super) fn fill(&mut self, object: &mut Object) -> Result<Turn, ReadError> {
+        let turn = self.add_blocks(object);
+        let edits = std::mem::take(&mut self.edits);
+        if edits.iter().any(|edit| !matches!(edit, Edit::Begin(..))) {
+            let after = self.manifest.last_object.replace(object.id);
+            object.uploads.push((
+                self.replica.clone(),
+                Upload {
+                    object: object.id,
+                    after,
+                    edits,
+                },
+            ));
+        }
+        match turn {
+            Err(ReadError::OutOfRange { .. }) => Ok(Turn::Outdated),
+            turn => turn,
+        }
+    }
+
+    fn add_blocks(&mut self, object: &mut Object) -> Result<Turn, ReadError> {
+        if !std::mem::replace(&mut self.has_begun, true)
+            && let (Scope::Lagged, Some(tiering)) =
+                (self.scope, self.topic.settings.remote.tiering())
+        {
+            self.stable_end = self.stable_end.min(self.replica.end_of_copy_lag(tiering)?);
+        }
+        while !object.is_full() {
+            self.manifest.trim(self.replica.view.log_start_offset());
+            let round = self.replica.log.prefix().round;
+            let Some((kind, end)) = self.next_range(round)? else {
+                return Ok(Turn::Done);
+            };
+            if self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind) {
+                let begin = Edit::Begin(
+                    kind,
+                    Synced {
+                        round,
+                        at_ms: self.now_ms,
+                    },
+                );
+                if !self.edit(begin) {
+                    return Ok(Turn::Outdated);
+                }
+            }
+            let position = object.bytes.len();
+            let added = self.add_block(object, kind, end, round);
+            if !matches!(added, Ok(true)) {
+                object.bytes.truncate(position);
+                return added.map(|_| Turn::Outdated);
+            }
+            while let Some(children) = shape::next_page(&self.manifest.chain(kind).nodes) {
+                let page = Edit::Put(kind, object.add_page(children));
+                assert!(self.edit(page), "a page covers exactly its children");
+            }
+            if kind == Rebuilt {
+                // Has no effect until the chain is long enough.
+                self.edit(Edit::Replace);
+            }
+        }
+        Ok(Turn::More)
+    }
+
+    /// The chain to extend next, and up to which offset.
+    fn next_range(&self, round: u64) -> Result<Option<(ChainKind, i64)>, ReadError> {
+        let manifest = &self.manifest;
+        let rebuild = Some((Rebuilt, manifest.end(Stable)));
+        Ok(if self.may_miss_tombstones(Stable) {
+            rebuild
+        } else if manifest.end(Stable) < self.stable_end {
+            Some((Stable, self.stable_end))
+        } else if self.scope == Scope::All && manifest.end(Unstable) < self.high_watermark {
+            Some((Unstable, self.high_watermark))
+        } else if !manifest.rebuilt.nodes.is_empty() || self.is_superseded(round)? {
+            rebuild
+        } else {
+            None
+        })
+    }
+
+    /// Whether compaction may have removed a tombstone or marker that the chain has not reached.
+    /// That takes two rounds and `delete.retention.ms`, half of which is left as a margin.
+    fn may_miss_tombstones(&self, kind: ChainKind) -> bool {
+        let (chain, prefix) = (self.manifest.chain(kind), self.replica.log.prefix());
+        let retention_ms = self
+            .topic
+            .settings
+            .compaction
+            .map_or(0, |it| it.delete_retention_ms);
+        !chain.nodes.is_empty()
+            && self.manifest.end(kind) < prefix.end.base_offset.0
+            && prefix.round >= chain.synced.round + 2
+            && (retention_ms == 0
+                || prefix.ordered_at >= chain.synced.at_ms.saturating_add(retention_ms / 2))
+    }
+
+    /// Whether compaction has made a new copy worthwhile. A tiered topic needs an exact one.
+    fn is_superseded(&self, round: u64) -> Result<bool, ReadError> {
+        let (stable, start) = (&self.manifest.stable, self.manifest.start_offset);
+        if stable.nodes.is_empty() || stable.first_round >= round {
+            return Ok(false);
+        }
+        Ok(self.topic.settings.compaction.is_none()
+            || stable.bytes_from(start) > 2 * self.replica.log.bytes_from(start)?)
+    }
+
+    /// Returns `false` if the log no longer is as the job expects.
+    fn add_block(
+        &mut self,
+        object: &mut Object,
+        kind: ChainKind,
+        end: i64,
+        round: u64,
+    ) -> Result<bool, ReadError> {
+        let (log, position) = (&self.replica.log, object.bytes.len());
+        let compacted_end = log.prefix().end.base_offset.0;
+        let offset_min = compacted_end.max(self.replica.view.local_start_offset());
+        let retention_ms = self.topic.settings.retention_ms;
+        let time_min = retention_ms.map_or(0, |ms| self.now_ms - ms / MERGE_RETENTION_FRACTION);
+        let merged = shape::merge_start(&self.manifest.chain(kind).nodes, offset_min, time_min);
+        let from = merged.unwrap_or(self.manifest.end(kind));
+        let isolation = Isolation::of(kind != Unstable);
+        let exported = log.export(
+            from..end,
+            isolation,
+            REMOTE_BLOCK_BYTES_MAX,
+            &mut object.bytes,
+        )?;
+        let offsets = from..exported.end_offset;
+        if offsets.is_empty() || offsets.end < self.manifest.end(kind) || exported.round != round {
+            return Ok(false);
+        }
+        let block = object.end_block(position, offsets, &exported.aborted, self.now_ms);
+        if !self.edit(Edit::Put(kind, block)) {
+            return Ok(false);
+        }
+        let synced = Synced {
+            round,
+            at_ms: self.now_ms,
+        };
+        if round > 0
+            && exported.end_offset >= compacted_end
+            && self.manifest.chain(kind).synced != synced
+        {
+            self.edit(Edit::Sync(kind, synced));
+        }
+        Ok(true)
+    }
+
+    fn edit(&mut self, edit: Edit) -> bool {
+        let is_valid = self.manifest.edit(&edit);
+        self.edits.extend(is_valid.then_some(edit));
+        is_valid
+    }
+}

@@ -1,0 +1,166 @@
+//! Decides when the partitions that this broker leads are uploaded.
+//!
+//! Busy partitions are uploaded as soon as they fill half an object together. All others wait for a
+//! *flush*, at an interval or for a backup, and then share objects. The number of requests
+//! therefore does not depend on the number of partitions.
+
+mod job;
+mod object;
+mod pass;
+pub(crate) mod shape;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_partition::registry::Led;
+use drave_raft::{GroupId, Selection};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use self::job::{Job, Scope};
+use self::pass::Pipeline;
+use crate::problems::Activity;
+use crate::{Remote, TICK};
+
+/// The longest pause after a failed pass.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// The interval of flushes while a disk is nearly full.
+const PRESSURE_INTERVAL: Duration = Duration::from_secs(5);
+/// The buffers of objects are freed after this time without an upload.
+const IDLE_TIME: Duration = Duration::from_secs(2);
+
+/// Set by a backup, and cleared by the uploader.
+#[derive(Default)]
+pub(crate) struct FlushRequest(AtomicBool);
+
+impl FlushRequest {
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+struct Schedule {
+    remote: Arc<Remote>,
+    flushed_at: Instant,
+    /// Partitions that are uploaded however little they have.
+    due: BTreeSet<GroupId>,
+    /// Each partition's count of appended bytes at its last pass.
+    counted: BTreeMap<GroupId, u64>,
+}
+
+pub(crate) async fn run(remote: Arc<Remote>) {
+    let mut pipeline = Pipeline::new(remote.clone());
+    let mut schedule = Schedule {
+        remote: remote.clone(),
+        flushed_at: Instant::now(),
+        due: BTreeSet::new(),
+        counted: BTreeMap::new(),
+    };
+    let (mut pause, mut uploaded_at) = (TICK, Instant::now());
+    loop {
+        sleep(pause).await;
+        if !remote.metadata.image().remote.is_claimed {
+            continue;
+        }
+        let jobs = schedule.next_jobs(pipeline.bytes_full as u64).await;
+        let groups = jobs.iter().map(|job| job.replica.group()).collect();
+        let outcome = if jobs.is_empty() {
+            Ok(BTreeSet::new())
+        } else {
+            uploaded_at = Instant::now();
+            pipeline.run(jobs).await
+        };
+        remote.bucket.problems.report(Activity::Upload, &outcome);
+        (schedule.due, pause) = match outcome {
+            Ok(unfinished) => (unfinished, TICK),
+            Err(_) => (groups, (pause * 2).min(BACKOFF_MAX)),
+        };
+        if schedule.due.is_empty() && uploaded_at.elapsed() > IDLE_TIME {
+            pipeline.release_memory();
+        }
+    }
+}
+
+impl Schedule {
+    async fn next_jobs(&mut self, object_bytes: u64) -> Vec<Job> {
+        let remote = self.remote.clone();
+        let settings = remote.bucket.settings();
+        let is_pressed = !remote.partitions.brokers_under_pressure().is_empty();
+        let waited = self.flushed_at.elapsed();
+        let is_flush = remote.flush.0.swap(false, Ordering::Relaxed)
+            || waited >= Duration::from_millis(settings.remote_log_manager_task_interval_ms)
+            || (is_pressed && waited >= PRESSURE_INTERVAL);
+        let mut groups = if is_flush {
+            Selection::All
+        } else {
+            remote.raft.active_groups()
+        };
+        groups.add(self.due.iter().copied());
+        let mut led = remote.partitions.registry().led(&groups);
+        if is_flush {
+            self.flushed_at = Instant::now();
+            self.counted.clear();
+            abort_leftovers(&led).await;
+        }
+        led.retain(|(topic, _)| {
+            settings.remote_backup_enable || topic.settings.remote.tiering().is_some()
+        });
+        let busy = self.busy(&led, object_bytes);
+        let (mut jobs, now_ms) = (Vec::new(), remote.partitions.now_ms());
+        for (topic, replica) in &led {
+            let group = replica.group();
+            let is_due = is_flush || self.due.contains(&group);
+            if is_due || busy.contains(&group) {
+                let scope = match settings.remote_backup_enable {
+                    true if is_due => Scope::All,
+                    false if !is_pressed => Scope::Lagged,
+                    _ => Scope::Stable,
+                };
+                self.counted
+                    .insert(group, replica.view.read().appended_bytes);
+                jobs.extend(Job::new(topic, replica, scope, now_ms));
+            }
+        }
+        jobs
+    }
+
+    /// The partitions with a block of new records, if these fill half an object or one of them
+    /// would exceed its local retention.
+    fn busy(&self, led: &[Led], object_bytes: u64) -> BTreeSet<GroupId> {
+        let (mut busy, mut total, mut is_urgent) = (BTreeSet::new(), 0, false);
+        for (topic, replica) in led {
+            let counted = self.counted.get(&replica.group()).copied().unwrap_or(0);
+            let bytes = replica.view.read().appended_bytes.abs_diff(counted);
+            if bytes >= REMOTE_BLOCK_BYTES_MAX as u64 {
+                let limit = topic
+                    .settings
+                    .remote
+                    .tiering()
+                    .and_then(|it| it.local_retention_bytes);
+                is_urgent |= limit.is_some_and(|limit| bytes > limit.cast_unsigned());
+                total += bytes;
+                busy.insert(replica.group());
+            }
+        }
+        if is_urgent || total >= object_bytes / 2 {
+            busy
+        } else {
+            BTreeSet::new()
+        }
+    }
+}
+
+/// Releases the objects of failed uploads to the collector. No upload is in flight.
+async fn abort_leftovers(led: &[Led]) {
+    let mut aborts = Vec::new();
+    for (_, replica) in led {
+        if (replica.view.read().manifest.as_ref()).is_some_and(|it| !it.prepared.is_empty()) {
+            aborts.push(replica.abort_uploads());
+        }
+    }
+    // The next flush repeats those that fail.
+    join_all(aborts).await;
+}

@@ -1,0 +1,98 @@
+//! Builds a data object in memory.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drave_partition::Partition;
+use drave_partition::log::export::AbortedRange;
+use drave_partition::tiers::chain::{Extent, Node, ObjectId};
+use drave_partition::tiers::manifest::Upload;
+use drave_protocol::batches::Batches;
+
+use crate::format::{Block, DATA_HEADER, encode_page};
+
+pub(super) struct Object {
+    pub id: ObjectId,
+    /// The content so far.
+    pub bytes: Vec<u8>,
+    /// The commits that follow the upload.
+    pub uploads: Vec<(Arc<Partition>, Upload)>,
+    /// The object is full at this size. Its last block and pages can exceed it.
+    bytes_max: usize,
+}
+
+impl Object {
+    /// Reuses the memory of `bytes`.
+    pub(super) fn new(id: ObjectId, bytes_max: usize, mut bytes: Vec<u8>) -> Object {
+        bytes.clear();
+        bytes.reserve_exact(bytes_max + 2 * drave_base::limits::REMOTE_BLOCK_BYTES_MAX);
+        bytes.extend_from_slice(DATA_HEADER);
+        Object {
+            id,
+            bytes,
+            uploads: Vec::new(),
+            bytes_max,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.len() >= self.bytes_max
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.bytes.len() >= self.bytes_max / 2
+    }
+
+    /// Makes a block of the batches that were appended from `position` on.
+    pub(super) fn end_block(
+        &mut self,
+        position: usize,
+        offsets: Range<i64>,
+        aborted: &[AbortedRange],
+        now_ms: i64,
+    ) -> Node {
+        let (mut timestamp_max, mut retained_since_ms) = (-1, 0);
+        for batch in Batches::of(&self.bytes[position..]).filter(|it| it.record_count() > 0) {
+            let timestamp = batch.timestamp_max();
+            timestamp_max = timestamp_max.max(timestamp);
+            retained_since_ms =
+                retained_since_ms.max(if timestamp < 0 { now_ms } else { timestamp });
+        }
+        let bytes = (self.bytes.len() - position) as u64;
+        let extent = self.end_extent(position, &Block::trailer(aborted));
+        Node {
+            level: 0,
+            offsets,
+            bytes,
+            timestamp_max,
+            retained_since_ms,
+            extent,
+        }
+    }
+
+    /// Adds a page with consecutive nodes of one level.
+    pub(super) fn add_page(&mut self, children: &[Node]) -> Node {
+        let (first, last) = (&children[0], &children[children.len() - 1]);
+        let greatest = |time: fn(&Node) -> i64| children.iter().map(time).fold(-1, i64::max);
+        Node {
+            level: first.level + 1,
+            offsets: first.offsets.start..last.offsets.end,
+            bytes: children.iter().map(|it| it.bytes).sum(),
+            timestamp_max: greatest(|it| it.timestamp_max),
+            retained_since_ms: greatest(|it| it.retained_since_ms),
+            extent: self.end_extent(self.bytes.len(), &encode_page(children)),
+        }
+    }
+
+    fn end_extent(&mut self, position: usize, rest: &Bytes) -> Extent {
+        self.bytes.extend_from_slice(rest);
+        let narrow = |size| u32::try_from(size).expect("an object is smaller than 4 GiB");
+        Extent {
+            object: self.id,
+            position: narrow(position),
+            length: narrow(self.bytes.len() - position),
+            crc: crc32c::crc32c(&self.bytes[position..]),
+        }
+    }
+}
