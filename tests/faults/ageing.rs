@@ -31,4 +31,9 @@ fn every_replica_serves_its_records_after_retention_compaction_and_faults() {
     ] {
         assert!(verdict["counts"][count].as_u64() > Some(0), "{verdict:#}");
     }
+    let notes = report["targets"][0]["scenarios"][0]["notes"].to_string();
+    assert!(
+        notes.contains("tiered-kept: ") && !notes.contains("tiered-kept: 0 "),
+        "no record was read from remote storage: {notes}"
+    );
 }

@@ -59,6 +59,8 @@ pub(super) struct FaultInjection {
     pub(super) requests: Option<u64>,
     /// Has brokers look for compacted logs to clean, and for expired records, all the time.
     pub(super) cleaning: bool,
+    /// Gives the brokers a shared directory as remote storage.
+    pub(super) remote_storage: bool,
     /// Brokers besides the usual [`BROKERS`].
     pub(super) more_brokers: u32,
 }
@@ -88,6 +90,11 @@ impl Brokers {
         };
         for config in &mut brokers.configs {
             config.cleans = fault_injection.cleaning;
+            if fault_injection.remote_storage {
+                let bucket = folder.join("bucket");
+                let made = std::fs::create_dir_all(&bucket).and_then(|()| bucket.canonicalize());
+                config.bucket = Some(made.with_context(|| format!("{}", bucket.display()))?);
+            }
             let made = std::fs::create_dir_all(&config.folder);
             made.with_context(|| format!("{}", config.folder.display()))?;
             if fault_injection.clocks {
@@ -398,6 +405,7 @@ fn configs(
             folder,
             data,
             cleans: false,
+            bucket: None,
         });
     }
     Ok(configs)

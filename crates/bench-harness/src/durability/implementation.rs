@@ -13,6 +13,15 @@ const HEAP: &str = "1g";
 const CLEANER_BACKOFF_MS: u32 = 50;
 /// `log.retention.check.interval.ms` in the same scenarios.
 const RETENTION_CHECK_MS: u32 = 500;
+/// Flags of a broker with remote storage. A fetch waits long for remote records, so that empty
+/// responses indicate a defect, as they do for local records.
+const REMOTE_FLAGS: [&str; 5] = [
+    "--remote-log-manager-task-interval-ms=2000",
+    "--remote-backup-interval-ms=6000",
+    "--remote-log-collector-interval-ms=5000",
+    "--remote-deleted-topic-retention-ms=10000",
+    "--remote-fetch-max-wait-ms=8000",
+];
 /// Any 16 bytes in Kafka's base64 format; the clusters exist only during a scenario.
 const KAFKA_CLUSTER_ID: &str = "ZHJhdmUtZHVyYWJsZS1iZQ";
 
@@ -53,6 +62,8 @@ pub(super) struct BrokerConfig {
     /// Whether the broker looks for compacted logs to clean every [`CLEANER_BACKOFF_MS`], and for
     /// expired records every [`RETENTION_CHECK_MS`].
     pub(super) cleans: bool,
+    /// Absolute path of drave's remote storage; disk faults don't affect it.
+    pub(super) bucket: Option<PathBuf>,
 }
 
 impl Implementation {
@@ -175,6 +186,11 @@ impl Implementation {
                     let interval =
                         format!("--log-retention-check-interval-ms={RETENTION_CHECK_MS}");
                     command.push(interval.into());
+                }
+                if let Some(bucket) = &config.bucket {
+                    let url = format!("--remote-log-storage-url=file://{}", bucket.display());
+                    command.push(url.into());
+                    command.extend(REMOTE_FLAGS.map(OsString::from));
                 }
                 Ok(command)
             }

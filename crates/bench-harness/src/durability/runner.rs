@@ -197,10 +197,14 @@ impl Runner {
         progress: &Progress,
     ) -> anyhow::Result<ScenarioOutcome> {
         fault_injection.cleaning = true;
-        fault_injection.disk_bytes = Some(self.ageing.disk_bytes);
+        let mut ageing = self.ageing;
+        // Kafka needs a plugin for remote storage.
+        ageing.remote_storage &= matches!(self.implementation, Implementation::Drave { .. });
+        fault_injection.remote_storage = ageing.remote_storage;
+        fault_injection.disk_bytes = Some(ageing.disk_bytes);
         fault_injection.without_holes = self.seed.is_multiple_of(3).then_some(BROKERS);
         let mut brokers = Brokers::start(&self.implementation, folder, fault_injection).await?;
-        let mut aged = self.ageing.run(&mut brokers, seed, progress).await?;
+        let mut aged = ageing.run(&mut brokers, seed, progress).await?;
         let note = |id| format!("the disk of broker {id} does not support hole punching");
         aged.notes.extend(fault_injection.without_holes.map(note));
         Ok(ScenarioOutcome {

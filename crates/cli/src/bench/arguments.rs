@@ -102,6 +102,9 @@ pub struct DurabilityArgs {
     /// Write rate in the `ageing` scenario
     #[arg(long, value_name = "MIB", default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     ageing_mib_per_second: u64,
+    /// Run the `ageing` scenario without tiered topics and backup
+    #[arg(long)]
+    ageing_no_remote: bool,
     /// Directory for the report
     #[arg(long, value_name = "DIR", default_value = "durability-report")]
     pub(super) report: PathBuf,
@@ -181,6 +184,7 @@ impl DurabilityArgs {
                 duration: Duration::from_secs(self.ageing_seconds),
                 disk_bytes: self.ageing_disk_mib << 20,
                 bytes_per_second: self.ageing_mib_per_second << 20,
+                remote_storage: !self.ageing_no_remote,
             },
         }
     }

@@ -1,5 +1,5 @@
 //! The `ageing` scenario: overwrites small disks many times while brokers fail, so that retention,
-//! compaction, garbage collection and space accounting all work on old data.
+//! compaction, tiering, garbage collection and space accounting all work on old data.
 //!
 //! Each workload in `topics` has a `writer` and a `reader`. Each partition has a `ledger`, which is
 //! both the model and the checker. At the end, all brokers are restarted. Each broker in turn
@@ -51,8 +51,10 @@ pub struct Ageing {
     pub duration: Duration,
     /// Capacity of each broker's disk.
     pub disk_bytes: u64,
-    /// Write rate of all topics together; each broker stores all of it.
+    /// Write rate of all untiered topics together; each broker stores all of it.
     pub bytes_per_second: u64,
+    /// Whether all topics are backed up, and tiered topics add up to 25% to the write rate.
+    pub remote_storage: bool,
 }
 
 /// Result of the scenario.
@@ -186,6 +188,11 @@ impl Ageing {
             "{} config changes, {} DeleteRecords requests, {} deleted topics",
             results.config_changes, results.record_deletions, results.topic_deletions
         ));
+        for (workload, records) in results.remote_reads {
+            notes.push(format!(
+                "{workload}: {records} records were read from remote storage"
+            ));
+        }
         let history = History {
             partitions: STEADY_PARTITIONS,
             writes: results.steady_writes,

@@ -25,6 +25,8 @@ use super::state::{State, Topic};
 use super::{STALL_LIMIT, admin};
 use crate::judge::FindingKind;
 
+/// ListOffsets timestamp for the local log start offset.
+const EARLIEST_LOCAL: i64 = -4;
 const FETCH_BYTES: i32 = 512 << 10;
 const FETCH_WAIT_MS: i32 = 100;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,6 +76,12 @@ pub(super) async fn read_replica(state: &State, cluster: &Cluster, topic: &Topic
     }
     for partition in 0..partitions {
         let mut cursor = Cursor::new(state, cluster, topic, partition);
+        if topic.workload.keeps_remote_records()
+            && let Err(error) = cursor.wait_for_remote_records(broker).await
+        {
+            let what = format!("tiering of {}-{partition} on broker {broker}", topic.name);
+            state.stalled(&what, &error);
+        }
         if let Err(error) = cursor.read_to_end(broker).await {
             let sample = || format!("{}-{partition} on broker {broker}: {error:#}", topic.name);
             state
@@ -120,6 +128,18 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Waits until the first record has left the broker's disk.
+    async fn wait_for_remote_records(&self, broker: i32) -> anyhow::Result<()> {
+        let deadline = Instant::now() + STALL_LIMIT;
+        loop {
+            match self.list_offset(broker, EARLIEST_LOCAL).await {
+                Ok(1..) => return Ok(()),
+                _ if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                start => bail!("the local log start offset is still {}", start?),
+            }
+        }
+    }
+
     async fn read_to_end(&mut self, broker: i32) -> anyhow::Result<()> {
         let (end, mut pass) = (self.end(), Pass::new(self.state.clock.now_us()));
         let mut deadline = Instant::now() + STALL_LIMIT;
@@ -141,9 +161,13 @@ impl<'a> Cursor<'a> {
     async fn advance(&mut self, broker: i32, pass: &mut Pass) -> anyhow::Result<u64> {
         let (ledger, clock) = (&self.topic.ledgers[self.partition], self.state.clock);
         let end = self.end();
+        let local_start = match self.topic.workload.local_retention {
+            Some(_) => Some(self.list_offset(broker, EARLIEST_LOCAL).await?),
+            None => None,
+        };
         let mut data = self.fetch(broker).await?;
         if data.error_code == ResponseError::OffsetOutOfRange.code() {
-            let start = self.log_start(broker).await?;
+            let start = self.list_offset(broker, EARLIEST).await?;
             ledger
                 .lock()
                 .observe_log_start(broker, start, clock.now_us());
@@ -190,6 +214,12 @@ impl<'a> Cursor<'a> {
             records: &served,
         };
         (self.position, self.empty_responses) = (read.offsets.end, 0);
+        if let Some(local_start) = local_start {
+            let remote = read.offsets.start..read.offsets.end.min(local_start);
+            let records = served.iter().filter(|it| remote.contains(&it.offset));
+            let counts = &mut self.state.results.lock().remote_reads;
+            *counts.entry(self.topic.workload.name).or_default() += records.count() as u64;
+        }
         let mut ledger = ledger.lock();
         Ok(ledger.check_read(&read, pass, &mut self.state.results.lock().findings))
     }
@@ -220,10 +250,10 @@ impl<'a> Cursor<'a> {
             .context("the Fetch response has no partition")
     }
 
-    async fn log_start(&self, broker: i32) -> anyhow::Result<i64> {
+    async fn list_offset(&self, broker: i32, timestamp: i64) -> anyhow::Result<i64> {
         let partition = ListOffsetsPartition::default()
             .with_partition_index(self.partition as i32)
-            .with_timestamp(EARLIEST);
+            .with_timestamp(timestamp);
         let topic = ListOffsetsTopic::default()
             .with_name(topic_name(&self.topic.name))
             .with_partitions(vec![partition]);

@@ -1,10 +1,12 @@
 //! The state that the scenario's writers and readers share: the ledgers and the findings.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
 use super::ledger::Ledger;
+use super::topics::Workload;
 use crate::durability::clock::Clock;
 use crate::durability::producers::Counters;
 use crate::history::Write;
@@ -14,6 +16,7 @@ use crate::judge::{Counts, FindingKind, Findings};
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) name: String,
+    pub(super) workload: Workload,
     pub(super) ledgers: Vec<Mutex<Ledger>>,
 }
 
@@ -29,6 +32,8 @@ pub(super) struct Results {
     pub(super) config_changes: u64,
     pub(super) record_deletions: u64,
     pub(super) topic_deletions: u64,
+    /// Checked records that were below the broker's local log start offset, by workload.
+    pub(super) remote_reads: BTreeMap<&'static str, u64>,
     /// Whether something has stalled, so that the run should end.
     pub(super) has_stalled: bool,
 }

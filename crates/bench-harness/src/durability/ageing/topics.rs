@@ -1,7 +1,8 @@
 //! The topics of the scenario and their workloads.
 //!
 //! Sizes are fractions of the disk size, and rates are fractions of the total write rate. Live data
-//! therefore occupies at most about 50% of a disk, however long the scenario runs.
+//! therefore occupies at most about 50% of a disk, however long the scenario runs. The local parts
+//! of the tiered topics add about 4%.
 
 use std::time::Duration;
 
@@ -60,6 +61,13 @@ impl Cleanup {
     }
 }
 
+/// The local retention of a tiered topic. The checker ignores it: it never excuses a missing record.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LocalRetention {
+    ms: u64,
+    bytes: u64,
+}
+
 /// What a topic's writer does besides producing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behaviour {
@@ -87,6 +95,8 @@ pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) partitions: u32,
     pub(super) cleanup: Cleanup,
+    /// `None`: the topic is not tiered.
+    pub(super) local_retention: Option<LocalRetention>,
     pub(super) behaviour: Behaviour,
     /// For all partitions together.
     pub(super) bytes_per_second: u64,
@@ -107,7 +117,21 @@ impl Workload {
             ("file.delete.delay.ms", 0.to_string()),
             ("min.cleanable.dirty.ratio", 0.3.to_string()),
         ]);
+        if let Some(local) = self.local_retention {
+            configs.extend([
+                ("remote.storage.enable", true.to_string()),
+                ("local.retention.ms", local.ms.to_string()),
+                ("local.retention.bytes", local.bytes.to_string()),
+            ]);
+        }
         configs
+    }
+
+    /// Whether the first records must end up in remote storage only, because nothing deletes them.
+    pub(super) fn keeps_remote_records(&self) -> bool {
+        self.local_retention.is_some()
+            && self.cleanup == Cleanup::NONE
+            && matches!(self.behaviour, Behaviour::Produces | Behaviour::Transacts)
     }
 
     /// Chooses the next configs of a topic whose configs change. `retention.bytes` never exceeds
@@ -143,6 +167,7 @@ pub(super) fn workloads(options: &Ageing) -> Vec<Workload> {
         name,
         partitions,
         cleanup,
+        local_retention: None,
         behaviour,
         bytes_per_second,
         interval_min: Duration::from_millis(10),
@@ -161,7 +186,7 @@ pub(super) fn workloads(options: &Ageing) -> Vec<Workload> {
     };
     let expiry_ms = disk(20) * 1_000 / rate(15);
     use Behaviour::*;
-    vec![
+    let mut workloads = vec![
         Workload {
             interval_min: Duration::from_millis(100),
             batch_bytes_max: 1,
@@ -242,5 +267,55 @@ pub(super) fn workloads(options: &Ageing) -> Vec<Workload> {
             ChangesPolicy,
             rate(3),
         )),
-    ]
+    ];
+    let tiered = |ms, bytes, workload| Workload {
+        local_retention: Some(LocalRetention { ms, bytes }),
+        ..workload
+    };
+    if options.remote_storage {
+        let kept = Cleanup::NONE;
+        let twice_the_disk = whole_run(2 * options.disk_bytes).min(rate(8));
+        let half_the_disk = whole_run(disk(2)).min(rate(3));
+        let by_both = cleanup(Policy::Delete, Some(60_000), Some(disk(20)));
+        workloads.extend([
+            tiered(
+                30_000,
+                disk(128),
+                mixed("tiered-kept", 1, kept, Produces, twice_the_disk),
+            ),
+            tiered(
+                2_000,
+                disk(256),
+                mixed("tiered-transactional", 2, kept, Transacts, half_the_disk),
+            ),
+            tiered(
+                60_000,
+                disk(256),
+                mixed("tiered-expiring", 2, by_both, Produces, rate(5)),
+            ),
+            tiered(
+                5_000,
+                disk(256),
+                mixed("tiered-trimmed", 1, kept, DeletesRecords(disk(16)), rate(3)),
+            ),
+            tiered(
+                5_000,
+                disk(256),
+                mixed("tiered-temporary", 1, kept, DeletesTopic(disk(16)), rate(3)),
+            ),
+            // Local retention must not exceed the lowest limits of `next_cleanup`.
+            tiered(
+                1_000,
+                disk(16) / 64,
+                mixed(
+                    "tiered-reconfigured",
+                    1,
+                    by_size(disk(16)),
+                    ChangesRetention,
+                    rate(3),
+                ),
+            ),
+        ]);
+    }
+    workloads
 }

@@ -464,6 +464,7 @@ async fn create_topic(
     });
     let topic = Arc::new(Topic {
         name: name.to_owned(),
+        workload: *workload,
         ledgers: ledgers.collect(),
     });
     state.results.lock().topics.push(Arc::clone(&topic));

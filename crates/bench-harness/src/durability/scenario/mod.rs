@@ -142,6 +142,7 @@ impl Scenario {
             clocks: matches!(self, Scenario::ClockJump | Scenario::Mix),
             requests: requests.then_some(disk.seed),
             cleaning: false,
+            remote_storage: false,
             disk_bytes: None,
             without_holes: None,
             more_brokers: match self {
