@@ -92,6 +92,14 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("mirror pause", &["drave mirror pause old"]),
     ("mirror resume", &["drave mirror resume old"]),
     ("mirror delete", &["drave mirror delete old", "drave mirror delete trial --delete-topics"]),
+    ("remote status", &["drave remote status", "drave remote status --partitions"]),
+    ("remote check", &["drave remote check", "drave remote check --quick"]),
+    ("remote list", &["drave remote list", "drave remote list --from s3://backups/prod"]),
+    ("remote restore", &[
+        "drave remote restore --adopt",
+        "drave remote restore --from s3://backups/prod --download",
+        "drave remote restore --topic orders --as orders-before --until 2026-12-17T18:00:00Z",
+    ]),
     ("group list", &["drave group list"]),
     ("group describe", &["drave group describe billing"]),
     ("group reset-offsets", &[

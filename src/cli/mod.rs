@@ -20,7 +20,7 @@ use drave_base::{planted_bugs, version};
 use drave_cli::profile::Profile;
 use drave_cli::{
     acl, bench, cert, client, cluster, config, consume, doctor, group, mirror, output, produce,
-    producers, profile, quota, tenant, topic, transactions, unsafe_change, up, user,
+    producers, profile, quota, remote, tenant, topic, transactions, unsafe_change, up, user,
 };
 
 /// A replicated log service that speaks Kafka's protocol.
@@ -73,6 +73,9 @@ enum Command {
     /// Mirror topics from another cluster with the same offsets, for migration or disaster recovery
     #[command(subcommand)]
     Mirror(mirror::MirrorCommand),
+    /// Inspect tiered storage and the backup, and restore from it
+    #[command(subcommand)]
+    Remote(remote::RemoteCommand),
     /// Diagnose connection and cluster problems, and suggest fixes
     Doctor(doctor::DoctorArgs),
     /// List, describe and delete consumer groups, and reset their offsets
@@ -155,6 +158,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         // Returns an exit code of its own.
         Command::Cluster(command) => return client(cluster::run(command)),
         Command::Mirror(command) => return client(mirror::run(command)),
+        Command::Remote(command) => return client(remote::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
         Command::Server(args) => return server::run(args),
         Command::Config(command) => config::run(command),

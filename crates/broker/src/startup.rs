@@ -226,6 +226,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
         degraded: [
             broker.metadata.weak_points(),
             broker.metadata.stalled_replicas(),
+            broker.remote.degraded(),
         ]
         .concat(),
         refuses_records: broker.partitions.refusal_reasons(),

@@ -28,6 +28,7 @@ pub mod producers;
 pub mod profile;
 pub mod quota;
 mod reassign;
+pub mod remote;
 mod remove;
 mod roles;
 mod secrets;

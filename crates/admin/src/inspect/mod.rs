@@ -12,6 +12,7 @@ pub mod mirrors;
 pub mod moving;
 pub mod next_steps;
 pub mod overview;
+pub mod remote;
 pub mod sizes;
 pub mod start_position;
 pub mod times;

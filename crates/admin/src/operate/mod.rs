@@ -6,6 +6,7 @@ pub mod group_offsets;
 pub mod mirrors;
 pub mod reassignments;
 pub mod records;
+pub mod remote;
 pub mod topics;
 
 use drave_client::Cluster;

@@ -3,7 +3,7 @@
 mod delete;
 mod describe;
 mod promote;
-mod session;
+pub(crate) mod session;
 mod settings;
 mod verify;
 

@@ -127,7 +127,7 @@ pub(super) fn listed(topics: &[String]) -> String {
 }
 
 /// A bar that is drawn only on a terminal, and disappears when it is dropped.
-pub(super) fn progress_bar() -> ProgressBar {
+pub(crate) fn progress_bar() -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {percent}%, {elapsed}, {wide_msg}");
     ProgressBar::new(1)
         .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
@@ -145,7 +145,7 @@ pub(super) fn show_lag(bar: &ProgressBar, lag: inspect::mirrors::Lag) {
 }
 
 /// On a terminal, fails unless the operator agrees.
-pub(super) fn confirm(question: &str) -> anyhow::Result<()> {
+pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
         return Ok(());
     }

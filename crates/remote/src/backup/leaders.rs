@@ -23,7 +23,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 const MARKERS_WAIT: Duration = Duration::from_secs(1);
 
 /// A leader's report. A quorum has confirmed its leadership after the request.
-pub(super) struct Report {
+pub(crate) struct Report {
     pub manifest: Arc<Manifest>,
     /// Its high watermark during the flush, if it was the leader then.
     pub high_watermark: Option<i64>,
@@ -129,7 +129,7 @@ async fn wait_for(mut targets: Vec<Target>, wait: Duration, offset: fn(&Partitio
 }
 
 /// Returns the reports of those `groups` that have a leader, after a flush if `flush` is set.
-pub(super) async fn gather(
+pub(crate) async fn gather(
     remote: &Remote,
     groups: Vec<u64>,
     flush: Option<Duration>,

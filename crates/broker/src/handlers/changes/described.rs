@@ -10,7 +10,7 @@ use drave_metadata::state::acls::{Acl, Operation, ResourceType};
 use drave_metadata::state::group_configs;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::topic_configs::{check_broker_config, check_topic_config};
-use drave_protocol::extensions::{MIRROR, ROLE};
+use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request as incremental;
 use kafka_protocol::messages::*;
@@ -18,7 +18,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Changing, Described};
 use crate::handlers::configs::alter_configs::{BROKER, BROKER_LOGGER, DELETE, GROUP, SET, TOPIC};
-use crate::handlers::configs::mirrors;
+use crate::handlers::configs::{mirrors, remote};
 use crate::handlers::security::acls::{matching, read_acl, read_filter};
 use crate::handlers::security::client_quotas::read_entity;
 
@@ -372,6 +372,10 @@ fn replaced(resource: &AlterConfigsResource, image: &Image) -> Described {
 
 fn altered(resource: &incremental::AlterConfigsResource, image: &Image) -> Described {
     let kind = resource.resource_type;
+    if kind == REMOTE {
+        let after = remote::audited(&resource.unknown_tagged_fields);
+        return change("REMOTE_STORAGE", &resource.resource_name, ON_CLUSTER).to(after);
+    }
     if kind == MIRROR {
         let after = mirrors::audited(&resource.unknown_tagged_fields);
         return change("MIRROR", &resource.resource_name, ON_CLUSTER).to(after);

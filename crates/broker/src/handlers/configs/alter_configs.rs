@@ -14,7 +14,7 @@ use drave_metadata::state::group_configs::{self, Bounds};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
 use drave_metadata::state::topic_configs::{self, Kind};
-use drave_protocol::extensions::{MIRROR, ROLE};
+use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::incremental_alter_configs_response as incremental;
@@ -125,7 +125,7 @@ pub(crate) async fn incremental_alter_configs(
 
 /// A resource in a request, and what is to be done to its configs.
 struct Asked<'a> {
-    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`] or [`MIRROR`].
+    /// [`TOPIC`], [`BROKER`], [`BROKER_LOGGER`], [`GROUP`], [`ROLE`], [`MIRROR`] or [`REMOTE`].
     kind: i8,
     name: &'a StrBytes,
     operations: Vec<Operation<'a>>,
@@ -185,6 +185,9 @@ async fn alter(
             .mirrors
             .act(name, mirrors::message(asked.tags)?)
             .await;
+    }
+    if asked.kind == REMOTE && !replace_all && !validate_only {
+        return super::remote::act(broker, asked.tags).await;
     }
     if asked.kind == BROKER_LOGGER && !replace_all {
         check_this_broker(broker, name)?;

@@ -14,7 +14,7 @@ use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{
     self, BROKER_CONFIGS, Source, Support, TOPIC_CONFIGS, TopicConfig,
 };
-use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE, ROLE};
+use drave_protocol::extensions::{MIRROR, REMOTE, RESOURCE_MESSAGE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -54,6 +54,9 @@ pub(crate) async fn describe_configs(
         let result = DescribeConfigsResult::default().with_error_message(None);
         let described = match resource.resource_type {
             MIRROR => (super::mirrors::query(&broker, &context, resource).await)
+                .map(|json| result.with_unknown_tagged_field(RESOURCE_MESSAGE, json)),
+            REMOTE => (super::remote::query(&broker, &context, &resource.unknown_tagged_fields)
+                .await)
                 .map(|json| result.with_unknown_tagged_field(RESOURCE_MESSAGE, json)),
             _ => (describer.describe(resource)).map(|configs| result.with_configs(configs)),
         };

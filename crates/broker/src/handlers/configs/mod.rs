@@ -4,3 +4,4 @@ pub(crate) mod alter_configs;
 pub(crate) mod config_resources;
 pub(crate) mod describe_configs;
 pub(super) mod mirrors;
+pub(super) mod remote;

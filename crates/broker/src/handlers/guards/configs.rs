@@ -5,7 +5,7 @@
 
 use drave_auth::authorizer::Resource;
 use drave_metadata::state::acls::Operation;
-use drave_protocol::extensions::{MIRROR, ROLE};
+use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::incremental_alter_configs_response as incremental;
@@ -18,6 +18,7 @@ use kafka_protocol::messages::{
 use super::super::context::Context;
 use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, message, take_denied};
 use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
+use crate::handlers::configs::remote;
 
 /// The resource whose rights are asked, and the error if they are missing.
 fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
@@ -32,9 +33,17 @@ fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
 fn operation(of: i8, usual: Operation) -> Operation {
     match (of, usual) {
         (ROLE | MIRROR, Operation::AlterConfigs) => Operation::Alter,
-        (ROLE | MIRROR, _) => Operation::Describe,
+        (ROLE | MIRROR, _) | (REMOTE, Operation::DescribeConfigs) => Operation::Describe,
         _ => usual,
     }
+}
+
+fn may_alter(context: &Context, of: i8, name: &str) -> bool {
+    if of == REMOTE {
+        return remote::may_operate(context);
+    }
+    let operation = operation(of, Operation::AlterConfigs);
+    context.rights.may(operation, resource(of, name).0)
 }
 
 impl Authorize for ListConfigResourcesRequest {
@@ -77,9 +86,7 @@ impl Authorize for DescribeConfigsRequest {
 impl Authorize for AlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<AlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
-            let (resource, _) = resource(it.resource_type, &it.resource_name);
-            let operation = operation(it.resource_type, Operation::AlterConfigs);
-            context.rights.may(operation, resource)
+            may_alter(context, it.resource_type, &it.resource_name)
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);
@@ -97,9 +104,7 @@ impl Authorize for AlterConfigsRequest {
 impl Authorize for IncrementalAlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<IncrementalAlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
-            let (resource, _) = resource(it.resource_type, &it.resource_name);
-            let operation = operation(it.resource_type, Operation::AlterConfigs);
-            context.rights.may(operation, resource)
+            may_alter(context, it.resource_type, &it.resource_name)
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);

@@ -1,0 +1,116 @@
+//! `drave remote status`
+
+use clap::Args;
+use drave_admin::inspect::remote::faults;
+use drave_metadata::remote_api::{Backup, Query, Sizes, Status, TopicStatus};
+use indicatif::HumanBytes;
+
+use super::session::RemoteArgs;
+use crate::output::{Output, count, print_json, print_line, table};
+
+/// Arguments of `drave remote status`.
+#[derive(Args)]
+pub struct StatusArgs {
+    /// Show each partition with its offsets
+    #[arg(long)]
+    partitions: bool,
+    #[command(flatten)]
+    remote: RemoteArgs,
+}
+
+pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow::Result<()> {
+    let session = remote.session();
+    let status: Status = session
+        .query(
+            None,
+            Query::Status {
+                topic: None,
+                partitions,
+            },
+        )
+        .await?;
+    if session.output.output == Output::Json {
+        return print_json(&status);
+    } else if status.url.is_none() && status.brokers.is_empty() {
+        return print_line(
+            "Remote storage is disabled: set remote.log.storage.url on all brokers.",
+        );
+    }
+    let url = status.url.as_deref().unwrap_or("not set on this broker");
+    print_line(&format!(
+        "Bucket:  {url}\nBackup:  {}",
+        backup(status.backup)
+    ))?;
+    let mut problems = faults(&status);
+    let silent = status.brokers.iter().filter(|it| !it.responded);
+    problems.extend(silent.map(|it| format!("broker {} does not respond", it.id)));
+    let unknown: usize = status.topics.iter().map(|it| it.unknown_partitions).sum();
+    if unknown > 0 {
+        problems.push(format!(
+            "the sizes omit {} without a responding leader",
+            count(unknown, "partition")
+        ));
+    }
+    for problem in problems {
+        print_line(&format!("Problem: {problem}"))?;
+    }
+    let (header, rows): (&[&str], Vec<_>) = if partitions {
+        let header = &[
+            "TOPIC",
+            "PARTITION",
+            "START",
+            "LOCAL START",
+            "REMOTE END",
+            "END",
+        ];
+        (
+            header,
+            status.topics.iter().flat_map(partition_rows).collect(),
+        )
+    } else {
+        let row = |it: &TopicStatus| {
+            [vec![it.name.clone(), it.mode.to_string()], sizes(it.sizes)].concat()
+        };
+        (&["TOPIC", "MODE"], status.topics.iter().map(row).collect())
+    };
+    let header = [header, &["LOCAL", "REMOTE", "PENDING"]].concat();
+    print_line(&format!("\n{}", table(&header, rows).trim_fmt()))
+}
+
+fn backup(backup: Option<Backup>) -> String {
+    let seconds = |ms| ms as f64 / 1000.0;
+    match backup {
+        None => "off".to_owned(),
+        Some(Backup { exists: false, .. }) => "none yet".to_owned(),
+        Some(it) => format!(
+            "{:.1} s behind (target: {} s)",
+            seconds(it.lag_ms),
+            seconds(it.interval_ms)
+        ),
+    }
+}
+
+fn sizes(of: Sizes) -> Vec<String> {
+    let all = [of.local_bytes, of.remote_bytes, of.pending_bytes];
+    all.map(|it| HumanBytes(it).to_string()).into()
+}
+
+fn partition_rows(topic: &TopicStatus) -> impl Iterator<Item = Vec<String>> {
+    topic.partitions.iter().enumerate().map(|(index, tiers)| {
+        let mut row = vec![topic.name.clone(), index.to_string()];
+        match tiers {
+            Some(it) => {
+                let offsets = [
+                    it.start_offset,
+                    it.local_start_offset,
+                    it.remote_end_offset,
+                    it.end_offset,
+                ];
+                row.extend(offsets.map(|it| it.to_string()));
+                row.extend(sizes(it.sizes));
+            }
+            None => row.push("unknown".to_owned()),
+        }
+        row
+    })
+}

@@ -1,0 +1,246 @@
+//! The JSON messages with which clients operate remote storage.
+//!
+//! Remote storage is a config resource of type [`drave_protocol::extensions::REMOTE`], and a
+//! message is a tagged field of that resource. IncrementalAlterConfigs carries an [`Action`], and
+//! DescribeConfigs a [`Query`]. Brokers also send [`Problem`] and [`Tiers`] to each other: never
+//! reorder their fields.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+/// Needs Alter and AlterConfigs on the cluster. Clients retry, so each action is safe to repeat.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    /// Starts a check on the receiving broker. The check stops if no client polls it.
+    Check {
+        /// Random.
+        id: Uuid,
+        /// Verifies pages and object sizes, but no blocks.
+        quick: bool,
+    },
+    /// Begins a restore, unless the current or last one has the same request.
+    Restore(crate::restore_api::Request),
+    /// Cancels the restore that is in progress.
+    CancelRestore,
+}
+
+/// Needs Describe on the cluster; see also [`Query::is_privileged`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    /// Returns a [`Status`].
+    Status {
+        /// `None` selects all topics.
+        topic: Option<String>,
+        /// Whether to list each partition.
+        partitions: bool,
+    },
+    /// Returns the [`CheckReport`] of a check on the receiving broker.
+    Check {
+        /// From [`Action::Check`].
+        id: Uuid,
+    },
+    /// Returns the [`Progress`](crate::restore_api::Progress) of the last restore, or null.
+    Restore,
+    /// Returns the newest [`Backup`](crate::restore_api::Backup) in a bucket.
+    List {
+        /// `None` selects the cluster's own URL.
+        from: Option<String>,
+    },
+}
+
+impl Query {
+    /// Whether the query also needs the permissions of an [`Action`]. Every query that reads a
+    /// bucket with the broker's credentials does.
+    pub fn is_privileged(&self) -> bool {
+        !matches!(self, Query::Status { .. })
+    }
+}
+
+/// The state of the cluster's remote storage.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Status {
+    /// The bucket of the responding broker; `None` if remote storage is disabled there.
+    pub url: Option<String>,
+    /// `None` if backup is off.
+    pub backup: Option<Backup>,
+    /// Empty if the cluster has never used remote storage.
+    pub brokers: Vec<BrokerStatus>,
+    /// Ascending by name.
+    pub topics: Vec<TopicStatus>,
+}
+
+/// The state of the backup.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    /// Whether a backup has been written.
+    pub exists: bool,
+    /// The age of the oldest change that a restore could lose. Without a backup, the time for
+    /// which the broker has been waiting for one.
+    pub lag_ms: u64,
+    /// `remote.backup.interval.ms`
+    pub interval_ms: u64,
+}
+
+impl Backup {
+    /// Describes a lag that exceeds the interval by more than an election or a retry explains.
+    pub fn overdue(&self) -> Option<String> {
+        const TOLERANCE_MS: u64 = 60_000;
+        let (lag, interval) = (self.lag_ms / 1000, self.interval_ms);
+        (self.lag_ms > interval.saturating_add(TOLERANCE_MS)).then(|| {
+            if self.exists {
+                format!("the backup is {lag} s behind (remote.backup.interval.ms={interval})")
+            } else {
+                format!("no backup has been written after {lag} s")
+            }
+        })
+    }
+}
+
+/// Remote storage on one broker.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BrokerStatus {
+    /// The broker id.
+    pub id: u32,
+    /// If not, its problems are unknown.
+    pub responded: bool,
+    /// Its current failures.
+    pub problems: Vec<Problem>,
+}
+
+/// The last failure of an activity.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("remote storage {activity} fails: {message}")]
+pub struct Problem {
+    /// As in the label of `drave_remote_problems`.
+    pub activity: String,
+    /// The error.
+    pub message: String,
+}
+
+/// Why a topic's records are in the bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Old records move to remote storage.
+    Tiered,
+    /// `remote.log.copy.disable` is true: no more records leave the local disks.
+    CopyDisabled,
+    /// Records are uploaded for the backup only.
+    Backup,
+    /// No records are uploaded.
+    Local,
+}
+
+impl std::fmt::Display for Mode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// The tiers of a topic.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TopicStatus {
+    /// Topic name.
+    pub name: String,
+    /// Its use of the bucket.
+    pub mode: Mode,
+    /// The sums over the partitions whose leaders have responded.
+    pub sizes: Sizes,
+    /// The number of other partitions.
+    pub unknown_partitions: usize,
+    /// If requested, by partition index; `None` if no leader has responded.
+    pub partitions: Vec<Option<Tiers>>,
+}
+
+/// The amounts of one replica. The tiers overlap: an uploaded record can still be local.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Sizes {
+    /// On the leader's disk.
+    pub local_bytes: u64,
+    /// In remote storage.
+    pub remote_bytes: u64,
+    /// Still to be uploaded.
+    pub pending_bytes: u64,
+    /// The offsets that are still to be uploaded.
+    pub pending_records: u64,
+}
+
+impl std::ops::AddAssign for Sizes {
+    fn add_assign(&mut self, other: Sizes) {
+        self.local_bytes += other.local_bytes;
+        self.remote_bytes += other.remote_bytes;
+        self.pending_bytes += other.pending_bytes;
+        self.pending_records += other.pending_records;
+    }
+}
+
+/// The tiers of a partition, according to its leader.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Tiers {
+    /// The log start offset.
+    pub start_offset: i64,
+    /// Earlier records are only in remote storage.
+    pub local_start_offset: i64,
+    /// The offset after the last uploaded record.
+    pub remote_end_offset: i64,
+    /// The high watermark.
+    pub end_offset: i64,
+    /// The amounts.
+    pub sizes: Sizes,
+}
+
+/// The progress or the result of a check.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CheckReport {
+    /// Whether the check has ended.
+    pub done: bool,
+    /// Why the check has ended without a result.
+    pub error: Option<String>,
+    /// The record batches that were checked.
+    pub checked_bytes: u64,
+    /// An estimate of all record batches.
+    pub total_bytes: u64,
+    /// The data objects that are in use.
+    pub objects: usize,
+    /// Offsets whose objects do not exist.
+    pub missing: Vec<Finding>,
+    /// Offsets whose objects have the wrong size or checksum.
+    pub corrupt: Vec<Finding>,
+    /// The keys of the first unreferenced objects, which the collector will delete.
+    pub orphaned: Vec<String>,
+    /// The number of all unreferenced objects.
+    pub orphaned_objects: usize,
+    /// Their size.
+    pub orphaned_bytes: u64,
+    /// The parts that could not be checked.
+    pub warnings: Vec<String>,
+}
+
+/// A missing or corrupt object.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Finding {
+    /// The object's bucket.
+    pub url: String,
+    /// The object's key below the URL.
+    pub key: String,
+    /// The affected records; `None` for a catalog.
+    #[serde(flatten)]
+    pub records: Option<Affected>,
+    /// What the operator can do.
+    pub remedy: String,
+}
+
+/// Consecutive offsets of a partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Affected {
+    /// Topic name.
+    pub topic: String,
+    /// Partition index.
+    pub partition: usize,
+    /// The first offset.
+    pub first_offset: i64,
+    /// The last offset, inclusive.
+    pub last_offset: i64,
+}
