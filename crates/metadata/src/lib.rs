@@ -31,6 +31,8 @@ mod corpus;
 pub mod mirror_api;
 pub mod peer_calls;
 pub mod placement;
+pub mod remote_api;
+pub mod restore_api;
 pub mod state;
 
 use std::sync::{Arc, Mutex};
@@ -346,7 +348,8 @@ impl Metadata {
         }
     }
 
-    async fn wait_until_formed(&self, deadline: Instant) {
+    /// Waits until the coordinators are placed, which needs all initial brokers.
+    pub async fn wait_until_formed(&self, deadline: Instant) {
         let mut images = self.watch();
         let formed = images.wait_for(|image| !image.coordinators.is_empty());
         drop(timeout_at(deadline, formed).await);

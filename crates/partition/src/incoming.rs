@@ -104,9 +104,13 @@ pub struct Appended {
     pub log_start_offset: i64,
 }
 
-/// Refuses producers of a mirrored topic.
+/// Refuses producers of a topic that is mirrored or being restored.
 fn check_writable(topic: &TopicHandle, replica: &Partition) -> Result<(), Refused> {
     match topic.mirror_phase {
+        _ if topic.is_restoring => Err(Refused::because(
+            ResponseError::NotEnoughReplicas,
+            "the topic is being restored",
+        )),
         None | Some(Phase::Promoted) => Ok(()),
         // This broker's metadata can be older than the partition's log.
         Some(Phase::Mirroring) if !replica.has_import_ended() => Err(Refused::because(

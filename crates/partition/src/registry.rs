@@ -28,6 +28,8 @@ pub struct TopicHandle {
     pub is_protected: bool,
     /// Set if a mirror has created the topic.
     pub mirror_phase: Option<Phase>,
+    /// Whether only a restore may write to it.
+    pub is_restoring: bool,
     /// Effective configs.
     pub settings: TopicSettings,
     /// By partition index.
@@ -182,6 +184,7 @@ impl Registry {
             topic: Arc::clone(topic),
             is_protected: topic.is_internal() || is_protected(config, &topic.name),
             mirror_phase: image.mirrors.phase(&topic.name, topic.id),
+            is_restoring: image.remote.is_restoring(&topic.name, topic.id),
             settings: TopicSettings::of(topic, image, config),
             partitions: slots(topic, open),
         };
@@ -202,6 +205,13 @@ impl Registry {
             | DiffItem::Update { new: (name, _), .. }
             | DiffItem::Remove(name, _)) = change;
             if let Some(topic) = image.topics.get(name) {
+                registry.insert(handle(topic));
+            }
+        }
+        if let Some(restore) = self.image.remote.active_restore()
+            && image.remote.active_restore().map(|it| it.id) != Some(restore.id)
+        {
+            for topic in image.restored_topics(restore) {
                 registry.insert(handle(topic));
             }
         }

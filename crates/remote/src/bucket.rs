@@ -28,6 +28,9 @@ use crate::format::{
 };
 use crate::problems::Problems;
 
+/// A response can be damaged on its way, and the listing that replaces the pointer can be stale.
+const LATEST_READS_MAX: usize = 5;
+
 /// A broker's access to remote storage.
 pub struct Bucket {
     /// The totals of all calls.
@@ -209,10 +212,21 @@ pub(crate) async fn read_marker(store: &Store) -> Result<Option<Marker>, RemoteE
     }
 }
 
+/// Reads the pointer to the newest catalog. A pointer that stays corrupt counts as missing.
+pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
+    for _ in 0..LATEST_READS_MAX {
+        match read_json(store, LATEST_KEY).await {
+            Err(error) if error.is_damage() => {}
+            outcome => return outcome,
+        }
+    }
+    Ok(None)
+}
+
 /// Finds the newest catalog from the bucket alone. The listing can be stale, and a delayed write
 /// can set the pointer back, so the later of the two counts.
 pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
-    let mut newest: Option<CatalogId> = read_json(store, LATEST_KEY).await?;
+    let mut newest = read_latest(store).await?;
     if planted_bugs::TRUST_LISTING.is_planted() {
         newest = None;
     }

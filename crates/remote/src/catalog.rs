@@ -1,11 +1,12 @@
 //! The catalog: everything that a restore needs besides the data objects. Persisted in the bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_base::limits::REMOTE_CATALOG_BYTES_MAX;
+use drave_metadata::state::acls::Acl;
 use drave_metadata::state::remote::CatalogId;
 use drave_partition::tiers::manifest::Manifest;
 use drave_raft::{FormatError, codec};
@@ -30,6 +31,41 @@ pub struct Catalog {
     pub sources: BTreeMap<u64, String>,
     /// Existing and recently deleted topics, by topic id.
     pub topics: BTreeMap<Uuid, TopicBackup>,
+    /// The origins of the objects in this bucket: the cluster's own, and those of earlier owners.
+    pub origins: BTreeSet<u64>,
+    /// `remote.backup.interval.ms`, within which a running cluster writes the next catalog.
+    pub interval_ms: u64,
+    /// `None` if backup is off.
+    pub cluster: Option<ClusterBackup>,
+}
+
+/// Config values by name.
+pub type Configs = BTreeMap<String, String>;
+
+/// The state of a cluster besides its topics.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClusterBackup {
+    /// Dynamic broker configs by broker id, and quotas and SCRAM credentials by entity.
+    pub brokers: BTreeMap<String, Configs>,
+    /// Group configs by group id.
+    pub groups: BTreeMap<String, Configs>,
+    /// Roles by name.
+    pub roles: BTreeMap<String, Configs>,
+    /// All ACLs.
+    pub acls: Vec<Acl>,
+    /// The catalog has all group offsets from before this time, in ms since 1970.
+    pub offsets_at_ms: i64,
+}
+
+/// A consumer group's committed offset in a partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GroupOffset {
+    /// The group id.
+    pub group: String,
+    /// The next offset to consume.
+    pub offset: i64,
+    /// The client's text.
+    pub metadata: String,
 }
 
 /// A topic in the bucket.
@@ -45,6 +81,13 @@ pub struct TopicBackup {
     pub deleted_at_ms: Option<i64>,
     /// By partition index.
     pub partitions: Vec<PartitionBackup>,
+    /// The brokers' defaults of the configs for retention, compaction and tiering.
+    pub defaults: Arc<Configs>,
+    /// Whether `remote.storage.enable` is in effect.
+    pub is_tiered: bool,
+    /// After an adoption: the id of the original's entry, which a restore uses until this one is
+    /// complete up to the given time.
+    pub predecessor: Option<(Uuid, i64)>,
 }
 
 /// A partition in the bucket.
@@ -57,16 +100,36 @@ pub struct PartitionBackup {
     pub complete_at_ms: i64,
     /// A high watermark that the uploads have not reached yet, with its time.
     pub awaited: Option<(i64, i64)>,
+    /// The offsets of consumer groups.
+    pub offsets: Vec<GroupOffset>,
+    /// The start offsets of share groups.
+    pub share_offsets: Vec<(String, i64)>,
 }
 
 impl Catalog {
-    /// The earliest [`PartitionBackup::complete_at_ms`] of the existing topics.
+    /// The id of the entry from which a topic is restored: its own or its predecessor's.
+    pub(crate) fn restorable(&self, id: Uuid) -> Uuid {
+        let predecessor = self.topics.get(&id).and_then(|it| it.predecessor);
+        predecessor
+            .map(|it| it.0)
+            .filter(|it| self.topics.contains_key(it))
+            .unwrap_or(id)
+    }
+
+    /// The time before which it has all group offsets, if backup is on.
+    pub(crate) fn offsets_at_ms(&self) -> i64 {
+        self.cluster
+            .as_ref()
+            .map_or(self.taken_at_ms, |it| it.offsets_at_ms)
+    }
+
+    /// The earliest [`PartitionBackup::complete_at_ms`] of the existing topics and their offsets.
     pub fn complete_at_ms(&self) -> i64 {
         let existing = self.topics.values().filter(|it| it.deleted_at_ms.is_none());
         let times = existing
             .flat_map(|it| &it.partitions)
             .map(|it| it.complete_at_ms);
-        times.fold(self.taken_at_ms, i64::min)
+        times.fold(self.offsets_at_ms(), i64::min)
     }
 
     /// The manifests of all topics.

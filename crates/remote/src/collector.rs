@@ -7,6 +7,11 @@
 //!
 //! Such an object is *doomed*. The next search deletes it, which leaves time for the readers of
 //! older manifests and catalogs.
+//!
+//! A restore reads an older catalog, and its topics are in no catalog until it ends. A search that
+//! overlaps a restore is therefore void. A later restore begins from the search's catalog or a newer
+//! one, so it never refers to a doomed object. Attached objects are then kept by the restored
+//! topic's manifest, also after the original topic has expired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,6 +68,10 @@ pub(crate) async fn run(remote: &Remote, publisher: &Publisher) {
 
 impl Collector {
     async fn collect(&mut self, remote: &Remote, publisher: &Publisher) -> Result<(), RemoteError> {
+        let before = remote.metadata.image().remote.clone();
+        if before.active_restore().is_some() {
+            return Ok(());
+        }
         let (store, mut unused) = (remote.bucket.owned().await?, BTreeSet::new());
         for folder in [DATA_FOLDER, CATALOG_FOLDER] {
             store
@@ -73,6 +82,9 @@ impl Collector {
             catalog,
             unreported,
         } = publisher.publish().await?;
+        if remote.metadata.image().remote.restore_id() != before.restore_id() {
+            return Ok(());
+        }
         if unreported > 0 {
             return Err(RemoteError::Unreported(unreported));
         }

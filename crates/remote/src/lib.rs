@@ -6,7 +6,7 @@
 //! - [`upload`] copies the records of the partitions that the broker leads into shared objects.
 //! - [`retention`] deletes uploaded records from the local disks, and expired ones from manifests.
 //! - [`backup`] runs on the controller. It writes all manifests and the cluster's state into a
-//!   [`catalog`], from which a cluster can be restored.
+//!   [`catalog`], from which a [`restore`] fills a cluster or a topic.
 //! - [`collector`] runs on the controller. It is the only code that deletes objects.
 //!
 //! Consumers [`read`] through a cache, and never wait for the store while they hold a thread or a
@@ -19,13 +19,17 @@ extern crate drave_simulation as tokio;
 mod backup;
 pub mod bucket;
 pub mod catalog;
+mod check;
 mod collector;
 pub mod error;
 pub mod format;
+mod guard;
 pub mod problems;
 mod rate;
 pub mod read;
+mod restore;
 mod retention;
+mod status;
 mod upload;
 
 use std::sync::Arc;
@@ -38,7 +42,7 @@ use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::remote::RemoteChange;
 use drave_metadata::{Metadata, done_or_refusal};
-pub use drave_object_store::{Connector, connect};
+pub use drave_object_store::{Connector, connect, descriptors_max};
 use drave_partition::Partitions;
 use drave_raft::RaftNode;
 use tokio::task::{JoinHandle, JoinSet};
@@ -65,6 +69,10 @@ pub struct Remote {
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
     flush: upload::FlushRequest,
+    restore: restore::Local,
+    guard: guard::Guard,
+    checks: check::Checks,
+    backup_wait: status::BackupWait,
 }
 
 impl Remote {
@@ -86,13 +94,29 @@ impl Remote {
             groups,
             partitions,
             flush: upload::FlushRequest::default(),
+            restore: restore::Local::default(),
+            guard: guard::Guard::default(),
+            checks: check::Checks::default(),
+            backup_wait: status::BackupWait::default(),
         });
         backup::leaders::serve(&remote);
+        backup::offsets::serve(&remote);
+        restore::progress::serve(&remote);
+        status::serve(&remote);
         (remote.clone(), tokio::spawn(remote.supervise()))
     }
 
     async fn supervise(self: Arc<Self>) {
         if self.bucket.url().is_err() {
+            // Remote records must still expire, or the local ones after them never do.
+            let mut images = self.metadata.watch();
+            if images
+                .wait_for(|it| it.remote != Arc::default())
+                .await
+                .is_ok()
+            {
+                retention::run(self).await;
+            }
             return;
         }
         while !self.metadata.has_caught_up() || self.metadata.image().feature_level < REMOTE_STORAGE
@@ -103,6 +127,7 @@ impl Remote {
         tasks.spawn(self.clone().probe());
         tasks.spawn(upload::run(self.clone()));
         tasks.spawn(retention::run(self.clone()));
+        tasks.spawn(restore::run(self.clone()));
         tasks.spawn(self.control());
         tasks.join_all().await;
     }
@@ -111,7 +136,9 @@ impl Remote {
     async fn probe(self: Arc<Self>) {
         loop {
             let is_claimed = self.metadata.image().remote.is_claimed;
-            let outcome = if !is_claimed && self.controller_term().is_some() {
+            let outcome = if is_claimed {
+                self.probe_ownership().await
+            } else if self.controller_term().is_some() {
                 self.claim().await
             } else {
                 self.bucket.check_access().await
@@ -128,7 +155,7 @@ impl Remote {
 
     async fn claim(&self) -> Result<(), RemoteError> {
         self.bucket.claim().await?;
-        self.change(RemoteChange::Claim).await
+        self.change(restore::adoption::claim(self).await?).await
     }
 
     /// Runs the controller's tasks during each of its terms.

@@ -91,6 +91,11 @@ impl Coordinator {
         })
     }
 
+    /// The id of its Raft group.
+    pub fn id(&self) -> drave_raft::GroupId {
+        self.group.id()
+    }
+
     /// Locks the state of the present term, or returns why this replica does not serve.
     fn serving(&self) -> Result<MutexGuard<'_, Term>, ResponseError> {
         let Some(number) = self.group.ready_term() else {

@@ -42,6 +42,63 @@ impl Coordinator {
         if topics.is_empty() {
             return Ok(());
         }
+        self.store_offsets(group, generation, topics).await
+    }
+
+    /// Stores those offsets of a restored topic that the group lacks. The group may have members,
+    /// which consume other topics.
+    pub async fn restore_offsets(
+        &self,
+        group: &str,
+        mut topic: TopicCommit,
+    ) -> Result<(), ResponseError> {
+        let is_share = self.read(group, |state| {
+            if let Some(known) = state.and_then(|it| it.offsets.topics.get(&topic.id)) {
+                topic
+                    .partitions
+                    .retain(|it| !known.partitions.contains_key(&it.partition));
+            }
+            state.is_some_and(|it| it.consumer.kind.is_share())
+        });
+        if is_share.await? || topic.partitions.is_empty() {
+            return Ok(());
+        }
+        self.store_offsets(group, -1, vec![topic]).await
+    }
+
+    /// The next `count` offsets with their metadata, ordered by group, topic id and partition.
+    pub fn offsets_after(
+        &self,
+        after: Option<(String, Uuid, i32)>,
+        count: usize,
+    ) -> Vec<((String, Uuid, i32), i64, String)> {
+        let after = after.unwrap_or((String::new(), Uuid::nil(), -1));
+        let mut page = Vec::new();
+        for (group, known) in self.state().groups.range(after.0.clone()..) {
+            for (topic, offsets) in &known.offsets.topics {
+                for (partition, at) in &offsets.partitions {
+                    if page.len() == count {
+                        return page;
+                    }
+                    if (group, *topic, *partition) > (&after.0, after.1, after.2) {
+                        page.push((
+                            (group.clone(), *topic, *partition),
+                            at.offset,
+                            at.metadata.clone(),
+                        ));
+                    }
+                }
+            }
+        }
+        page
+    }
+
+    async fn store_offsets(
+        &self,
+        group: &str,
+        generation: i32,
+        topics: Vec<TopicCommit>,
+    ) -> Result<(), ResponseError> {
         let commit = CommitOffsets {
             group: group.to_string(),
             generation,

@@ -18,7 +18,7 @@ use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::mirrors::Mirrors;
 use crate::state::names::summarize;
-use crate::state::remote::RemoteState;
+use crate::state::remote::{RemoteState, Restore};
 use crate::state::roles::Roles;
 use crate::state::shared_map;
 use crate::state::tokens::{Secret, Tokens};
@@ -108,6 +108,12 @@ impl Image {
         known
             .filter(|(id, broker)| !broker.fenced && !self.elsewhere.contains(id))
             .map(|(_, broker)| broker)
+    }
+
+    /// The topics of a restore that exist, by name.
+    pub fn restored_topics(&self, restore: &Restore) -> Vec<&Arc<Topic>> {
+        let named = restore.topics.keys().filter_map(|it| self.topics.get(it));
+        named.filter(|it| restore.has(&it.name, it.id)).collect()
     }
 
     /// Partitions of all topics whose names begin so.

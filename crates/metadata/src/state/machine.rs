@@ -18,6 +18,7 @@ use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::audit_topic::AUDIT_TOPIC;
 use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
@@ -25,6 +26,7 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
 use crate::state::internal_topic;
 use crate::state::names;
+use crate::state::remote::{RemoteChange, RemoteRefusal, Step};
 
 pub(crate) struct MetadataMachine {
     state: State,
@@ -137,7 +139,8 @@ impl MetadataMachine {
             Command::Mirror { name, id, change } => {
                 (self.image().change_mirror(&name, id, *change)).map_err(Refusal::from)
             }
-            Command::Remote(change) => (Arc::make_mut(&mut self.image().remote).apply(*change))
+            Command::Remote(change) => self
+                .change_remote(*change)
                 .or_else(|error| refuse(ResponseError::PolicyViolation, error.to_string())),
             Command::SetSecret(secret) => {
                 self.image().secret.get_or_insert(secret);
@@ -148,6 +151,37 @@ impl MetadataMachine {
             Ok(()) => Reply::Done,
             Err(refusal) => Reply::Refused(refusal),
         }
+    }
+
+    fn change_remote(&mut self, change: RemoteChange) -> Result<(), RemoteRefusal> {
+        let image = &self.state.image;
+        if let RemoteChange::BeginRestore(previous, restore) = &change
+            && image.remote.restore_id() == *previous
+        {
+            let (count, topics) =
+                names::summarize(image.topics.keys().filter(|it| *it != AUDIT_TOPIC).cloned());
+            if restore.request.topic.is_none() && count > 0 {
+                return Err(RemoteRefusal::NotEmpty(topics));
+            }
+            let mut keys = restore.topics.keys().map(|it| names::collision_key(it));
+            if let Some(existing) = keys.find_map(|it| self.collisions.get(&it)) {
+                return Err(RemoteRefusal::Exists(existing.clone()));
+            }
+        }
+        let is_cancel = matches!(change, RemoteChange::CancelRestore(..));
+        let remote = Arc::make_mut(&mut self.image().remote);
+        remote.apply(change)?;
+        if let Some(restore) = remote
+            .restore
+            .clone()
+            .filter(|it| is_cancel && it.step == Step::Cancelled)
+        {
+            for topic in restore.topics.values() {
+                // The topic may not be created yet.
+                drop(self.delete_topic(topic.id));
+            }
+        }
+        Ok(())
     }
 
     fn form_cluster(&mut self, cluster_id: Uuid) -> Result<(), Refusal> {
@@ -254,6 +288,10 @@ impl MetadataMachine {
                 ResponseError::TopicAlreadyExists,
                 format!("Topic '{}' already exists.", topic.name),
             );
+        }
+        if !self.state.image.remote.may_create(&topic.name, topic.id) {
+            let message = format!("Topic '{}' is being restored.", topic.name);
+            return refuse(ResponseError::TopicAlreadyExists, message);
         }
         if let Some(fault) = names::topic_name_fault(&topic.name) {
             return refuse(ResponseError::InvalidTopicException, fault);

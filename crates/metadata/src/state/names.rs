@@ -11,7 +11,7 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Topics in which Kafka's coordinators keep their state, which are never created: the first is derived ([`crate::state::internal_topic`]), and
 /// whoever looks for one of the others must not be given an empty one.
-pub(crate) const COORDINATOR_TOPICS: [&str; 3] = [
+pub const COORDINATOR_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__share_group_state",
     "__transaction_state",

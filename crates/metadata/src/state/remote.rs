@@ -1,7 +1,8 @@
 //! The replicated state of the cluster's bucket. Persisted from feature level 10 on: never reorder
 //! fields or variants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -16,6 +17,12 @@ pub struct RemoteState {
     /// The URLs of other clusters' buckets that restored topics read from, by the origin of their
     /// objects. All other objects are in this cluster's bucket.
     pub sources: BTreeMap<u64, String>,
+    /// The origins of the bucket's earlier owners.
+    pub adopted: BTreeSet<u64>,
+    /// The other cluster's backup from which this whole cluster was restored.
+    pub restored_from: Option<Source>,
+    /// The current or last restore.
+    pub restore: Option<Arc<Restore>>,
 }
 
 /// Identifies a catalog in a bucket.
@@ -37,6 +44,114 @@ pub struct CatalogRef {
     pub complete_at_ms: Option<i64>,
 }
 
+/// What an operator wants restored. The default is the whole cluster, from its own URL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// The URL of the source bucket.
+    pub from: Option<String>,
+    /// The name of a single topic.
+    pub topic: Option<String>,
+    /// Selects among topics of that name, by the id as Kafka's tools show it.
+    pub topic_id: Option<String>,
+    /// Another name for the restored topic.
+    pub new_name: Option<String>,
+    /// Each partition ends before its first batch with a later timestamp, in ms since 1970.
+    pub until_ms: Option<i64>,
+    /// Whether tiered topics are copied too.
+    pub download: bool,
+    /// Whether this cluster takes the bucket over.
+    pub adopt: bool,
+}
+
+/// The steps of a restore, in order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Step {
+    /// Checks that the original has stopped, if its bucket is to be adopted.
+    Waiting,
+    /// Restores ACLs, roles, users, quotas and dynamic configs.
+    Security,
+    /// Creates the topics.
+    Topics,
+    /// Attaches and imports the records.
+    Records,
+    /// Aborts open transactions, and stores the group offsets.
+    Offsets,
+    /// Takes the bucket over.
+    Adoption,
+    /// The topics are writable.
+    Done,
+    /// The topics are deleted.
+    Cancelled,
+}
+
+impl Step {
+    /// Whether the restore is in progress.
+    pub fn is_active(self) -> bool {
+        self < Step::Done
+    }
+}
+
+/// A bucket at the beginning of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Source {
+    /// Without a final slash.
+    pub url: String,
+    /// Whether its marker named this cluster.
+    pub is_own: bool,
+    /// The cluster id in its marker.
+    pub owner: Option<String>,
+    /// Its newest catalog.
+    pub catalog: CatalogRef,
+    /// The origins of its objects.
+    pub origins: BTreeSet<u64>,
+    /// The owner counts as stopped if it has written no catalog by this time, in ms since 1970.
+    pub silent_at_ms: i64,
+}
+
+/// The plan and the step of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restore {
+    /// Random.
+    pub id: Uuid,
+    /// Only moves forward.
+    pub step: Step,
+    /// The operator's request.
+    pub request: Request,
+    /// The bucket to read.
+    pub source: Source,
+    /// The entries that it adds to [`RemoteState::sources`].
+    pub new_sources: BTreeMap<u64, String>,
+    /// Whether the records of tiered topics may stay in the source.
+    pub may_attach: bool,
+    /// By their names in this cluster, which are reserved until the topics are created.
+    pub topics: BTreeMap<String, RestoredTopic>,
+    /// The differences from the original that the operator must know.
+    pub warnings: Vec<String>,
+    /// Why the adoption was refused.
+    pub objection: Option<String>,
+}
+
+/// A topic of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RestoredTopic {
+    /// The topic id in this cluster.
+    pub id: Uuid,
+    /// The topic id in the catalog.
+    pub source_id: Uuid,
+    /// The replication factor in this cluster.
+    pub replication_factor: u16,
+    /// Each partition's end offset in the catalog, and the time up to which it is complete.
+    pub ends: Vec<(i64, i64)>,
+}
+
+impl Restore {
+    /// Whether the restore creates this topic.
+    pub fn has(&self, name: &str, id: Uuid) -> bool {
+        self.topics.get(name).is_some_and(|it| it.id == id)
+    }
+}
+
 /// Each change is safe to repeat.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RemoteChange {
@@ -44,6 +159,15 @@ pub enum RemoteChange {
     Claim,
     /// Replaces the catalog with this id by its successor.
     Publish(Option<CatalogId>, CatalogRef),
+    /// Begins a restore after the one with this id.
+    BeginRestore(Option<Uuid>, Arc<Restore>),
+    /// Moves the restore with this id to a later step.
+    AdvanceRestore(Uuid, Step),
+    /// Ends the restore with this id, by request or for an objection to its adoption. Its topics
+    /// are deleted unless only the adoption is left.
+    CancelRestore(Uuid, Option<String>),
+    /// The bucket of [`RemoteState::restored_from`] has this cluster's marker.
+    Adopt,
 }
 
 /// Why a change is refused.
@@ -52,12 +176,119 @@ pub enum RemoteRefusal {
     /// The change was computed from an older catalog.
     #[error("the bucket has a newer catalog")]
     Outdated,
+    /// Only one restore runs at a time.
+    #[error("another restore has begun")]
+    Restoring,
+    /// A restore of the whole cluster has found these topics.
+    #[error("the cluster is not empty: delete its topics ({0}), or restore one topic with --topic")]
+    NotEmpty(String),
+    /// This topic has the name of a restored topic, or one that collides with it.
+    #[error("topic {0} already exists: delete it, or choose another name with --as")]
+    Exists(String),
 }
 
 impl RemoteState {
     /// The id of the newest catalog.
     pub fn catalog_id(&self) -> Option<CatalogId> {
         self.catalog.map(|it| it.id)
+    }
+
+    /// The id of the current or last restore.
+    pub fn restore_id(&self) -> Option<Uuid> {
+        self.restore.as_ref().map(|it| it.id)
+    }
+
+    /// The restore that is in progress.
+    pub fn active_restore(&self) -> Option<&Arc<Restore>> {
+        self.restore.as_ref().filter(|it| it.step.is_active())
+    }
+
+    /// Whether only a restore may write to this topic.
+    pub fn is_restoring(&self, name: &str, id: Uuid) -> bool {
+        self.active_restore().is_some_and(|it| it.has(name, id))
+    }
+
+    /// Whether the source is this cluster's bucket now.
+    pub fn owns(&self, source: &Source) -> bool {
+        source.is_own || source.origins.is_subset(&self.adopted)
+    }
+
+    /// Refuses a name that a restore has reserved, and a delayed command of the restore itself.
+    pub(crate) fn may_create(&self, name: &str, id: Uuid) -> bool {
+        let reserving = self
+            .restore
+            .as_ref()
+            .filter(|it| it.topics.contains_key(name));
+        reserving.is_none_or(|it| it.has(name, id) == (it.step <= Step::Topics))
+    }
+
+    fn restore_mut(&mut self, id: Uuid) -> Option<&mut Restore> {
+        self.restore
+            .as_mut()
+            .filter(|it| it.id == id && it.step.is_active())
+            .map(Arc::make_mut)
+    }
+
+    fn begin(
+        &mut self,
+        previous: Option<Uuid>,
+        restore: Arc<Restore>,
+    ) -> Result<(), RemoteRefusal> {
+        if self.restore_id() != previous || self.active_restore().is_some() {
+            return Err(RemoteRefusal::Restoring);
+        }
+        // The collector may have doomed the objects of an older catalog.
+        if self.owns(&restore.source) && self.catalog_id() != Some(restore.source.catalog.id) {
+            return Err(RemoteRefusal::Outdated);
+        }
+        if restore.request.topic.is_none() {
+            self.restored_from = None;
+        }
+        self.sources.extend(restore.new_sources.clone());
+        self.restore = Some(restore);
+        Ok(())
+    }
+
+    fn advance(&mut self, id: Uuid, step: Step) {
+        let Some(restore) = self.restore_mut(id) else {
+            return;
+        };
+        restore.step = restore.step.max(step);
+        if step >= Step::Adoption && restore.request.topic.is_none() && !restore.source.is_own {
+            self.restored_from = Some(restore.source.clone());
+        }
+    }
+
+    fn cancel(&mut self, id: Uuid, objection: Option<String>) {
+        let Some(restore) = self.restore_mut(id) else {
+            return;
+        };
+        restore.objection = objection;
+        if restore.step == Step::Adoption {
+            restore.step = Step::Done;
+        } else {
+            restore.step = Step::Cancelled;
+            let added = std::mem::take(&mut restore.new_sources);
+            self.sources.retain(|origin, _| !added.contains_key(origin));
+        }
+    }
+
+    /// Also ends the restore, so that the first catalog of the new owner has the restored topics.
+    fn adopt(&mut self) {
+        let Some(source) = self
+            .restored_from
+            .as_ref()
+            .filter(|_| self.catalog.is_none())
+        else {
+            return;
+        };
+        (self.is_claimed, self.catalog) = (true, Some(source.catalog));
+        self.adopted.clone_from(&source.origins);
+        self.sources
+            .retain(|origin, _| !source.origins.contains(origin));
+        if let Some(restore) = self.restore.as_mut().filter(|it| it.step == Step::Adoption) {
+            Arc::make_mut(restore).step = Step::Done;
+        }
     }
 
     pub(crate) fn apply(&mut self, change: RemoteChange) -> Result<(), RemoteRefusal> {
@@ -69,6 +300,11 @@ impl RemoteState {
                 }
                 self.catalog = Some(next);
             }
+            RemoteChange::BeginRestore(_, restore) if self.restore_id() == Some(restore.id) => {}
+            RemoteChange::BeginRestore(previous, restore) => self.begin(previous, restore)?,
+            RemoteChange::AdvanceRestore(id, step) => self.advance(id, step),
+            RemoteChange::CancelRestore(id, objection) => self.cancel(id, objection),
+            RemoteChange::Adopt => self.adopt(),
         }
         Ok(())
     }

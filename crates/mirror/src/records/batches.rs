@@ -1,7 +1,6 @@
-//! Validates fetched batches and combines them into Raft entries, without decompressing them. Pure.
+//! Validates fetched batches without decompressing them. Pure.
 
-use bytes::Bytes;
-use drave_base::limits::{APPEND_ENTRY_BYTES_MAX, FETCH_BYTES_MAX, MIRROR_GAP_MAX};
+use drave_base::limits::{FETCH_BYTES_MAX, MIRROR_GAP_MAX};
 use drave_metadata::mirror_api::Problem;
 use drave_partition::import::state::Fingerprint;
 use drave_protocol::batch_layout::{
@@ -9,7 +8,7 @@ use drave_protocol::batch_layout::{
 };
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::marker::Marker;
-use drave_protocol::{gap, unpack};
+use drave_protocol::unpack;
 
 use crate::problems;
 
@@ -83,30 +82,4 @@ pub(super) fn is_same(imported: &Fingerprint, found: &Fingerprint, is_compacted:
     let is_cleaned = found.record_count != imported.record_count
         || (is_compacted && found.timestamp == imported.timestamp);
     place(imported) == place(found) && (imported.crc == found.crc || is_cleaned)
-}
-
-/// Copies ascending batches from `next` on into entries with consecutive offsets. A slice would
-/// keep its whole response in the tail cache.
-pub(super) fn entries(mut batches: &[Batch<'_>], mut next: i64, mut last_crc: u32) -> Vec<Bytes> {
-    let mut entries = Vec::new();
-    while let [first, others @ ..] = batches {
-        let (mut count, mut bytes) = (1, first.bytes.len());
-        for batch in others {
-            if bytes + count * HEADER_BYTES + batch.bytes.len() > APPEND_ENTRY_BYTES_MAX {
-                break;
-            }
-            (count, bytes) = (count + 1, bytes + batch.bytes.len());
-        }
-        let mut entry = Vec::with_capacity(bytes + size_of_val(&last_crc));
-        for batch in &batches[..count] {
-            gap::fill(next..batch.base_offset(), &mut entry);
-            entry.extend_from_slice(batch.bytes);
-            next = batch.base_offset() + batch.offset_count();
-        }
-        entry.extend(last_crc.to_be_bytes());
-        last_crc = Fingerprint::of(&batches[count - 1]).crc;
-        entries.push(entry.into_boxed_slice().into());
-        batches = &batches[count..];
-    }
-    entries
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use drave_client::Connection;
 use drave_metadata::mirror_api::Problem;
 use drave_partition::Partition;
+use drave_partition::import::entries::entries;
 use drave_partition::import::state::Fingerprint;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -156,7 +157,7 @@ impl Cursor {
         }
         let step = Step {
             begin: (!self.has_begun).then_some(self.next),
-            entries: batches::entries(new, self.next, self.last_crc),
+            entries: entries(new, self.next, self.last_crc),
             start: data.log_start_offset,
         };
         self.has_begun = true;

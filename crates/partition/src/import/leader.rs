@@ -37,11 +37,13 @@ impl PendingImport {
 }
 
 impl Registry {
-    /// Whether only a mirror may append to this replica. Unlike the replica's own state, this also
+    /// Whether only an import may append to this replica. Unlike the replica's own state, this also
     /// covers the time before the import begins.
     pub fn is_importing(&self, replica: &Partition) -> bool {
-        let phase = self.by_name(&replica.topic).and_then(|it| it.mirror_phase);
-        phase.is_some_and(|phase| phase != Phase::Promoted) && !replica.has_import_ended()
+        let is_imported = self.by_name(&replica.topic).is_some_and(|it| {
+            it.is_restoring || it.mirror_phase.is_some_and(|it| it != Phase::Promoted)
+        });
+        is_imported && !replica.has_import_ended()
     }
 }
 

@@ -10,5 +10,6 @@
 //! transactions and forgets all producers, because the producer ids of two clusters can collide.
 
 pub(crate) mod apply;
+pub mod entries;
 pub mod leader;
 pub mod state;

@@ -9,8 +9,11 @@
 //!    points `latest.json` to it.
 //!
 //! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
+//! Topics that are being restored are left out.
 
 pub(crate) mod leaders;
+pub(crate) mod offsets;
+pub(crate) mod state;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,6 +22,7 @@ use std::time::Duration;
 use drave_metadata::broker::confirmation::{Decision, Premise};
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
+use drave_metadata::state::topic_configs::TopicSettings;
 use drave_object_store::Store;
 use drave_partition::tiers::manifest::ChainKind;
 use tokio::sync::Mutex;
@@ -27,10 +31,11 @@ use tracing::warn;
 use uuid::Uuid;
 
 use self::leaders::Report;
-use crate::bucket::{read_catalog, read_json, write_json};
+use self::offsets::Offsets;
+use crate::bucket::{newest_catalog, read_catalog, read_latest, write_json};
 use crate::catalog::{Catalog, PartitionBackup, TopicBackup};
 use crate::error::RemoteError;
-use crate::format::{Key, LATEST_KEY};
+use crate::format::{Key, LATEST_KEY, origin_of};
 use crate::problems::Activity;
 use crate::{Remote, TICK};
 
@@ -97,7 +102,11 @@ impl Publisher {
     pub(crate) async fn publish(&self) -> Result<Published, RemoteError> {
         let (remote, mut known) = (&self.remote, self.previous.lock().await);
         let store = remote.bucket.owned().await?;
-        let latest: Option<CatalogId> = read_json(&store, LATEST_KEY).await?;
+        let latest = read_latest(&store).await?;
+        let listed = match latest {
+            Some(_) => None,
+            None => newest_catalog(&store).await?,
+        };
         // Deleted topics expire by this time. The confirmation also brings the image up to date.
         let now_ms = remote.partitions.now_ms();
         let decision =
@@ -106,6 +115,8 @@ impl Publisher {
         let image = remote.metadata.image();
         let previous_id = image.remote.catalog_id();
         let sequence = previous_id.map_or(0, |it| it.sequence);
+        // A failed round can have left a catalog with the next sequence number.
+        let latest = latest.or(listed.filter(|it| it.sequence > sequence + 1));
         if let Some(latest) =
             latest.filter(|it| it.sequence >= sequence && Some(*it) != previous_id)
         {
@@ -122,7 +133,11 @@ impl Publisher {
             taken_at_ms: now_ms,
             sources: image.remote.sources.clone(),
             topics: BTreeMap::new(),
+            origins: image.remote.adopted.clone(),
+            interval_ms: self.interval().as_millis() as u64,
+            cluster: None,
         };
+        catalog.origins.insert(origin_of(image.cluster_id));
         let unreported = self
             .add_topics(&mut catalog, &image, previous.as_deref(), has_backup)
             .await;
@@ -159,13 +174,44 @@ impl Publisher {
         previous: Option<&Catalog>,
         has_backup: bool,
     ) -> usize {
-        let placements = image.topics.values().flat_map(|topic| &topic.partitions);
+        let mut topics = Vec::from_iter(image.topics.values());
+        topics.retain(|it| !image.remote.is_restoring(&it.name, it.id));
+        let placements = topics.iter().flat_map(|topic| &topic.partitions);
         let groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
+        let mut offsets = Offsets::default();
+        if has_backup {
+            offsets = Offsets::read(&self.remote, image, &topics).await;
+            let known_at_ms = previous.map_or(now_ms - 1, Catalog::offsets_at_ms);
+            let at_ms = if offsets.is_complete {
+                now_ms
+            } else {
+                known_at_ms
+            };
+            catalog.cluster = Some(state::capture(image, at_ms));
+        }
         let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
         let reports = leaders::gather(&self.remote, groups, flush).await;
-        for topic in image.topics.values() {
-            let entry = topic_entry(topic, &reports, previous, now_ms);
+        let (config, current) = (self.remote.bucket.settings(), self.remote.metadata.image());
+        let defaults = Arc::new(state::topic_defaults(image, &config));
+        for topic in topics {
+            let mut entry = TopicBackup {
+                name: topic.name.clone(),
+                configs: topic.configs.clone(),
+                replication_factor: topic
+                    .partitions
+                    .first()
+                    .map_or(1, |it| it.replicas.len() as u16),
+                deleted_at_ms: None,
+                partitions: partition_entries(topic, &reports, previous, now_ms),
+                defaults: defaults.clone(),
+                is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
+                predecessor: None,
+            };
+            // The coordinators drop the offsets of a topic that is deleted during the round.
+            if current.topic_names.contains_key(&topic.id) {
+                offsets.update(topic, &mut entry);
+            }
             let has_objects = |it: &PartitionBackup| {
                 it.manifest.roots().next().is_some() || !it.manifest.prepared.is_empty()
             };
@@ -191,6 +237,9 @@ impl Publisher {
                     },
                 );
             }
+        }
+        if let Some(previous) = previous.filter(|_| has_backup) {
+            keep_predecessors(catalog, previous);
         }
         count - reports.len()
     }
@@ -220,12 +269,47 @@ impl Previous {
     }
 }
 
-fn topic_entry(
+/// After an adoption, keeps the original's entry of each topic until the restored topic is uploaded.
+fn keep_predecessors(catalog: &mut Catalog, previous: &Catalog) {
+    let (now_ms, offsets_at_ms) = (catalog.taken_at_ms, catalog.offsets_at_ms());
+    let originals: BTreeMap<&String, Uuid> = (previous.topics.iter())
+        .filter(|(_, it)| previous.cluster_id != catalog.cluster_id && it.deleted_at_ms.is_none())
+        .map(|(id, it)| (&it.name, previous.restorable(*id)))
+        .collect();
+    let mut kept = Vec::new();
+    for (id, topic) in catalog
+        .topics
+        .iter_mut()
+        .filter(|(_, it)| it.deleted_at_ms.is_none())
+    {
+        let known = previous.topics.get(id).and_then(|it| it.predecessor);
+        let new = originals.get(&topic.name).map(|id| (*id, now_ms));
+        let times = topic.partitions.iter().map(|it| it.complete_at_ms);
+        let complete_at_ms = times.fold(offsets_at_ms, i64::min);
+        topic.predecessor = known.or(new).filter(|(_, at_ms)| complete_at_ms < *at_ms);
+        kept.extend(
+            topic
+                .predecessor
+                .and_then(|(id, _)| previous.topics.get_key_value(&id)),
+        );
+    }
+    for (id, topic) in kept {
+        catalog.topics.insert(
+            *id,
+            TopicBackup {
+                deleted_at_ms: Some(now_ms),
+                ..topic.clone()
+            },
+        );
+    }
+}
+
+fn partition_entries(
     topic: &Topic,
     reports: &BTreeMap<u64, Report>,
     previous: Option<&Catalog>,
     now_ms: i64,
-) -> TopicBackup {
+) -> Vec<PartitionBackup> {
     let known = previous.and_then(|it| it.topics.get(&topic.id));
     let partitions = topic
         .partitions
@@ -253,14 +337,5 @@ fn topic_entry(
             }
             entry
         });
-    TopicBackup {
-        name: topic.name.clone(),
-        configs: topic.configs.clone(),
-        replication_factor: topic
-            .partitions
-            .first()
-            .map_or(1, |it| it.replicas.len() as u16),
-        deleted_at_ms: None,
-        partitions: partitions.collect(),
-    }
+    partitions.collect()
 }

@@ -13,7 +13,7 @@ use drave_metadata::state::command::{Command, Refusal, TopicCreated};
 use drave_metadata::state::image::Topic;
 use drave_metadata::state::internal_topic::not_writable;
 use drave_metadata::state::mirrors::Phase;
-use drave_metadata::state::topic_configs::{self, TOPIC_CONFIGS};
+use drave_metadata::state::topic_configs::{self, TOPIC_CONFIGS, tiering};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::broker::Broker;
+use crate::handlers::configs::alter_configs::check_bucket;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::lookup::{missing_topic, not_hosted};
@@ -64,6 +65,7 @@ pub(crate) async fn create_topics(
     broker.metadata.wait_for_level(configs, deadline).await;
     let duplicates = duplicates(request.topics.iter().map(|topic| topic.name.clone()));
     let mut wanted = Vec::new();
+    let mut access = None;
     // In the order of the request; a duplicate name has one result.
     let mut results: Vec<(TopicName, Option<Refusal>)> = Vec::new();
     for topic in request.topics {
@@ -78,7 +80,17 @@ pub(crate) async fn create_topics(
             }
             continue;
         }
-        let planned = new_topic(&broker, topic).and_then(|topic| {
+        let mut planned = new_topic(&broker, topic);
+        if let Ok(topic) = &planned
+            && tiering::is_tiered(&topic.configs.iter().cloned().collect())
+            && broker.metadata.image().topic(&topic.name).is_none()
+        {
+            if access.is_none() {
+                access = Some(check_bucket(&broker).await);
+            }
+            planned = access.clone().unwrap_or(Ok(())).and(planned);
+        }
+        let planned = planned.and_then(|topic| {
             if broker.metadata.image().topic(&topic.name).is_none() {
                 check_mutation(&context, topic.partitions.count(), 6)?;
             }
@@ -444,6 +456,10 @@ async fn add_partitions(
     audit_topic::check_change(&broker.config, &known.name)?;
     if (image.mirrors.phase(&known.name, known.id)).is_some_and(|it| it != Phase::Promoted) {
         let message = "The topic is mirrored: add the partitions in its source.";
+        return Err(Refusal::new(ResponseError::PolicyViolation, message));
+    }
+    if image.remote.is_restoring(&known.name, known.id) {
+        let message = "The topic is being restored: add the partitions afterwards.";
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
     }
     let added = (total as usize).saturating_sub(known.partitions.len());

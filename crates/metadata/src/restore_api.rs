@@ -1,0 +1,91 @@
+//! The requests and responses of `drave remote restore` and `drave remote list`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::mirror_api::OpenTransaction;
+pub use crate::state::remote::{Request, Step};
+
+/// The current or last restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The request that began it.
+    pub request: Request,
+    /// The URL of the source bucket.
+    pub url: String,
+    /// Whether the source bucket belongs to this cluster, for example by adoption.
+    pub owns_source: bool,
+    /// Whether the cluster has adopted the bucket from which it was restored as a whole.
+    pub has_adopted: bool,
+    /// The current step.
+    pub step: Step,
+    /// Why the step is stalled, or why the adoption was refused.
+    pub problem: Option<String>,
+    /// The differences from the original that the operator must know.
+    pub warnings: Vec<String>,
+    /// By topic name and partition index.
+    pub partitions: Vec<PartitionProgress>,
+}
+
+/// A partition of a restore.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PartitionProgress {
+    /// The topic's name in this cluster.
+    pub topic: String,
+    /// The partition index.
+    pub partition: i32,
+    /// The offset after the last record of the backup.
+    pub backup_end_offset: i64,
+    /// The restore has the records from before this time, in ms since 1970, if backup was on.
+    pub complete_at_ms: Option<i64>,
+    /// `None` while no leader responds.
+    pub restored: Option<Restored>,
+}
+
+/// The report of a partition's leader. Sent between brokers.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Restored {
+    /// The log start offset.
+    pub start_offset: i64,
+    /// The offset after the restored records and abort markers.
+    pub end_offset: i64,
+    /// The records before this offset were not downloaded.
+    pub attached_end_offset: i64,
+    /// Whether all records are restored.
+    pub is_copied: bool,
+    /// Whether the import has ended.
+    pub has_ended: bool,
+    /// The transactions that were open at the end of the backup.
+    pub aborted_transactions: Vec<OpenTransaction>,
+    /// Why the partition is stalled.
+    pub problem: Option<String>,
+}
+
+/// The newest catalog of a bucket.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    /// The URL of the bucket.
+    pub url: String,
+    /// The cluster that wrote the catalog.
+    pub cluster_id: String,
+    /// It has everything from before this time, in ms since 1970. `None` if backup was off.
+    pub complete_at_ms: Option<i64>,
+    /// By name.
+    pub topics: Vec<BackupTopic>,
+}
+
+/// A topic that can be restored.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BackupTopic {
+    /// The name, which deleted topics can share.
+    pub name: String,
+    /// The topic id, as Kafka's tools show it.
+    pub id: String,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The approximate size of its records.
+    pub bytes: u64,
+    /// Whether it can be restored without a download.
+    pub is_tiered: bool,
+    /// When it was found deleted, in ms since 1970.
+    pub deleted_at_ms: Option<i64>,
+}

@@ -1,0 +1,118 @@
+//! Copies configs and security state between the metadata and a catalog. Pure.
+
+use std::collections::BTreeMap;
+
+use drave_base::scaled;
+use drave_config::Config;
+use drave_metadata::state::acls::Permission;
+use drave_metadata::state::command::{Command, ConfigResource};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::topic_configs::{CORDONED, FILL, broker_values, topic_config};
+
+use crate::catalog::{ClusterBackup, Configs, TopicBackup};
+
+const ACLS_PER_COMMAND: usize = scaled!(256, 4);
+/// The topic configs that decide which records are kept, and where.
+const PINNED: [&str; 11] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "local.retention.bytes",
+    "local.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
+    "remote.storage.enable",
+    "retention.bytes",
+    "retention.ms",
+];
+
+/// Omits the cluster's secret, delegation tokens and mirrors.
+pub(super) fn capture(image: &Image, offsets_at_ms: i64) -> ClusterBackup {
+    let mut brokers = image.broker_configs.clone();
+    image.clients.store(&mut brokers);
+    ClusterBackup {
+        brokers: brokers.into_iter().collect(),
+        groups: image.group_configs.clone().into_iter().collect(),
+        roles: image.roles.configs().clone().into_iter().collect(),
+        acls: image.acls.iter().collect(),
+        offsets_at_ms,
+    }
+}
+
+/// This broker's defaults of the [`PINNED`] configs.
+pub(crate) fn topic_defaults(image: &Image, config: &Config) -> Configs {
+    let default = |name: &str| {
+        let row = topic_config(name).expect("the config is in the table");
+        (
+            name.to_owned(),
+            broker_values(row, image, config).swap_remove(0).1,
+        )
+    };
+    PINNED.into_iter().map(default).collect()
+}
+
+/// The overrides with which a topic keeps its records under other `defaults`.
+pub(crate) fn topic_configs(topic: &TopicBackup, defaults: &Configs) -> Vec<(String, String)> {
+    let mut configs = Configs::clone(&topic.defaults);
+    configs.retain(|name, value| defaults.get(name) != Some(value));
+    configs.extend(topic.configs.clone());
+    configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
+    configs.into_iter().collect()
+}
+
+/// The commands that add what the image lacks, in stages. No stage grants a permission that a later
+/// one revokes. Existing values are kept, so that the operator's password stays valid.
+pub(crate) fn commands(backup: &ClusterBackup, image: &Image) -> [Vec<Command>; 5] {
+    let existing = capture(image, 0);
+    let acls = |permission| {
+        let mut acls = backup.acls.clone();
+        acls.retain(|it| it.permission == permission);
+        let command = |add: &[_]| Command::AlterAcls {
+            add: add.to_vec(),
+            remove: Vec::new(),
+        };
+        acls.chunks(ACLS_PER_COMMAND).map(command).collect()
+    };
+    let mut brokers = backup.brokers.clone();
+    brokers.retain(|name, _| {
+        name.parse()
+            .ok()
+            .is_none_or(|id: u32| image.brokers.contains_key(&id))
+    });
+    [
+        acls(Permission::Deny),
+        missing(&backup.roles, &existing.roles, ConfigResource::Role),
+        acls(Permission::Allow),
+        missing(&brokers, &existing.brokers, ConfigResource::Broker),
+        missing(&backup.groups, &existing.groups, ConfigResource::Group),
+    ]
+}
+
+fn missing(
+    wanted: &BTreeMap<String, Configs>,
+    existing: &BTreeMap<String, Configs>,
+    resource: fn(String) -> ConfigResource,
+) -> Vec<Command> {
+    let is_password = |key: &String| key.starts_with("SCRAM-");
+    let mut commands = Vec::new();
+    for (name, configs) in wanted {
+        let is_set = |key: &String| {
+            existing.get(name).is_some_and(|it| {
+                it.contains_key(key) || (is_password(key) && it.keys().any(is_password))
+            })
+        };
+        let changes: Vec<_> = (configs.iter())
+            .filter(|(key, _)| !is_set(key) && ![CORDONED, FILL].contains(&key.as_str()))
+            .map(|(key, value)| (key.clone(), Some(value.clone())))
+            .collect();
+        if !changes.is_empty() {
+            commands.push(Command::AlterConfigs {
+                resource: resource(name.clone()),
+                changes,
+                replace_all: false,
+            });
+        }
+    }
+    commands
+}

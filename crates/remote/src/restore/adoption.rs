@@ -1,0 +1,83 @@
+//! Takes over the bucket from which the cluster was restored.
+//!
+//! The marker is rewritten first, which stops the original's writes and deletions. The metadata
+//! follows. After a crash in between, the controller's claim of the bucket completes the adoption.
+
+use std::time::Duration;
+
+use drave_metadata::state::names::kafka_uuid;
+use drave_metadata::state::remote::{RemoteChange, Source};
+use drave_object_store::StoreError;
+
+use crate::Remote;
+use crate::bucket::{newest_catalog, read_marker};
+use crate::error::RemoteError;
+use crate::format::Key;
+
+/// The time within which a running original would still write a catalog.
+pub(super) fn remaining_wait(remote: &Remote, source: &Source) -> Duration {
+    let ms = source
+        .silent_at_ms
+        .saturating_sub(remote.partitions.now_ms());
+    Duration::from_millis(ms.max(0).cast_unsigned())
+}
+
+/// Returns the reason why the bucket must not be adopted.
+pub(super) async fn objection(
+    remote: &Remote,
+    source: &Source,
+) -> Result<Option<String>, RemoteError> {
+    let url = &source.url;
+    let store = remote.bucket.open(url).await?;
+    let owner = read_marker(&store).await?.map(|it| it.cluster_id);
+    if owner == Some(kafka_uuid(remote.metadata.image().cluster_id)) {
+        return Ok(None);
+    }
+    if owner != source.owner {
+        return Ok(Some(format!(
+            "cannot adopt {url}: its owner has changed since the restore began"
+        )));
+    }
+    let newest = newest_catalog(&store).await?;
+    let is_alive = newest
+        .is_some_and(|it| it != source.catalog.id && it.sequence >= source.catalog.id.sequence);
+    Ok(is_alive.then(|| {
+        format!(
+            "cannot adopt {url}: the original cluster has written a newer catalog and may still be \
+             running; stop it, and restore into an empty cluster"
+        )
+    }))
+}
+
+/// Adopts the bucket, or returns the objection.
+pub(super) async fn adopt(remote: &Remote, source: &Source) -> Result<Option<String>, RemoteError> {
+    if remote.bucket.url()?.trim_end_matches('/') != source.url {
+        return Ok(Some(format!(
+            "cannot adopt {}: it is not remote.log.storage.url",
+            source.url
+        )));
+    }
+    let objection = objection(remote, source).await?;
+    if objection.is_none() {
+        remote
+            .bucket
+            .write_marker(&remote.bucket.open(&source.url).await?)
+            .await?;
+        remote.change(RemoteChange::Adopt).await?;
+    }
+    Ok(objection)
+}
+
+/// The change that records this cluster's marker: an adoption if the bucket is the restored one.
+pub(crate) async fn claim(remote: &Remote) -> Result<RemoteChange, RemoteError> {
+    let image = remote.metadata.image();
+    let Some(source) = &image.remote.restored_from else {
+        return Ok(RemoteChange::Claim);
+    };
+    let key = Key::Catalog(source.catalog.id).to_string();
+    match remote.bucket.owned().await?.size(&key).await {
+        Ok(_) => Ok(RemoteChange::Adopt),
+        Err(StoreError::NotFound(_)) => Ok(RemoteChange::Claim),
+        Err(error) => Err(error.into()),
+    }
+}

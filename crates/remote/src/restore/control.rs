@@ -1,0 +1,216 @@
+//! The controller's part of each step of a restore.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
+use drave_groups::command::{PartitionCommit, TopicCommit};
+use drave_groups::offsets::CommittedOffset;
+use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
+use drave_metadata::restore_api::Restored;
+use drave_metadata::state::image::{Image, METADATA_GROUP};
+use drave_metadata::state::remote::{RemoteChange, Restore, Step};
+use drave_metadata::{SUBMIT_TIMEOUT, done_or_refusal};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::{RETRY_PAUSE, adoption, catalog_of, progress, refused, report, unavailable};
+use crate::backup::offsets::{PAGE_OFFSETS, Request};
+use crate::backup::state;
+use crate::error::RemoteError;
+use crate::{Remote, TICK};
+
+/// Commands that are in flight, and topics in one command.
+const BATCH_MAX: usize = 32;
+
+/// Repeats the step whenever this broker is the controller. Dropped when the step changes.
+pub(super) async fn run(remote: &Remote, restore: &Restore) {
+    info!(url = restore.source.url, step = ?restore.step, "restoring from remote storage");
+    loop {
+        let has_failed = remote.controller_term().is_some()
+            && !report(remote, METADATA_GROUP, step(remote, restore).await);
+        sleep(if has_failed || restore.step == Step::Waiting {
+            RETRY_PAUSE
+        } else {
+            TICK * 2
+        })
+        .await;
+    }
+}
+
+async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
+    let (image, source) = (remote.metadata.image(), &restore.source);
+    let cancel = |objection| remote.change(RemoteChange::CancelRestore(restore.id, objection));
+    let next = match restore.step {
+        Step::Waiting => {
+            let has_waited = adoption::remaining_wait(remote, source).is_zero();
+            match adoption::objection(remote, source).await? {
+                None if has_waited => Step::Security,
+                None => return Ok(()),
+                objection => return cancel(objection).await,
+            }
+        }
+        Step::Security => {
+            restore_state(remote, restore, &image).await?;
+            Step::Topics
+        }
+        Step::Topics => {
+            create_topics(remote, restore, &image).await?;
+            Step::Records
+        }
+        Step::Records | Step::Offsets => {
+            let topics = image.restored_topics(restore);
+            let mut reports = progress::gather(remote, &topics).await;
+            reports.retain(|_, it| it.has_ended || (it.is_copied && restore.step == Step::Records));
+            if reports.len() < topics.iter().map(|it| it.partitions.len()).sum() {
+                return Ok(());
+            }
+            if restore.step == Step::Records {
+                Step::Offsets
+            } else {
+                restore_offsets(remote, restore, &image, &reports).await?;
+                if restore.request.adopt && !source.is_own {
+                    Step::Adoption
+                } else {
+                    Step::Done
+                }
+            }
+        }
+        Step::Adoption => match adoption::adopt(remote, source).await? {
+            None => Step::Done,
+            objection => return cancel(objection).await,
+        },
+        Step::Done | Step::Cancelled => return Ok(()),
+    };
+    remote
+        .change(RemoteChange::AdvanceRestore(restore.id, next))
+        .await
+}
+
+async fn restore_state(
+    remote: &Remote,
+    restore: &Restore,
+    image: &Image,
+) -> Result<(), RemoteError> {
+    let catalog = catalog_of(remote, restore).await?;
+    let Some(cluster) = &catalog.cluster else {
+        return Ok(());
+    };
+    for stage in state::commands(cluster, image) {
+        for commands in stage.chunks(BATCH_MAX) {
+            let outcomes = join_all(commands.iter().map(|it| remote.metadata.submit(it.clone())));
+            outcomes.await.into_iter().try_for_each(done_or_refusal)?;
+        }
+    }
+    Ok(())
+}
+
+async fn create_topics(
+    remote: &Remote,
+    restore: &Restore,
+    image: &Image,
+) -> Result<(), RemoteError> {
+    let (catalog, metadata) = (catalog_of(remote, restore).await?, &remote.metadata);
+    let defaults = state::topic_defaults(image, &remote.bucket.settings());
+    let missing: Vec<_> = (restore.topics.iter())
+        .filter(|(_, it)| !image.topic_names.contains_key(&it.id))
+        .map(|(name, it)| NewTopic {
+            name: name.clone(),
+            id: it.id,
+            partitions: Assignment::Automatic {
+                partitions: it.ends.len().min(PARTITIONS_PER_COMMAND_MAX) as u32,
+                replication_factor: it.replication_factor,
+            },
+            configs: state::topic_configs(&catalog.topics[&it.source_id], &defaults),
+        })
+        .collect();
+    for topics in missing.chunks(BATCH_MAX) {
+        let outcomes = metadata
+            .create_each(topics.to_vec(), false, SUBMIT_TIMEOUT)
+            .await;
+        for (topic, outcome) in topics.iter().zip(outcomes) {
+            outcome
+                .map_err(|error| refused(format!("cannot create topic {}: {error}", topic.name)))?;
+        }
+    }
+    for topic in metadata.image().restored_topics(restore) {
+        let (mut count, wanted) = (
+            topic.partitions.len(),
+            restore.topics[&topic.name].ends.len(),
+        );
+        while count < wanted {
+            count = wanted.min(count + PARTITIONS_PER_COMMAND_MAX);
+            let added = NewPartitions {
+                topic: topic.id,
+                total: count as u32,
+                assigned: None,
+            };
+            done_or_refusal(
+                metadata
+                    .create_partitions(added, false, SUBMIT_TIMEOUT)
+                    .await,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+async fn restore_offsets(
+    remote: &Remote,
+    restore: &Restore,
+    image: &Image,
+    reports: &BTreeMap<u64, Restored>,
+) -> Result<(), RemoteError> {
+    let catalog = catalog_of(remote, restore).await?;
+    let (mut requests, mut share_groups) = (Vec::new(), BTreeSet::new());
+    for topic in image.restored_topics(restore) {
+        let backups = &catalog.topics[&restore.topics[&topic.name].source_id].partitions;
+        let mut by_group: BTreeMap<&String, Vec<PartitionCommit>> = BTreeMap::new();
+        for ((partition, placement), backup) in (0..).zip(&topic.partitions).zip(backups) {
+            share_groups.extend(backup.share_offsets.iter().map(|it| &it.0));
+            for it in &backup.offsets {
+                by_group
+                    .entry(&it.group)
+                    .or_default()
+                    .push(PartitionCommit {
+                        partition,
+                        offset: it.offset.min(reports[&placement.group].end_offset),
+                        leader_epoch: CommittedOffset::IMPORTED_EPOCH,
+                        metadata: it.metadata.clone(),
+                    });
+            }
+        }
+        for (group, commits) in by_group {
+            for page in commits.chunks(PAGE_OFFSETS) {
+                let commit = TopicCommit {
+                    id: topic.id,
+                    name: topic.name.clone(),
+                    metadata_index: image.applied_index,
+                    partitions: page.to_vec(),
+                };
+                requests.push((group, Request::Store(group.clone(), commit)));
+            }
+        }
+    }
+    requests.extend(
+        share_groups
+            .into_iter()
+            .map(|it| (it, Request::CreateShareGroup(it.clone()))),
+    );
+    for requests in requests.chunks(BATCH_MAX) {
+        for outcome in join_all(requests.iter().map(|(group, it)| send(remote, group, it))).await {
+            outcome?;
+        }
+    }
+    Ok(())
+}
+
+async fn send(remote: &Remote, group: &str, request: &Request) -> Result<(), RemoteError> {
+    let failed = |error| {
+        unavailable(format!(
+            "cannot store the offsets of group {group}: {error}"
+        ))
+    };
+    let broker = remote.groups.leader(group).map_err(failed)?;
+    request.send(remote, broker).await.map(drop).map_err(failed)
+}

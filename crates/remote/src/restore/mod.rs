@@ -1,0 +1,173 @@
+//! Restores a cluster or a topic from a catalog.
+//!
+//! A request becomes a [`plan`], which is one record in the metadata. The controller takes it
+//! through its steps ([`control`]), and the partitions' leaders import the [`records`]. Every step
+//! can be repeated, so a restore survives the failure of any broker and of the client. Only an
+//! [`adoption`] writes to the source bucket.
+
+pub(crate) mod adoption;
+mod control;
+mod plan;
+pub(crate) mod progress;
+mod records;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_metadata::SUBMIT_TIMEOUT;
+use drave_metadata::restore_api::{Backup, Progress};
+use drave_metadata::state::command::Refusal;
+use drave_metadata::state::feature_level::REMOTE_STORAGE;
+use drave_metadata::state::image::Image;
+use drave_metadata::state::remote::{RemoteChange, Request, Restore, Step};
+use drave_object_store::StoreError;
+use drave_raft::GroupId;
+use drave_storage::Unpoisoned;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::Remote;
+use crate::bucket::read_catalog;
+use crate::catalog::Catalog;
+use crate::error::RemoteError;
+
+/// The pause after a failed attempt.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// A broker's own state of the current step.
+#[derive(Default)]
+pub(crate) struct Local {
+    /// Kept for all steps, because a running original deletes its old catalogs.
+    catalog: tokio::sync::Mutex<Option<Arc<Catalog>>>,
+    /// The last attempt of each partition, and of the controller under the metadata group.
+    outcomes: Mutex<BTreeMap<GroupId, Result<(), RemoteError>>>,
+}
+
+impl Remote {
+    /// Begins a restore. Repeating the request of the current or last restore has no effect.
+    pub fn begin_restore(&self, request: Request) -> BoxFuture<'_, Result<(), RemoteError>> {
+        Box::pin(plan::begin(self, request))
+    }
+
+    /// Describes the current or last restore.
+    pub fn restore_progress(&self) -> BoxFuture<'_, Result<Option<Progress>, RemoteError>> {
+        Box::pin(progress::describe(self))
+    }
+
+    /// Ends the current restore, and deletes its topics unless only the adoption is left.
+    pub fn cancel_restore(&self) -> BoxFuture<'_, Result<(), RemoteError>> {
+        Box::pin(async {
+            let last = current_image(self).await?.remote.restore.clone();
+            let id = last.filter(|it| it.step != Step::Done).map(|it| it.id);
+            let id = id.ok_or_else(|| refused("no restore is in progress"))?;
+            self.change(RemoteChange::CancelRestore(id, None)).await
+        })
+    }
+
+    /// Lists the topics in a bucket, by default in the cluster's own.
+    pub fn list_backup(&self, from: Option<String>) -> BoxFuture<'_, Result<Backup, RemoteError>> {
+        Box::pin(plan::list(self, from))
+    }
+}
+
+/// Runs this broker's part of each step.
+pub(crate) async fn run(remote: Arc<Remote>) {
+    let mut images = remote.metadata.watch();
+    let step_of = |image: &Image| image.remote.active_restore().map(|it| (it.id, it.step));
+    loop {
+        let image = images.borrow_and_update().clone();
+        remote.restore.outcomes.lock().unpoisoned().clear();
+        let work = async {
+            if let Some(restore) = image.remote.active_restore() {
+                futures_util::future::join(
+                    control::run(&remote, restore),
+                    records::run(&remote, restore),
+                )
+                .await;
+            } else {
+                *remote.restore.catalog.lock().await = None;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            changed = images.wait_for(|now| step_of(now) != step_of(&image)) => if changed.is_err() { return },
+            () = work => {}
+        }
+    }
+}
+
+async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, RemoteError> {
+    let (source, mut known) = (&restore.source, remote.restore.catalog.lock().await);
+    if let Some(catalog) = known.as_ref().filter(|it| it.id == source.catalog.id) {
+        return Ok(catalog.clone());
+    }
+    let store = remote.bucket.open(&source.url).await?;
+    Ok(known
+        .insert(Arc::new(read_catalog(&store, source.catalog.id).await?))
+        .clone())
+}
+
+/// Notes the outcome of an attempt, and returns whether it has succeeded.
+fn report(remote: &Remote, group: GroupId, outcome: Result<(), RemoteError>) -> bool {
+    let before = remote
+        .restore
+        .outcomes
+        .lock()
+        .unpoisoned()
+        .insert(group, outcome.clone());
+    if let (None, Err(error)) = (before, &outcome) {
+        warn!(%group, %error, "a step of the restore has failed, retrying");
+    }
+    outcome.is_ok()
+}
+
+/// An image with everything that was committed before the call.
+async fn current_image(remote: &Remote) -> Result<Arc<Image>, RemoteError> {
+    remote.bucket.url()?;
+    let metadata = &remote.metadata;
+    metadata
+        .wait_until_formed(Instant::now() + SUBMIT_TIMEOUT)
+        .await;
+    metadata
+        .catch_up(SUBMIT_TIMEOUT)
+        .await
+        .map_err(|it| it.refusal())?;
+    let image = metadata.image();
+    if image.coordinators.is_empty() {
+        Err(unavailable(
+            "the brokers of the new cluster have not all started",
+        ))
+    } else if image.feature_level < REMOTE_STORAGE {
+        Err(refused(
+            "remote storage needs a finalized upgrade: see `drave cluster upgrade`",
+        ))
+    } else {
+        Ok(image)
+    }
+}
+
+/// Clients retry only after a failure that can pass.
+impl From<RemoteError> for Refusal {
+    fn from(error: RemoteError) -> Refusal {
+        let code = match &error {
+            RemoteError::Refused(refusal) => return refusal.clone(),
+            RemoteError::Store(StoreError::TimedOut(_) | StoreError::Unavailable(_))
+            | RemoteError::Local(_) => ResponseError::RequestTimedOut,
+            _ => ResponseError::InvalidRequest,
+        };
+        Refusal::new(code, error.to_string())
+    }
+}
+
+fn refused(message: impl Into<String>) -> RemoteError {
+    Refusal::new(ResponseError::PolicyViolation, message).into()
+}
+
+/// A failure that a later attempt may not have.
+fn unavailable(cause: impl ToString) -> RemoteError {
+    Refusal::new(ResponseError::RequestTimedOut, cause.to_string()).into()
+}

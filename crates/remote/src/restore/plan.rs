@@ -1,0 +1,355 @@
+//! Validates a request, finds its catalog, and records the restore in the metadata.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use drave_metadata::audit_topic::{AUDIT_TOPIC, check_creation};
+use drave_metadata::restore_api::{Backup, BackupTopic};
+use drave_metadata::state::image::Image;
+use drave_metadata::state::names::{
+    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, topic_name_fault,
+};
+use drave_metadata::state::remote::{
+    CatalogRef, RemoteChange, Request, Restore, RestoredTopic, Source, Step,
+};
+use drave_partition::tiers::manifest::ChainKind;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::{adoption, current_image, refused, unavailable};
+use crate::Remote;
+use crate::bucket::{newest_catalog, read_catalog, read_marker};
+use crate::catalog::{Catalog, PartitionBackup};
+use crate::error::RemoteError;
+use crate::format::origin_of;
+
+/// A plan is outdated if a catalog is published before it is committed.
+const ATTEMPTS_MAX: usize = 16;
+/// The bounds on the time without a catalog after which the original counts as stopped.
+const SILENCE_MS_MIN: u64 = 3_000;
+const SILENCE_MS_MAX: u64 = 60_000;
+
+pub(super) async fn begin(remote: &Remote, mut request: Request) -> Result<(), RemoteError> {
+    let url = source_url(remote, request.from.as_deref())?;
+    request.from = Some(url.clone());
+    if request.topic.is_none()
+        && (request.topic_id.is_some() || request.new_name.is_some() || request.until_ms.is_some())
+    {
+        return Err(refused("--topic-id, --as and --until need --topic"));
+    }
+    if request.adopt && (request.topic.is_some() || url != source_url(remote, None)?) {
+        return Err(refused(
+            "--adopt needs a restore of the whole cluster from its own remote.log.storage.url",
+        ));
+    }
+    let version = |it: &Image| (it.remote.catalog_id(), it.remote.restore_id());
+    for _ in 0..ATTEMPTS_MAX {
+        let image = current_image(remote).await?;
+        let outcome = attempt(remote, &image, &request, &url).await;
+        if outcome.is_ok() || version(&*current_image(remote).await?) == version(&image) {
+            return outcome;
+        }
+    }
+    Err(unavailable(
+        "the backup changes faster than it can be read: raise remote.backup.interval.ms",
+    ))
+}
+
+async fn attempt(
+    remote: &Remote,
+    image: &Image,
+    request: &Request,
+    url: &str,
+) -> Result<(), RemoteError> {
+    let state = &image.remote;
+    if let Some(active) = state.active_restore() {
+        return (active.request == *request).then_some(()).ok_or_else(|| {
+            refused("another restore is in progress: wait for it, or run `drave remote restore --cancel`")
+        });
+    }
+    if request.adopt
+        && let Some(source) = &state.restored_from
+        && image.topics.keys().any(|it| it != AUDIT_TOPIC)
+    {
+        return adopt_later(remote, image, source).await;
+    }
+    if let Some(last) = &state.restore
+        && last.request == *request
+        && !image.restored_topics(last).is_empty()
+    {
+        return Ok(());
+    }
+    let (source, catalog) = locate(remote, image, url).await?;
+    if request.adopt && state.is_claimed && !source.is_own {
+        return Err(refused(format!(
+            "cannot adopt {url}: this cluster has already claimed a bucket"
+        )));
+    }
+    let mut restore = Restore {
+        id: Uuid::new_v4(),
+        step: match request.topic {
+            Some(_) => Step::Topics,
+            None if request.adopt && !source.is_own => Step::Waiting,
+            None => Step::Security,
+        },
+        request: request.clone(),
+        source,
+        new_sources: BTreeMap::new(),
+        may_attach: !request.download && request.until_ms.is_none(),
+        topics: BTreeMap::new(),
+        warnings: Vec::new(),
+        objection: None,
+    };
+    add_sources(&mut restore, image, &catalog)?;
+    let selected = match &request.topic {
+        Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
+        None => select_all(remote, &mut restore, image, &catalog),
+    };
+    add_topics(&mut restore, image, &catalog, selected);
+    remote
+        .change(RemoteChange::BeginRestore(
+            state.restore_id(),
+            restore.into(),
+        ))
+        .await
+}
+
+async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<(), RemoteError> {
+    if image.remote.owns(source) {
+        return Ok(());
+    }
+    if image.remote.is_claimed {
+        return Err(refused(
+            "cannot adopt a bucket: this cluster has already claimed another one",
+        ));
+    }
+    let wait = adoption::remaining_wait(remote, source);
+    if wait > Duration::from_millis(2 * SILENCE_MS_MIN) {
+        return Err(refused(format!(
+            "the original cluster may still be running: repeat the command in {} s",
+            wait.as_secs()
+        )));
+    }
+    sleep(wait).await;
+    adoption::adopt(remote, source)
+        .await?
+        .map_or(Ok(()), |it| Err(refused(it)))
+}
+
+fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError> {
+    let own = remote.bucket.url()?;
+    let (url, scheme) = (
+        from.unwrap_or(own),
+        own.split(':').next().unwrap_or_default(),
+    );
+    if !url.starts_with(&format!("{scheme}://")) {
+        return Err(refused(format!(
+            "--from must have the scheme of remote.log.storage.url, {scheme}://"
+        )));
+    }
+    Ok(url.trim_end_matches('/').to_owned())
+}
+
+/// Reads a bucket's newest catalog. The marker identifies the cluster's own bucket under any URL.
+async fn locate(
+    remote: &Remote,
+    image: &Image,
+    url: &str,
+) -> Result<(Source, Catalog), RemoteError> {
+    let store = remote.bucket.open(url).await?;
+    let owner = read_marker(&store).await?.map(|it| it.cluster_id);
+    let is_own = owner == Some(kafka_uuid(image.cluster_id));
+    let id = if is_own {
+        image.remote.catalog_id()
+    } else {
+        newest_catalog(&store).await?
+    };
+    let id = id.ok_or_else(|| refused(format!("{url} has no backup: no catalog was found")))?;
+    let catalog = read_catalog(&store, id).await?;
+    let silence_ms = catalog.interval_ms.clamp(SILENCE_MS_MIN, SILENCE_MS_MAX);
+    let source = Source {
+        url: source_url(remote, (!is_own).then_some(url))?,
+        is_own,
+        owner,
+        catalog: CatalogRef {
+            id,
+            complete_at_ms: catalog.cluster.is_some().then(|| catalog.complete_at_ms()),
+        },
+        origins: catalog.origins.clone(),
+        silent_at_ms: catalog.taken_at_ms.min(remote.partitions.now_ms())
+            + silence_ms.cast_signed(),
+    };
+    Ok((source, catalog))
+}
+
+/// Locates the objects of each origin. The locations that existing topics may use never change.
+fn add_sources(restore: &mut Restore, image: &Image, catalog: &Catalog) -> Result<(), RemoteError> {
+    if restore.source.is_own {
+        return Ok(());
+    }
+    let (state, url) = (&image.remote, &restore.source.url);
+    let is_own =
+        |origin: &u64| *origin == origin_of(image.cluster_id) || state.adopted.contains(origin);
+    let is_whole = restore.request.topic.is_none();
+    let mut sources = catalog.sources.clone();
+    for origin in &catalog.origins {
+        if is_own(origin) || (!is_whole && state.sources.get(origin).is_some_and(|it| it != url)) {
+            let known = state
+                .sources
+                .get(origin)
+                .map_or("its own bucket", String::as_str);
+            return Err(refused(format!(
+                "{url} has objects that this cluster reads from {known}: restore from there, or into another cluster"
+            )));
+        }
+        sources.insert(*origin, url.clone());
+    }
+    // Another cluster's catalog can refer to objects that this cluster's collector has doomed.
+    restore.may_attach &= !sources.keys().any(is_own);
+    sources.retain(|origin, url| {
+        !is_own(origin)
+            && state
+                .sources
+                .get(origin)
+                .is_none_or(|it| is_whole && it != url)
+    });
+    restore.new_sources = sources;
+    Ok(())
+}
+
+/// Returns the new name and the id in the catalog.
+fn select_topic(
+    remote: &Remote,
+    restore: &mut Restore,
+    catalog: &Catalog,
+    name: &str,
+) -> Result<(String, Uuid), RemoteError> {
+    let Request {
+        topic_id, new_name, ..
+    } = &restore.request;
+    let named = (catalog.topics.iter()).filter(|(id, it)| {
+        it.name == name && topic_id.as_ref().is_none_or(|it| *it == kafka_uuid(**id))
+    });
+    let newest = named
+        .clone()
+        .max_by_key(|(_, it)| it.deleted_at_ms.unwrap_or(i64::MAX));
+    let Some((&id, _)) = newest else {
+        let with = topic_id
+            .as_ref()
+            .map_or_else(String::new, |id| format!(" with id {id}"));
+        return Err(refused(format!(
+            "the backup has no topic {name}{with}: see `drave remote list`"
+        )));
+    };
+    let id = if topic_id.is_some() {
+        id
+    } else {
+        catalog.restorable(id)
+    };
+    if named.count() > 1 {
+        restore.warnings.push(format!(
+            "the backup has several topics named {name}, and the newest one ({}) was chosen: select another with --topic-id",
+            kafka_uuid(id)
+        ));
+    }
+    let name = new_name.as_deref().unwrap_or(name);
+    topic_name_fault(name).map_or(Ok(()), |it| Err(refused(it)))?;
+    if name == METADATA_TOPIC || COORDINATOR_TOPICS.contains(&name) {
+        return Err(refused(format!("{name} is the name of an internal topic")));
+    }
+    check_creation(&remote.bucket.settings(), name)?;
+    Ok((name.to_owned(), id))
+}
+
+fn select_all(
+    remote: &Remote,
+    restore: &mut Restore,
+    image: &Image,
+    catalog: &Catalog,
+) -> Vec<(String, Uuid)> {
+    let mut selected = Vec::new();
+    for (id, topic) in catalog
+        .topics
+        .iter()
+        .filter(|(_, it)| it.deleted_at_ms.is_none())
+    {
+        let name = &topic.name;
+        if check_creation(&remote.bucket.settings(), name).is_err()
+            || (name == AUDIT_TOPIC && image.topics.contains_key(name))
+        {
+            restore.warnings.push(format!(
+                "this cluster has its own audit log: restore the original's with `--topic {name} --topic-id={} --as NAME`",
+                kafka_uuid(*id)
+            ));
+        } else {
+            selected.push((name.clone(), catalog.restorable(*id)));
+        }
+    }
+    selected
+}
+
+fn add_topics(
+    restore: &mut Restore,
+    image: &Image,
+    catalog: &Catalog,
+    selected: Vec<(String, Uuid)>,
+) {
+    let brokers = image
+        .brokers
+        .keys()
+        .filter(|it| !image.is_cordoned(**it))
+        .count()
+        .max(1) as u16;
+    if selected
+        .iter()
+        .any(|(_, id)| catalog.topics[id].replication_factor > brokers)
+    {
+        restore.warnings.push(format!(
+            "replication factors are reduced to the number of brokers, {brokers}"
+        ));
+    }
+    if catalog.cluster.is_none() {
+        let warning = "remote.backup.enable was false: the bucket has only the uploaded records of \
+                       tiered topics, and no ACLs, users or current group offsets";
+        restore.warnings.push(warning.to_owned());
+    }
+    for (name, source_id) in selected {
+        let topic = &catalog.topics[&source_id];
+        let ends = topic
+            .partitions
+            .iter()
+            .map(|it| (it.manifest.end(ChainKind::Unstable), it.complete_at_ms));
+        let topic = RestoredTopic {
+            id: Uuid::new_v4(),
+            source_id,
+            replication_factor: topic.replication_factor.min(brokers),
+            ends: ends.collect(),
+        };
+        restore.topics.insert(name, topic);
+    }
+}
+
+pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup, RemoteError> {
+    let url = source_url(remote, from.as_deref())?;
+    let (source, catalog) = locate(remote, &*current_image(remote).await?, &url).await?;
+    let bytes = |PartitionBackup { manifest, .. }: &PartitionBackup| {
+        let of = |kind| manifest.chain(kind).bytes_from(manifest.start(kind));
+        of(ChainKind::Stable) + of(ChainKind::Unstable)
+    };
+    let topics = catalog.topics.iter().map(|(id, it)| BackupTopic {
+        name: it.name.clone(),
+        id: kafka_uuid(*id),
+        partitions: it.partitions.len(),
+        bytes: it.partitions.iter().map(bytes).sum(),
+        is_tiered: it.is_tiered,
+        deleted_at_ms: it.deleted_at_ms,
+    });
+    let mut topics: Vec<_> = topics.collect();
+    topics.sort_by(|a, b| (&a.name, a.deleted_at_ms).cmp(&(&b.name, b.deleted_at_ms)));
+    Ok(Backup {
+        url,
+        cluster_id: kafka_uuid(catalog.cluster_id),
+        complete_at_ms: source.catalog.complete_at_ms,
+        topics,
+    })
+}

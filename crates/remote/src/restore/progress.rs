@@ -1,0 +1,145 @@
+//! Gathers the progress of a restore from the partitions' leaders and the controller.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::restore_api::{PartitionProgress, Progress, Restored};
+use drave_metadata::state::image::{METADATA_GROUP, Topic};
+use drave_metadata::state::remote::Step;
+use drave_raft::{FormatError, GroupId, Selection};
+use drave_storage::Unpoisoned;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::current_image;
+use crate::Remote;
+use crate::backup::offsets::{CALL_TIMEOUT, PAGE_PARTITIONS, by_leader};
+use crate::error::RemoteError;
+
+/// Requests the reports of the partitions with these Raft groups.
+#[derive(Serialize, Deserialize)]
+struct Status(Vec<u64>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Reports {
+    partitions: Vec<(u64, Restored)>,
+    /// The broker's problem as the controller.
+    problem: Option<String>,
+}
+
+impl PeerRequest for Status {
+    type Response = Reports;
+    const SERVICE: Service = Service::RemoteRestore;
+
+    fn refuse(_: Option<FormatError>) -> Reports {
+        Reports::default()
+    }
+}
+
+pub(crate) fn serve(remote: &Arc<Remote>) {
+    peer_calls::serve(&remote.raft, remote, |remote, _, Status(groups)| {
+        std::future::ready(reports(&remote, groups))
+    });
+}
+
+fn reports(remote: &Remote, groups: Vec<u64>) -> Reports {
+    let groups = Selection::Only(groups.into_iter().map(GroupId).collect());
+    let led = remote.partitions.registry().led(&groups);
+    let outcomes = remote.restore.outcomes.lock().unpoisoned();
+    let problem = |group| Some(outcomes.get(&group)?.as_ref().err()?.to_string());
+    let partitions = led.iter().map(|(_, replica)| {
+        let (group, shared) = (replica.group(), replica.view.read());
+        let ended = shared.import.as_ref().and_then(|it| it.ended.as_ref());
+        let restored = Restored {
+            start_offset: shared.log_start_offset(),
+            end_offset: ended.map_or(shared.log.next_offset(), |it| {
+                it.offset + it.aborted.len() as i64
+            }),
+            attached_end_offset: shared.manifest.as_ref().map_or(0, |it| it.attached_end),
+            is_copied: ended.is_some() || outcomes.get(&group).is_some_and(Result::is_ok),
+            has_ended: ended.is_some(),
+            aborted_transactions: ended.map(|it| it.aborted.clone()).unwrap_or_default(),
+            problem: problem(group),
+        };
+        (group.0, restored)
+    });
+    Reports {
+        partitions: partitions.collect(),
+        problem: problem(METADATA_GROUP),
+    }
+}
+
+async fn request(remote: &Remote, broker: u32, groups: &[u64]) -> Option<Reports> {
+    peer_calls::call(&remote.raft, broker, &Status(groups.to_vec()), CALL_TIMEOUT)
+        .await
+        .ok()
+}
+
+/// The reports of the partitions whose leaders respond, by Raft group.
+pub(super) async fn gather(remote: &Remote, topics: &[&Arc<Topic>]) -> BTreeMap<u64, Restored> {
+    let calls = by_leader(remote, topics)
+        .into_iter()
+        .map(|(broker, groups)| async move {
+            let mut all = Vec::new();
+            for groups in groups.chunks(PAGE_PARTITIONS) {
+                let Some(reports) = request(remote, broker, groups).await else {
+                    break;
+                };
+                all.extend(reports.partitions);
+            }
+            all
+        });
+    join_all(calls).await.into_iter().flatten().collect()
+}
+
+pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, RemoteError> {
+    let image = current_image(remote).await?;
+    let Some(restore) = &image.remote.restore else {
+        return Ok(None);
+    };
+    let (source, topics) = (&restore.source, image.restored_topics(restore));
+    let mut progress = Progress {
+        request: restore.request.clone(),
+        url: source.url.clone(),
+        owns_source: image.remote.owns(source),
+        has_adopted: (image.remote.restored_from.as_ref()).is_some_and(|it| image.remote.owns(it)),
+        step: restore.step,
+        problem: restore
+            .objection
+            .clone()
+            .filter(|_| !image.remote.owns(source)),
+        warnings: restore.warnings.clone(),
+        partitions: Vec::new(),
+    };
+    if let Some(controller) = remote
+        .metadata
+        .controller()
+        .filter(|_| restore.step.is_active())
+    {
+        progress.problem = request(remote, controller, &[])
+            .await
+            .and_then(|it| it.problem);
+    }
+    let deleted = restore.topics.len() - topics.len();
+    if restore.step == Step::Done && deleted > 0 {
+        progress.warnings.push(format!(
+            "topics that were deleted since the restore began: {deleted}"
+        ));
+    }
+    let mut reports = gather(remote, &topics).await;
+    let until_ms = restore.request.until_ms.unwrap_or(i64::MAX);
+    for topic in topics {
+        let ends = &restore.topics[&topic.name].ends;
+        for ((partition, placement), (end, at_ms)) in (0..).zip(&topic.partitions).zip(ends) {
+            progress.partitions.push(PartitionProgress {
+                topic: topic.name.clone(),
+                partition,
+                backup_end_offset: *end,
+                complete_at_ms: source.catalog.complete_at_ms.map(|_| until_ms.min(*at_ms)),
+                restored: reports.remove(&placement.group),
+            });
+        }
+    }
+    Ok(Some(progress))
+}
