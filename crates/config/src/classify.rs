@@ -2,7 +2,7 @@
 
 use drave_base::spelling;
 
-use super::kafka_settings::{self, Class, Match, USERS_REMEDY};
+use super::kafka_settings::{self, Class, Match, TIERING_PLUGIN, USERS_REMEDY};
 use super::sources::{Entry, Source};
 use super::{OfListeners, RACK_AWARE_SELECTOR, SETTINGS, Setting, TopicDefaults, canonical, find};
 use crate::dynamic::{Support, TOPIC_CONFIGS};
@@ -15,6 +15,8 @@ pub(crate) enum Meaning {
     OfListener,
     /// A setting of Kafka that is interpreted together with others, by its name.
     Checked(&'static str),
+    /// Refused if remote storage is enabled, and otherwise irrelevant.
+    TieringPlugin,
     Irrelevant,
     /// An empty value, which Kafka treats as the default.
     Unset,
@@ -91,6 +93,7 @@ fn by_class(entry: &Entry, found: Match) -> Meaning {
     match found.class {
         _ if found.is_harmless(&entry.value) => Meaning::Irrelevant,
         Class::Renamed(key) => Meaning::Setting(find(key).expect("the key is in SETTINGS")),
+        TIERING_PLUGIN => Meaning::TieringPlugin,
         Class::Checked(_) => Meaning::Checked(found.name),
         Class::Irrelevant(_) => Meaning::Irrelevant,
         Class::Ignored(reason) => ignored(reason),

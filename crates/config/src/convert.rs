@@ -22,7 +22,13 @@ pub fn convert(path: &Path) -> Result<(String, Report), ConfigError> {
     )];
     for (key, entry) in applied {
         // Validation refuses a URL with a password, and the output must not have it either.
-        if sources::is_secret(&key) || (key.ends_with(".url") && entry.value.contains('@')) {
+        let has_password = match &*key {
+            "remote.log.storage.url" | "remote.log.storage.endpoint" => {
+                entry.value.contains(['@', '?'])
+            }
+            key => key.ends_with(".url") && entry.value.contains('@'),
+        };
+        if sources::is_secret(&key) || has_password {
             let text = "is left out, because its value is secret: copy it into the new file";
             report.warnings.push(entry.message(text));
         } else {

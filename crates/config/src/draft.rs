@@ -43,7 +43,7 @@ impl Draft {
             }
         });
         let mut settings = BTreeMap::new();
-        let mut topic_defaults = Vec::new();
+        let (mut topic_defaults, mut of_plugins) = (Vec::new(), Vec::new());
         for entry in entries {
             match classify(&entry) {
                 Meaning::Setting(setting) => draft.choose(&mut settings, setting.key, entry),
@@ -51,6 +51,7 @@ impl Draft {
                 Meaning::OfListener => draft.apply_to_listener(entry),
                 Meaning::Checked(name) => drop(draft.checked.insert(name, entry)),
                 Meaning::Irrelevant => draft.report.irrelevant.push(entry.name().to_owned()),
+                Meaning::TieringPlugin => of_plugins.push(entry),
                 Meaning::Unset => {}
                 Meaning::Warning(message) => draft.report.warnings.push(message),
                 Meaning::Error(message) => draft.report.errors.push(message),
@@ -60,7 +61,25 @@ impl Draft {
             draft.apply(key, entry);
         }
         draft.apply_topic_defaults(&topic_defaults);
+        draft.check_tiering_plugins(&of_plugins);
         draft
+    }
+
+    fn check_tiering_plugins(&mut self, entries: &[Entry]) {
+        let has_url = self.config.remote_log_storage_url.is_some();
+        let is_enabled = self
+            .config
+            .remote_log_storage_system_enable
+            .unwrap_or(has_url);
+        for entry in entries {
+            if is_enabled {
+                let text = "is not supported: tiered storage is built in. Remove the setting, and \
+                            name the bucket in remote.log.storage.url";
+                self.refuse(entry, text);
+            } else {
+                self.report.irrelevant.push(entry.name().to_owned());
+            }
+        }
     }
 
     /// Keeps the entry with the highest precedence. Entries arrive in ascending order.

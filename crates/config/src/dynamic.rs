@@ -121,6 +121,20 @@ pub struct TopicConfig {
     pub doc: &'static str,
 }
 
+/// The topic config that enables tiered storage.
+pub const REMOTE_STORAGE_ENABLE: &str = "remote.storage.enable";
+
+/// Whether this turns on one of the switches of tiered storage. As in Kafka, they have no broker
+/// default, which would bypass the checks of each topic.
+pub fn sets_tiering_switch(name: &str, value: &str) -> bool {
+    let switches = [
+        REMOTE_STORAGE_ENABLE,
+        "remote.log.copy.disable",
+        "remote.log.delete.on.disable",
+    ];
+    switches.contains(&name) && value.trim().eq_ignore_ascii_case("true")
+}
+
 const NO_FILES: &str = "partition logs are kept in one store per broker, not in segment files";
 const ALWAYS_SYNCED: &str = "every acknowledged record is synced to disk on a majority";
 
@@ -198,10 +212,12 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
              leader.replication.throttled.rate. A list of PARTITION:BROKER, or * for all."),
         row("local.retention.bytes", "log.local.retention.bytes", Long(-2, i64::MAX), "-2",
             Acts,
-            "Bytes retained locally after they are copied to remote storage."),
+            "Size of a tiered partition above which uploaded records leave the local disks. -2 \
+             means retention.bytes."),
         row("local.retention.ms", "log.local.retention.ms", Long(-2, i64::MAX), "-2",
             Acts,
-            "How long records are retained locally after they are copied to remote storage."),
+            "Age at which the uploaded records of a tiered topic leave the local disks. -2 means \
+             retention.ms."),
         row("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms", Long(1, i64::MAX),
             LONG_MAX, Acts,
             "Maximum time that a record remains uncompacted, regardless of the dirty ratio."),
@@ -235,9 +251,11 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
             "Whether segment files are preallocated."),
         row("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", Long(-1, i64::MAX), "-1",
             Acts,
-            "Bytes of newer data after which records are copied to remote storage."),
+            "Bytes of newer data after which records are copied to remote storage. -1 means \
+             local.retention.bytes."),
         row("remote.copy.lag.ms", "log.remote.copy.lag.ms", Long(-1, i64::MAX), "0",
-            Acts, "Age at which records are copied to remote storage."),
+            Acts,
+            "Age at which records are copied to remote storage. -1 means local.retention.ms."),
         row("remote.log.copy.disable", "remote.log.copy.disable", Boolean, "false",
             Acts, "Whether copying to remote storage is disabled."),
         row("remote.log.delete.on.disable", "remote.log.delete.on.disable", Boolean, "false",

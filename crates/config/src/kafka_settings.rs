@@ -29,6 +29,11 @@ pub enum Class {
 pub const USERS_REMEDY: &str = "users are not read from JAAS configurations or variables. \
     Remove the setting, set sasl.admin.password.file, and create the users with `drave user add`";
 
+/// The class of the settings that load and configure Kafka's tiered storage plugins.
+pub(crate) const TIERING_PLUGIN: Class = Checked(
+    "Refused if remote storage is enabled, which needs no plugin. Use `remote.log.storage.url`",
+);
+
 /// Settings of one class.
 pub struct KafkaSettings {
     /// How drave treats them.
@@ -62,6 +67,9 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
     row(Checked("Refused unless it is the data directory"), "metadata.log.dir"),
     row(Checked("Used if `listeners` and `advertised.listeners` are not set, as before Kafka 3.0"),
         "host.name port advertised.host.name advertised.port"),
+    row(TIERING_PLUGIN,
+        "remote.log.metadata.manager.class.name=org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager
+         remote.log.metadata.manager.class.path remote.log.storage.manager.* rsm.config.*"),
 
     row(Users, "sasl.jaas.config"),
     row(Refused("Java plugins cannot be loaded. Remove the setting, and use ssl.principal.mapping.rules or sasl.oauthbearer.sub.claim.name"),
@@ -79,8 +87,6 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "security.providers ssl.engine.factory.class ssl.provider"),
     row(Refused("max.connections.per.ip applies to all addresses. Remove the setting, and restrict addresses with ACLs or a firewall"),
         "max.connections.per.ip.overrides"),
-    row(Refused("there is no tiered storage. Remove the setting, and size the disks for the whole retention"),
-        "remote.log.storage.system.enable=false"),
     row(Refused("it can only be set on a running cluster. Remove it, and use `drave cluster config`"),
         "cordoned.log.dirs"),
 
@@ -134,11 +140,13 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
          controller.quorum.retry.backoff.ms controller.socket.timeout.ms
          initial.broker.registration.timeout.ms internal.metadata.* metadata.log.max.*
          metadata.log.segment.* metadata.max.* reserved.broker.max.id zookeeper.*"),
-    row(Irrelevant("Kafka's log files, and tiered storage while it is disabled"),
+    row(Irrelevant("Kafka's log files"),
         "log.cleaner.io.buffer.* log.dir.failure.timeout.ms log.flush.offset.checkpoint.interval.ms
          log.flush.scheduler.interval.ms log.flush.start.offset.checkpoint.interval.ms
-         log.initial.task.delay.ms log.message.downconversion.enable log.message.format.version
-         remote.fetch.max.wait.ms remote.list.offsets.request.timeout.ms remote.log.*"),
+         log.initial.task.delay.ms log.message.downconversion.enable log.message.format.version"),
+    row(Irrelevant("Internals of Kafka's tiered storage"),
+        "remote.list.offsets.request.timeout.ms remote.log.index.* remote.log.manager.* remote.log.metadata.*
+         remote.log.reader.* rlmm.config.*"),
     row(Irrelevant("Internals of Kafka's coordinators"),
         "add.partitions.to.txn.* group.consumer.assignment.interval.ms group.consumer.assignor.offload.enable
          group.consumer.max.assignment.interval.ms group.consumer.min.assignment.interval.ms

@@ -29,6 +29,7 @@ pub mod principal_rules;
 pub mod protocol;
 #[cfg(test)]
 mod published_tests;
+pub mod remote;
 mod report;
 pub mod sasl;
 mod sources;

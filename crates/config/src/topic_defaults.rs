@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::value::InvalidValue;
-use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig};
+use crate::dynamic::{Kind, Support, TOPIC_CONFIGS, TopicConfig, sets_tiering_switch};
 
 /// Kafka's coarser names of a time: each is the second name, in so many milliseconds. A finer one wins.
 const COARSER: [(&str, &str, i64); 4] = [
@@ -66,6 +66,9 @@ impl TopicDefaults {
         }
         if row.kind == Kind::Replicas {
             return Err("throttled replicas can only be set per topic".to_owned());
+        }
+        if sets_tiering_switch(row.name, &value) {
+            return Err("this config can only be set per topic".to_owned());
         }
         if let Some(fault) = row.kind.fault(&value) {
             return Err(fault);

@@ -22,6 +22,7 @@ impl Config {
         if are_valid(&["listen", "advertise", "controller.", "ssl."]) {
             self.check_listeners(&mut problems);
         }
+        self.check_remote(&mut problems);
         self.check_limits(&mut problems);
         problems
     }

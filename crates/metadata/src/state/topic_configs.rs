@@ -12,20 +12,21 @@
 mod settings;
 #[cfg(test)]
 mod tests;
+pub mod tiering;
 
 use std::collections::BTreeMap;
 
-use drave_config::dynamic::split;
 pub use drave_config::dynamic::{
     BROKER_CONFIGS, CORDONED, DEAD_LETTERS_ENABLE, FILL, Kind, Support, TOPIC_CONFIGS, TopicConfig,
     VOTERS_FOLLOW, by_broker_name,
 };
+use drave_config::dynamic::{sets_tiering_switch, split};
 use drave_config::{Config, SETTINGS, Setting};
 use kafka_protocol::ResponseError;
 
 pub use self::settings::{Compaction, RemoteStorage, Tiering, TimestampType, TopicSettings};
 use crate::state::command::Refusal;
-use crate::state::feature_level::{COMPACTION, DEAD_LETTERS, FeatureLevel};
+use crate::state::feature_level::{COMPACTION, DEAD_LETTERS, FeatureLevel, REMOTE_STORAGE};
 use crate::state::image::{Image, Topic};
 
 /// The word of `cleanup.policy` that has a log compacted.
@@ -47,6 +48,9 @@ pub fn check_topic_config(name: &str, value: &str) -> Result<(), Refusal> {
 /// Validates a dynamic broker config.
 pub fn check_broker_config(name: &str, value: &str) -> Result<(), Refusal> {
     match by_broker_name(name) {
+        Some(_) if sets_tiering_switch(name, value) => Err(invalid(format!(
+            "Configuration {name} can only be set per topic"
+        ))),
         Some(row) => check(row, name, value),
         None => Err(not_dynamic(name)),
     }
@@ -81,17 +85,12 @@ pub fn check_together(
     image: &Image,
     config: &Config,
 ) -> Result<(), Refusal> {
+    tiering::check(own, image, config)?;
     let lags = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
     if !lags.iter().any(|name| own.contains_key(*name)) {
         return Ok(());
     }
-    let [min, max] = lags.map(|name| {
-        let row = topic_config(name).expect("the config is in the table");
-        let defaults = broker_values(row, image, config).into_iter();
-        let values = own.get(name).cloned().into_iter();
-        let mut values = values.chain(defaults.map(|(_, value, _)| value));
-        values.find_map(|value| value.parse::<i64>().ok())
-    });
+    let [min, max] = lags.map(|name| effective(name, own, image, config)?.parse::<i64>().ok());
     if min > max {
         Err(invalid(format!(
             "{} ({}) must not be greater than {} ({})",
@@ -105,13 +104,28 @@ pub fn check_together(
     }
 }
 
+/// The value of a config for a topic with these configs of its own.
+fn effective(
+    name: &str,
+    own: &BTreeMap<String, String>,
+    image: &Image,
+    config: &Config,
+) -> Option<String> {
+    let row = topic_config(name).expect("the config is in the table");
+    let defaults = broker_values(row, image, config).into_iter();
+    let values = own.get(name).cloned().into_iter();
+    let mut values = values.chain(defaults.map(|(_, value, _)| value));
+    values.find(|value| row.kind.fault(value).is_none())
+}
+
 /// Rejects a value that the cluster's feature level does not support. `name` is a topic or broker
 /// config.
 pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), Refusal> {
     let compacts = ["cleanup.policy", "log.cleanup.policy"].contains(&name)
         && split(value).any(|word| word == COMPACT);
-    let is_too_new =
-        (compacts && level < COMPACTION) || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS);
+    let is_too_new = (compacts && level < COMPACTION)
+        || (name == DEAD_LETTERS_ENABLE && level < DEAD_LETTERS)
+        || (sets_tiering_switch(name, value) && level < REMOTE_STORAGE);
     if is_too_new {
         Err(invalid(format!(
             "Configuration {name} can't be '{value}' until the upgrade is finalized: see `drave \

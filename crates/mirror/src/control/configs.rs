@@ -64,9 +64,11 @@ fn followed(described: &DescribeConfigsResult) -> Result<Configs, Problem> {
     let mut configs = Configs::new();
     for config in &described.configs {
         let name = config.name.as_str();
-        // Replication is specific to each cluster.
+        // Replication and tiered storage are specific to each cluster.
         if topic_config(name).is_none_or(|row| row.kind == Kind::Replicas)
             || name == "min.insync.replicas"
+            || name.starts_with("remote.")
+            || name.starts_with("local.retention.")
         {
             continue;
         }

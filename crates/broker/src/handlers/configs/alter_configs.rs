@@ -13,7 +13,7 @@ use drave_metadata::state::feature_level::{CONSUMER_PROTOCOL, ROLES};
 use drave_metadata::state::group_configs::{self, Bounds};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::topic_name_fault;
-use drave_metadata::state::topic_configs::{self, Kind};
+use drave_metadata::state::topic_configs::{self, Kind, tiering};
 use drave_protocol::extensions::{MIRROR, REMOTE, ROLE};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
@@ -274,9 +274,16 @@ async fn alter(
     }
     match asked.kind {
         TOPIC => topic_configs::check_together(&configs, &image, &broker.config)?,
+        BROKER => tiering::check_defaults(&changes, &image)?,
         GROUP => bounds.check_together(&configs)?,
         ROLE => role_configs::check(&image, name, &changes)?,
         _ => {}
+    }
+    if let Some(topic) = topic {
+        tiering::check_disabling(&topic.configs, &configs)?;
+        if tiering::is_tiered(&configs) && !tiering::is_tiered(&topic.configs) {
+            check_bucket(broker).await?;
+        }
     }
     if validate_only {
         return Ok(());
@@ -287,6 +294,12 @@ async fn alter(
         replace_all,
     };
     done_or_refusal(broker.metadata.submit(command).await)
+}
+
+/// Refuses to enable tiered storage while this broker cannot use the bucket.
+pub(crate) async fn check_bucket(broker: &Broker) -> Result<(), Refusal> {
+    let access = broker.remote.bucket.check_access().await;
+    access.map_err(|error| invalid_config(format!("Cannot enable remote storage: {error}")))
 }
 
 /// Refuses a request that is for another broker.

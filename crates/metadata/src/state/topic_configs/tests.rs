@@ -60,7 +60,7 @@ fn what_drave_does_not_do_is_refused_by_name() {
         ("compression.type", "brotli"),
         ("compression.gzip.level", "0"),
         ("unclean.leader.election.enable", "true"),
-        ("remote.storage.enable", "true"),
+        ("remote.storage.enable", "yes"),
         ("follower.replication.throttled.replicas", "1"),
         ("no.such.config", "1"),
         ("retention.ms", "soon"),
