@@ -117,7 +117,8 @@ enum End {
 
 async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
     let clients_max = config.max_connections as usize;
-    let files = Shares::of(raise_limit()?, clients_max, config.brokers().len())?;
+    let (brokers, has_remote) = (config.brokers().len(), config.remote_url().is_some());
+    let files = Shares::of(raise_limit()?, clients_max, brokers, has_remote)?;
     let clients = ClientListeners::open(&config).await?;
     let HostPort { host, port } = &config.peer_listen;
     let peers = PeerListener::bind((host.as_str(), *port)).await;
@@ -296,9 +297,13 @@ fn log_shares(config: &Config, shares: &Shares) {
         clients,
         http,
         peers,
+        remote,
         store,
     } = *shares;
-    info!(limit, clients, http, peers, store, "file descriptor budget");
+    info!(
+        limit,
+        clients, http, peers, remote, store, "file descriptor budget"
+    );
     let configured = config.max_connections as usize;
     if clients < configured {
         warn!(

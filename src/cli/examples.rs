@@ -13,7 +13,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ]),
     ("config convert", &["drave config convert server.properties > drave.toml"]),
     ("up", &[
-        "drave up --nodes 3", "drave up --nodes 3 --secure",
+        "drave up --nodes 3", "drave up --nodes 3 --secure", "drave up --remote file:///tmp/bucket",
         "drave up --nodes 3 --data /tmp/try --base-port 19092 --detach",
     ]),
     ("down", &["drave down --data /tmp/try"]),

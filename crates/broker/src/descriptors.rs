@@ -1,5 +1,5 @@
-//! The file descriptor budget: divides the process's limit among client connections, peers, HTTP
-//! and the store.
+//! The file descriptor budget: divides the process's limit among client connections, peers, HTTP,
+//! remote storage and the store.
 //!
 //! The process exits if the store can't open a file. Each component therefore gets a limit at
 //! startup, and connections above the limit are refused.
@@ -29,6 +29,8 @@ pub struct Shares {
     pub http: usize,
     /// Other brokers that may be connected; each takes up to [`PER_PEER`] descriptors.
     pub peers: usize,
+    /// Connections or files of remote storage.
+    pub remote: usize,
     /// Tables and files of the journal that are kept open.
     pub store: usize,
 }
@@ -70,6 +72,7 @@ impl Shares {
         limit: usize,
         clients_max: usize,
         brokers: usize,
+        has_remote: bool,
     ) -> Result<Shares, DescriptorsError> {
         if limit < LIMIT_MIN {
             return Err(DescriptorsError::TooFew(limit));
@@ -77,7 +80,8 @@ impl Shares {
         let peers = (limit / 32).clamp(8, PEERS_MAX).max(brokers);
         let http = (limit / 32).clamp(8, HTTP_CONNECTIONS_MAX);
         let strangers = peers.min(drave_raft::PEER_HANDSHAKES_MAX);
-        let kept = OWN + peers * PER_PEER + strangers + http;
+        let remote = usize::from(has_remote) * drave_remote::descriptors_max(limit);
+        let kept = OWN + peers * PER_PEER + strangers + http + remote;
         let rest = limit.saturating_sub(kept);
         let clients = rest.saturating_sub(limit / 4).min(clients_max);
         if clients == 0 {
@@ -93,6 +97,7 @@ impl Shares {
             clients,
             http,
             peers,
+            remote,
             store,
         })
     }
@@ -105,17 +110,20 @@ mod tests {
     #[test]
     fn every_part_gets_descriptors_and_the_sum_fits_the_limit() {
         for limit in [192, 256, 1_024, 4_096, 20_000, 65_536, 524_288, 1 << 30] {
-            let shares = Shares::of(limit, 10_000, 3).unwrap();
+            let shares = Shares::of(limit, 10_000, 3, false).unwrap();
             let strangers = shares.peers.min(drave_raft::PEER_HANDSHAKES_MAX);
             let all = OWN + shares.peers * PER_PEER + strangers + shares.http;
             assert!(all + shares.clients + shares.store <= limit, "{shares:?}");
             assert!(shares.clients >= 32 && shares.http >= 8, "{shares:?}");
             assert!(shares.store >= (limit / 4).min(STORE_MAX), "{shares:?}");
             assert!(shares.clients == 10_000 || limit < 20_000, "{shares:?}");
+            let tiered = Shares::of(limit, 10_000, 3, true).unwrap();
+            assert!(tiered.remote >= 16, "{tiered:?}");
+            assert!(all + tiered.remote + tiered.clients + tiered.store <= limit);
         }
-        assert!(Shares::of(191, 10_000, 3).is_err());
+        assert!(Shares::of(191, 10_000, 3, false).is_err());
         assert!(
-            Shares::of(256, 10_000, 60).is_err(),
+            Shares::of(256, 10_000, 60, false).is_err(),
             "brokers that don't fit"
         );
     }

@@ -19,6 +19,7 @@ mod explained;
 mod features;
 pub mod group;
 mod hints;
+mod local_bucket;
 mod local_cluster;
 mod members;
 pub mod mirror;

@@ -16,6 +16,7 @@ use drave_client::Cluster;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
+use super::local_bucket;
 use super::secrets::Secrets;
 
 /// Says in the directory of a cluster that brokers are to be started.
@@ -307,6 +308,7 @@ impl Plan {
             .args(["--peers", &peers.collect::<Vec<_>>().join(",")])
             .args(["--group-initial-rebalance-delay-ms", "0"])
             .args(self.secrets.iter().flat_map(|secrets| secrets.flags(node)))
+            .args(local_bucket::saved(&self.directory.0)?.map(|url| local_bucket::flag(&url)))
             .arg("--data")
             .arg(&data)
             .stdout(Stdio::null())

@@ -14,6 +14,7 @@ use drave_admin::inspect::overview::{BrokerLine, visible_overview};
 use drave_client::Cluster;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::local_bucket;
 use super::local_cluster::{Directory, Partial, Plan, Process, Running, last_line, stop};
 use super::output::{count, print_line, table};
 use super::secrets::Secrets;
@@ -43,6 +44,10 @@ pub struct UpArgs {
     /// DATA/clients. The cluster stays secured on later starts
     #[arg(long)]
     secure: bool,
+    /// Object store for tiered storage and backup: file:///PATH, s3://BUCKET/PREFIX, gs://… or
+    /// az://…. The cluster keeps using it on later starts
+    #[arg(long, value_name = "URL")]
+    remote: Option<String>,
     /// Leave the brokers running in the background
     #[arg(long)]
     detach: bool,
@@ -126,6 +131,10 @@ pub async fn up(args: UpArgs) -> anyhow::Result<()> {
         }
         secrets.tell(&plan.bootstrap())?;
         plan.secrets = Some(secrets);
+    }
+    if let Some(url) = &args.remote {
+        let flags = plan.secrets.iter().flat_map(|it| it.flags(1)).collect();
+        local_bucket::set(&plan.directory.0, url.trim(), flags, partial.is_some()).await?;
     }
     if let Some(partial) = partial {
         return complete(plan, partial, &args.data).await;
@@ -393,6 +402,8 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
         ),
         None => String::new(),
     };
+    let remote = local_bucket::saved(data)?.map(|url| format!("\n  remote storage      {url}"));
+    let remote = remote.unwrap_or_default();
     print_line(&format!(
         "drave is up: {} {brokers}, data in {}
 
@@ -402,7 +413,7 @@ fn print_welcome(plan: &Plan, data: &Path) -> anyhow::Result<()> {
   consume             drave consume orders --from-beginning{option}
   any Kafka client    echo 'hello' | kcat {kcat} -t orders -P{java}
   web console         {}
-  logs                {}
+  logs                {}{remote}
 ",
         plan.nodes,
         data.display(),

@@ -2,7 +2,12 @@
 //!
 //! A [`Store`] gives every call a deadline and counts it. It does not verify contents.
 
-mod library;
+mod cloud;
+mod directory;
+mod limits;
+#[cfg(test)]
+mod tests;
+mod threads;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,10 +16,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_config::Config;
+use drave_config::remote::Location;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt};
 
-pub use self::library::connect;
+use self::cloud::Cloud;
+use self::directory::Directory;
+pub use self::limits::descriptors_max;
+
+/// The empty object that is written and deleted to check permissions.
+pub const PROBE_KEY: &str = "probe";
+
+/// Opens the store at `url`, without a request to it. Blocks on local files.
+pub fn connect(url: &str, config: &Config) -> Result<Arc<dyn Backend>, StoreError> {
+    match Location::parse(url) {
+        Ok(Location::Directory(root)) => Ok(Arc::new(Directory::new(root))),
+        Ok(Location::Bucket(bucket)) => Ok(Arc::new(Cloud::open(bucket, config)?)),
+        Err(error) => Err(StoreError::Invalid(format!("the URL {error}"))),
+    }
+}
 
 /// Why a call failed. A failed write may have taken effect. No message contains a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

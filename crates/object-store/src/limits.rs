@@ -1,0 +1,15 @@
+//! The limits of this crate.
+
+use crate::threads::THREADS_MAX;
+
+/// A page of a listing, or the response of a token service.
+pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
+/// The read buffer of a connection.
+pub(crate) const CONNECTION_BUFFER_BYTES_MAX: usize = 256 << 10;
+/// Leaves connections for uploads and deletions while all of a broker's downloads are running.
+const CONNECTIONS_MAX: usize = 96;
+
+/// The connections or files that stores keep open, in a process that may open `limit` files.
+pub fn descriptors_max(limit: usize) -> usize {
+    (limit / 12).clamp(THREADS_MAX, CONNECTIONS_MAX)
+}

@@ -1,0 +1,54 @@
+//! Threads for system calls that can hang: those on a network mount, and name lookups.
+//!
+//! They are separate from the broker's blocking threads, so they delay neither local reads nor a
+//! shutdown.
+
+use std::sync::{Arc, LazyLock};
+
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::StoreError;
+
+/// The threads of one store.
+pub(crate) const THREADS_MAX: usize = 16;
+
+/// Only its blocking pool is used.
+static POOL: LazyLock<Runtime> = LazyLock::new(|| {
+    Builder::new_current_thread()
+        .thread_name("object-store")
+        .max_blocking_threads(4 * THREADS_MAX)
+        .build()
+        .expect("a runtime without drivers needs no system resources")
+});
+
+/// One store's share of the threads.
+pub(crate) struct Threads(Arc<Semaphore>);
+
+impl Threads {
+    pub(crate) fn new() -> Threads {
+        Threads(Arc::new(Semaphore::new(THREADS_MAX)))
+    }
+
+    /// Work that has started counts against the share until it ends, even if the caller gives up.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (sender, mut receiver) = oneshot::channel();
+        self.run_boxed(Box::new(move || drop(sender.send(work()))))
+            .await;
+        receiver
+            .try_recv()
+            .map_err(|_| StoreError::Unavailable("a thread has failed".to_owned()))
+    }
+
+    async fn run_boxed(&self, work: Box<dyn FnOnce() + Send>) {
+        let permit = self.0.clone().acquire_owned().await;
+        let task = POOL.spawn_blocking(move || {
+            work();
+            drop(permit);
+        });
+        drop(task.await);
+    }
+}
