@@ -12,7 +12,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat soak ageing programs migration trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-long compat soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -52,6 +52,11 @@ programs: build
 # Migrates topics, consumer groups and Kafka Streams from Apache Kafka, with kill -9 on both sides.
 migration: build
 	@DRAVE=$(DRAVE) tests/migration/run
+
+# Tiered storage on real object stores, and a restore after all brokers and disks are destroyed.
+remote: build
+	@DRAVE=$(DRAVE) tests/remote/run
+	@DRAVE=$(DRAVE) tests/disaster/run
 
 # What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='guards fuzz'.
 trials: build

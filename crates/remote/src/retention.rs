@@ -30,6 +30,8 @@ use crate::read::remote_tier;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Retention by time begins at most this long after the start.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The tolerated excess over `retention.bytes`.
+const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A partition runs at most one check of each kind, so a slow store does not delay evictions.
@@ -118,6 +120,7 @@ impl Check {
         let is_local = manifest.start_offset == shared.log.start_offset();
         let by_time = self.now_ms.is_some();
         match kind {
+            Kind::Evict | Kind::DropCopies if self.remote.bucket.url().is_err() => false,
             Kind::Evict => settings.remote.tiering().is_some_and(|it| {
                 shared.evictable_end() > shared.log.start_offset()
                     && (by_time || self.is_pressed || it.local_retention_bytes.is_some())
@@ -144,17 +147,8 @@ impl Check {
             Kind::Expire => self.expire().await,
             Kind::DropCopies => self.drop_copies().await,
         };
-        match outcome {
-            Err(error @ RemoteError::Unreadable { .. }) => {
-                self.remote
-                    .bucket
-                    .problems
-                    .report_partition(Activity::Read, &self.replica, &error);
-            }
-            Err(error) => {
-                debug!(group = %self.replica.group(), ?kind, %error, "retention is postponed")
-            }
-            Ok(()) => {}
+        if let Err(error) = outcome {
+            debug!(group = %self.replica.group(), ?kind, %error, "retention is postponed");
         }
     }
 
@@ -178,6 +172,9 @@ impl Check {
                     .run_blocking(move || replica.end_of_local_retention(tiering, now_ms))
                     .await?,
             );
+        }
+        if offset > replica.view.local_start_offset() {
+            offset = self.remote.end_of_present(replica, offset).await?;
         }
         if offset > replica.view.local_start_offset() {
             let evict = partitions
@@ -208,7 +205,7 @@ impl Check {
             if let Some((now_ms, ms)) = self.now_ms.zip(settings.retention_ms) {
                 offset = self
                     .end_of_expired(&manifest, now_ms.saturating_sub(ms))
-                    .await?;
+                    .await;
             }
             if let Some(bytes) = settings.retention_bytes {
                 offset = offset.max(self.end_of_excess(&manifest, bytes.cast_unsigned()).await?);
@@ -227,27 +224,38 @@ impl Check {
     }
 
     /// The end of the oldest blocks that have only records from before `cutoff`.
-    async fn end_of_expired(&self, manifest: &Manifest, cutoff: i64) -> Result<i64, RemoteError> {
+    async fn end_of_expired(&self, manifest: &Manifest, cutoff: i64) -> i64 {
         let mut end = manifest.start_offset;
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
         while let Some(node) = stack.pop() {
             if node.offsets.end <= end || node.retained_since_ms < cutoff {
                 end = end.max(node.offsets.end);
-            } else if node.level > 0 {
-                stack.extend(
-                    self.remote
-                        .reader
-                        .children(&node)
-                        .await?
-                        .iter()
-                        .rev()
-                        .cloned(),
-                );
+            } else if let Some(children) = self.children(&node).await {
+                stack.extend(children.iter().rev().cloned());
             } else {
                 break;
             }
         }
-        Ok(end)
+        end
+    }
+
+    /// `None` for a block, and for an unreadable page, which then expires as a whole.
+    async fn children(&self, node: &Node) -> Option<Arc<Vec<Node>>> {
+        if node.level == 0 {
+            return None;
+        }
+        let report = |error: &_| {
+            self.remote
+                .bucket
+                .problems
+                .report_partition(Activity::Read, &self.replica, error)
+        };
+        self.remote
+            .reader
+            .children(node)
+            .await
+            .inspect_err(report)
+            .ok()
     }
 
     /// The end of the oldest blocks without which the log still has `bytes`. A record that is in
@@ -259,13 +267,20 @@ impl Check {
             .partitions
             .run_blocking(move || log.bytes_after(end))
             .await?;
+        // Between the periodic checks, pages are read only for a clear excess.
+        let estimate = kept + manifest.stable.bytes_from(manifest.start_offset);
+        if self.now_ms.is_none() && estimate <= bytes + bytes / EXCESS_FRACTION {
+            return Ok(manifest.start_offset);
+        }
         let mut stack = manifest.stable.nodes.clone();
         while kept < bytes
             && end > manifest.start_offset
             && let Some(node) = stack.pop()
         {
-            if node.level > 0 && kept + node.bytes > bytes {
-                stack.extend_from_slice(&self.remote.reader.children(&node).await?);
+            if kept + node.bytes > bytes
+                && let Some(children) = self.children(&node).await
+            {
+                stack.extend_from_slice(&children);
             } else {
                 (kept, end) = (kept + node.bytes, node.offsets.start);
             }

@@ -100,26 +100,32 @@ impl Search {
 impl<R: RaftLog> PartitionLog<R> {
     /// Finds the end of the records from the log start on that are older than `cutoff`. Blocks.
     pub(crate) fn end_of_expired(&self, cutoff: i64) -> Result<Expired, ReadError> {
-        self.expired(&self.searches.retention, cutoff)
-    }
-
-    /// The same for `local.retention.ms`.
-    pub(crate) fn end_of_evictable(&self, cutoff: i64) -> Result<Expired, ReadError> {
-        self.expired(&self.searches.local_retention, cutoff)
-    }
-
-    /// The same for `remote.copy.lag.ms`.
-    pub(crate) fn end_of_copyable(&self, cutoff: i64) -> Result<Expired, ReadError> {
-        self.expired(&self.searches.copy_lag, cutoff)
-    }
-
-    fn expired(&self, last: &Mutex<Option<Search>>, cutoff: i64) -> Result<Expired, ReadError> {
         let start = Offset(self.view.local_start_offset());
-        let search = self.search(last, start, cutoff, EXPIRY_SCAN_BYTES_MAX)?;
+        let search = self.search(
+            &self.searches.retention,
+            start,
+            cutoff,
+            EXPIRY_SCAN_BYTES_MAX,
+        )?;
         Ok(Expired {
             end: search.end.0,
             is_complete: search.is_complete(),
         })
+    }
+
+    /// The same for `local.retention.ms`, without a limit on the search.
+    pub(crate) fn end_of_evictable(&self, cutoff: i64) -> Result<i64, ReadError> {
+        self.end_of_older(&self.searches.local_retention, cutoff)
+    }
+
+    /// The same for `remote.copy.lag.ms`.
+    pub(crate) fn end_of_copyable(&self, cutoff: i64) -> Result<i64, ReadError> {
+        self.end_of_older(&self.searches.copy_lag, cutoff)
+    }
+
+    fn end_of_older(&self, last: &Mutex<Option<Search>>, cutoff: i64) -> Result<i64, ReadError> {
+        let start = Offset(self.view.local_start_offset());
+        Ok(self.search(last, start, cutoff, usize::MAX)?.end.0)
     }
 
     /// Returns the end of the records after the compacted prefix that are older than `cutoff`.

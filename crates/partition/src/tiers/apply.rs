@@ -65,6 +65,9 @@ impl Shared {
                 true
             }
             TierChange::Commit(upload) => self.commit(&mut next, &upload),
+            TierChange::Rewind { after, nodes } => {
+                next.last_object == after && self.rewind(&mut next, nodes)
+            }
             TierChange::Abort => {
                 next.prepared.clear();
                 true
@@ -95,6 +98,18 @@ impl Shared {
             && upload.edits.iter().all(|edit| next.edit(edit))
             && next.end(ChainKind::Stable) <= offsets.last_stable_offset
             && next.end(ChainKind::Unstable) <= offsets.high_watermark
+    }
+
+    fn rewind(&self, next: &mut Manifest, nodes: Vec<Node>) -> bool {
+        let ends = self.log.start_offset()..=next.end(ChainKind::Stable);
+        next.stable.nodes.clear();
+        next.unstable.nodes.clear();
+        next.prepared.clear();
+        next.last_object = None;
+        nodes
+            .into_iter()
+            .all(|it| next.edit(&Edit::Put(ChainKind::Stable, it)))
+            && ends.contains(&next.end(ChainKind::Stable))
     }
 
     fn attach(&mut self, next: &mut Manifest, nodes: Vec<Node>, keys: &mut Keys) -> bool {

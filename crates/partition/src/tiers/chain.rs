@@ -14,8 +14,24 @@ use uuid::Uuid;
 pub struct ObjectId {
     /// The last 64 bits of the id of the cluster that wrote it.
     pub origin: u64,
-    /// Random.
+    /// Random, except for the [`ObjectId::stamp`].
     pub nonce: Uuid,
+}
+
+impl ObjectId {
+    /// A new id.
+    pub fn random(origin: u64, now_ms: i64) -> ObjectId {
+        let nonce = Uuid::new_v4().as_u128() >> 32 << 32 | u128::from((now_ms / 1_000) as u32);
+        ObjectId {
+            origin,
+            nonce: Uuid::from_u128(nonce),
+        }
+    }
+
+    /// The time of its creation, in seconds. A wrong clock only makes searches read more pages.
+    pub fn stamp(self) -> u32 {
+        self.nonce.as_u128() as u32
+    }
 }
 
 /// A byte range of an object.
@@ -44,6 +60,8 @@ pub struct Node {
     pub timestamp_max: i64,
     /// The same, with the time of the upload for batches without timestamps.
     pub retained_since_ms: i64,
+    /// The least and greatest [`ObjectId::stamp`] of this node and of those below it.
+    pub stamps: (u32, u32),
     /// Its location.
     pub extent: Extent,
 }

@@ -43,6 +43,16 @@ impl Partition {
         self.change_tiers(TierChange::Abort).await
     }
 
+    /// Keeps only `nodes` of the stable chain, unless a commit has followed the object `after`, or
+    /// a later record is not local.
+    pub async fn rewind_uploads(
+        &self,
+        after: Option<ObjectId>,
+        nodes: Vec<Node>,
+    ) -> Result<(), TierError> {
+        self.change_tiers(TierChange::Rewind { after, nodes }).await
+    }
+
     /// Begins an import at the end of `nodes`, which stay in remote storage.
     pub async fn attach(&self, start_offset: i64, nodes: Vec<Node>) -> Result<(), TierError> {
         self.change_tiers(TierChange::Attach {
@@ -65,7 +75,7 @@ impl Partition {
         let by_time = tiering
             .local_retention_ms
             .map(|ms| self.log.end_of_evictable(now_ms.saturating_sub(ms)));
-        let by_time = by_time.transpose()?.map_or(0, |it| it.end);
+        let by_time = by_time.transpose()?.unwrap_or(0);
         Ok(by_time.max(self.end_of_excess(tiering.local_retention_bytes)?))
     }
 
@@ -73,11 +83,9 @@ impl Partition {
     pub fn end_of_copy_lag(&self, tiering: Tiering) -> Result<i64, ReadError> {
         let by_time = match tiering.copy_lag_ms {
             Some(0) => return Ok(i64::MAX),
-            Some(ms) => {
-                self.log
-                    .end_of_copyable(self.clock.now_ms().saturating_sub(ms))?
-                    .end
-            }
+            Some(ms) => self
+                .log
+                .end_of_copyable(self.clock.now_ms().saturating_sub(ms))?,
             None => 0,
         };
         Ok(by_time.max(self.end_of_excess(tiering.copy_lag_bytes)?))
@@ -102,9 +110,13 @@ impl Partitions {
     pub fn brokers_under_pressure(&self) -> Vec<u32> {
         let share = 2.0 * self.disk.reserve() as f64 / self.disk.room().total.max(1) as f64;
         let disks = self.metadata.capacity.disks.load();
+        let peers = self.peers.borrow();
         let others = disks.iter().filter(|(broker, disk)| {
             let is_low = (disk.total.saturating_sub(disk.used) as f64) < share * disk.total as f64;
-            **broker != self.broker() && (disk.is_full || is_low)
+            peers
+                .iter()
+                .any(|peer| peer.alive && peer.broker == **broker)
+                && (disk.is_full || is_low)
         });
         let own = self.disk.is_under_pressure().then(|| self.broker());
         others.map(|(broker, _)| *broker).chain(own).collect()

@@ -78,6 +78,11 @@ pub(crate) enum TierChange {
         start_offset: i64,
         nodes: Vec<Node>,
     },
+    /// Cuts the stable chain down to these of its nodes, so that later records are uploaded again.
+    Rewind {
+        after: Option<ObjectId>,
+        nodes: Vec<Node>,
+    },
 }
 
 impl Manifest {

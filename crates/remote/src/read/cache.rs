@@ -24,6 +24,8 @@ const FAILURE_TIME: Duration = Duration::from_secs(1);
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Loads that wait for memory or have failed.
 const WAITING_MAX: usize = 16_384;
+/// Loads that one request waits for.
+const REQUEST_LOADS_MAX: usize = 16;
 /// The memory of an entry besides its content.
 const ENTRY_BYTES: usize = 1024;
 
@@ -35,6 +37,11 @@ impl Loading {
     /// Whether there is nothing to wait for.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether a request waits for so many loads that it must start no more.
+    pub fn is_full(&self) -> bool {
+        self.0.len() >= REQUEST_LOADS_MAX
     }
 
     /// Adds more loads.
@@ -128,6 +135,10 @@ impl<T: Send + Sync + 'static> Cache<T> {
     pub(super) fn used_bytes(&self) -> usize {
         let pinned = self.pinned_bytes_max - self.memory.available_permits();
         pinned + self.entries.lock().unpoisoned().unpinned_bytes
+    }
+
+    pub(super) fn contains(&self, key: CacheKey) -> bool {
+        self.entries.lock().unpoisoned().by_key.contains_key(&key)
     }
 
     /// Returns the entry, and starts its load if it is new. A read ahead (`is_early`) is refused

@@ -24,8 +24,9 @@ use drave_protocol::batches::Batches;
 use drave_protocol::fetch::AbortedTransaction;
 use tokio::sync::Semaphore;
 
-use self::cache::{Cache, Entry};
+use self::cache::{Cache, CacheKey, Entry};
 pub use self::cache::{Loading, Miss};
+pub use self::search::SEARCH_TIMEOUT;
 use crate::bucket::Bucket;
 use crate::error::RemoteError;
 use crate::format::Block;
@@ -72,17 +73,18 @@ impl Reader {
     }
 
     /// Reads records that have left the local log, without waiting. Returns `None` if the offset is
-    /// not in the remote tier.
+    /// not in the remote tier. Unless it `may_load`, an offset that is not cached gives no records.
     pub fn read(
         self: &Arc<Self>,
         replica: &Partition,
         wanted: ReadRange,
+        may_load: bool,
     ) -> Option<Result<Records, Miss>> {
         let (manifest, end) = remote_tier(replica);
         (manifest.start_offset..end)
             .contains(&wanted.offset)
             .then(|| {
-                let read = self.read_blocks(&manifest, end, wanted);
+                let read = self.read_blocks(&manifest, end, wanted, may_load);
                 if let Err(Miss::Failed(error)) = &read {
                     self.bucket
                         .problems
@@ -99,7 +101,7 @@ impl Reader {
         wanted: ReadRange,
     ) -> Option<Result<Records, RemoteError>> {
         loop {
-            match self.read(replica, wanted)? {
+            match self.read(replica, wanted, true)? {
                 Ok(records) => return Some(Ok(records)),
                 Err(Miss::Failed(error)) => return Some(Err(error)),
                 Err(Miss::Loading(loading)) => loading.any().await,
@@ -112,6 +114,7 @@ impl Reader {
         manifest: &Manifest,
         end: i64,
         wanted: ReadRange,
+        may_load: bool,
     ) -> Result<Records, Miss> {
         let mut records = Records::default();
         if wanted.bytes_max == 0 && !wanted.at_least_one {
@@ -125,6 +128,9 @@ impl Reader {
         else {
             return listed.and(Err(Miss::Failed(RemoteError::Uncovered(wanted.offset))));
         };
+        if !may_load && !self.blocks.contains(key_of(manifest, first)) {
+            return Ok(records);
+        }
         let entry = self
             .block_entry(manifest, first, false)
             .map_err(Miss::Failed)?;
@@ -210,8 +216,8 @@ impl Reader {
         node: &Node,
         is_early: bool,
     ) -> Result<Arc<Entry<Block>>, RemoteError> {
-        let is_attached = node.offsets.end <= manifest.attached_end;
-        self.blocks.get((node.extent, is_attached), is_early, || {
+        let key @ (_, is_attached) = key_of(manifest, node);
+        self.blocks.get(key, is_early, || {
             let (reader, node) = (self.clone(), node.clone());
             Box::pin(async move {
                 let rate = || {
@@ -254,6 +260,10 @@ impl Reader {
 pub(crate) fn remote_tier(replica: &Partition) -> (Arc<Manifest>, i64) {
     let shared = replica.view.read();
     (shared.current_manifest(), shared.log.start_offset())
+}
+
+fn key_of(manifest: &Manifest, block: &Node) -> CacheKey {
+    (block.extent, block.offsets.end <= manifest.attached_end)
 }
 
 /// Adds the wanted batches of a block. Breaks if they do not all fit.

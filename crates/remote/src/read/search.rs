@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
+use drave_object_store::StoreError;
 use drave_partition::log::ReadError;
 use drave_partition::log::times::TimestampAndOffset;
 use drave_partition::tiers::chain::Node;
@@ -10,6 +12,7 @@ use drave_partition::tiers::manifest::Manifest;
 use drave_partition::{Partition, Partitions};
 use drave_protocol::batches::Batches;
 use drave_protocol::record_times;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Reader, remote_tier};
 use crate::error::RemoteError;
@@ -17,6 +20,9 @@ use crate::problems::Activity;
 
 /// A search is repeated if the boundary between the tiers moves meanwhile.
 const ATTEMPTS_MAX: usize = 8;
+
+/// The time that all searches of a request may wait for the store.
+pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Found = Result<Option<TimestampAndOffset>, RemoteError>;
 
@@ -28,6 +34,7 @@ impl Reader {
         partitions: &Partitions,
         replica: &Partition,
         timestamp: Option<i64>,
+        deadline: Instant,
     ) -> Found {
         for _ in 0..ATTEMPTS_MAX {
             let (start, log) = (replica.view.local_start_offset(), replica.log.clone());
@@ -40,9 +47,10 @@ impl Reader {
                 Err(_) if end > start => continue,
                 local => local?,
             };
-            let remote = self
-                .find_remote(partitions, &manifest, end, timestamp, local)
-                .await;
+            let remote = self.find_remote(partitions, &manifest, end, timestamp, local);
+            let remote = timeout_at(deadline, remote)
+                .await
+                .unwrap_or(Err(StoreError::TimedOut(SEARCH_TIMEOUT).into()));
             return remote.map(|it| it.or(local)).inspect_err(|error| {
                 self.bucket
                     .problems

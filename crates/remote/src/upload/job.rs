@@ -36,7 +36,7 @@ pub(super) enum Scope {
 pub(super) enum Turn {
     /// All records are in objects.
     Done,
-    /// The object is full.
+    /// The job needs another turn.
     More,
     /// The log has changed under the job. A new job continues.
     Outdated,
@@ -84,29 +84,38 @@ impl Job {
     }
 
     /// Orders jobs by how long their blocks stay in use. An object is deleted with its last block.
-    pub(super) fn lifetime(&self) -> (bool, Option<i64>, bool) {
+    pub(super) fn lifetime(&self) -> (bool, i64) {
         let settings = &self.topic.settings;
         (
-            settings.compaction.is_some(),
-            settings.retention_ms,
-            settings.retention_bytes.is_some(),
+            settings.retention_bytes.is_none(),
+            settings.retention_ms.unwrap_or(i64::MAX),
         )
     }
 
-    /// Adds blocks to the object until it is full. Those before an error are kept.
-    pub(super) fn fill(&mut self, object: &mut Object) -> Result<Turn, ReadError> {
-        let turn = self.add_blocks(object);
+    /// Adds blocks to the object until it is full or they have about `bytes`. Those before an
+    /// error are kept.
+    pub(super) fn fill(&mut self, object: &mut Object, bytes: usize) -> Result<Turn, ReadError> {
+        let turn = self.add_blocks(object, object.bytes.len() + bytes);
         let edits = std::mem::take(&mut self.edits);
         if edits.iter().any(|edit| !matches!(edit, Edit::Begin(..))) {
             let after = self.manifest.last_object.replace(object.id);
-            object.uploads.push((
-                self.replica.clone(),
-                Upload {
-                    object: object.id,
-                    after,
-                    edits,
-                },
-            ));
+            let new = || {
+                (
+                    self.replica.clone(),
+                    Upload {
+                        object: object.id,
+                        after,
+                        edits: Vec::new(),
+                    },
+                )
+            };
+            object
+                .uploads
+                .entry(self.replica.group())
+                .or_insert_with(new)
+                .1
+                .edits
+                .extend(edits);
         }
         match turn {
             Err(ReadError::OutOfRange { .. }) => Ok(Turn::Outdated),
@@ -114,19 +123,22 @@ impl Job {
         }
     }
 
-    fn add_blocks(&mut self, object: &mut Object) -> Result<Turn, ReadError> {
+    fn add_blocks(&mut self, object: &mut Object, position_max: usize) -> Result<Turn, ReadError> {
         if !std::mem::replace(&mut self.has_begun, true)
             && let (Scope::Lagged, Some(tiering)) =
                 (self.scope, self.topic.settings.remote.tiering())
         {
             self.stable_end = self.stable_end.min(self.replica.end_of_copy_lag(tiering)?);
         }
-        while !object.is_full() {
+        loop {
             self.manifest.trim(self.replica.view.log_start_offset());
             let round = self.replica.log.prefix().round;
             let Some((kind, end)) = self.next_range(round)? else {
                 return Ok(Turn::Done);
             };
+            if object.is_full() || object.bytes.len() >= position_max {
+                return Ok(Turn::More);
+            }
             if self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind) {
                 let begin = Edit::Begin(
                     kind,
@@ -154,7 +166,6 @@ impl Job {
                 self.edit(Edit::Replace);
             }
         }
-        Ok(Turn::More)
     }
 
     /// The chain to extend next, and up to which offset.
@@ -214,16 +225,23 @@ impl Job {
         let retention_ms = self.topic.settings.retention_ms;
         let time_min = retention_ms.map_or(0, |ms| self.now_ms - ms / MERGE_RETENTION_FRACTION);
         let merged = shape::merge_start(&self.manifest.chain(kind).nodes, offset_min, time_min);
-        let from = merged.unwrap_or(self.manifest.end(kind));
-        let isolation = Isolation::of(kind != Unstable);
-        let exported = log.export(
-            from..end,
-            isolation,
-            REMOTE_BLOCK_BYTES_MAX,
-            &mut object.bytes,
-        )?;
+        let (next, isolation) = (self.manifest.end(kind), Isolation::of(kind != Unstable));
+        let mut export = |from| {
+            object.bytes.truncate(position);
+            log.export(
+                from..end,
+                isolation,
+                REMOTE_BLOCK_BYTES_MAX,
+                &mut object.bytes,
+            )
+        };
+        let (from, exported) = match merged.map(|from| (from, export(from))) {
+            // An eviction can overtake a merge, and a merge can end before a gap.
+            Some((from, Ok(exported))) if exported.end_offset >= next => (from, exported),
+            _ => (next, export(next)?),
+        };
         let offsets = from..exported.end_offset;
-        if offsets.is_empty() || offsets.end < self.manifest.end(kind) || exported.round != round {
+        if offsets.is_empty() || exported.round != round {
             return Ok(false);
         }
         let block = object.end_block(position, offsets, &exported.aborted, self.now_ms);

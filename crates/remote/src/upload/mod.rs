@@ -27,7 +27,7 @@ use crate::{Remote, TICK};
 
 /// The longest pause after a failed pass.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// The interval of flushes while a disk is nearly full.
+/// The interval of uploads from a nearly full disk.
 const PRESSURE_INTERVAL: Duration = Duration::from_secs(5);
 /// The buffers of objects are freed after this time without an upload.
 const IDLE_TIME: Duration = Duration::from_secs(2);
@@ -45,6 +45,8 @@ impl FlushRequest {
 struct Schedule {
     remote: Arc<Remote>,
     flushed_at: Instant,
+    /// When the tiered partitions on nearly full disks were last uploaded.
+    relieved_at: Instant,
     /// Partitions that are uploaded however little they have.
     due: BTreeSet<GroupId>,
     /// Each partition's count of appended bytes at its last pass.
@@ -56,6 +58,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let mut schedule = Schedule {
         remote: remote.clone(),
         flushed_at: Instant::now(),
+        relieved_at: Instant::now(),
         due: BTreeSet::new(),
         counted: BTreeMap::new(),
     };
@@ -88,12 +91,15 @@ impl Schedule {
     async fn next_jobs(&mut self, object_bytes: u64) -> Vec<Job> {
         let remote = self.remote.clone();
         let settings = remote.bucket.settings();
-        let is_pressed = !remote.partitions.brokers_under_pressure().is_empty();
+        let pressed = remote.partitions.brokers_under_pressure();
+        let is_relief = !pressed.is_empty() && self.relieved_at.elapsed() >= PRESSURE_INTERVAL;
+        if is_relief {
+            self.relieved_at = Instant::now();
+        }
         let waited = self.flushed_at.elapsed();
         let is_flush = remote.flush.0.swap(false, Ordering::Relaxed)
-            || waited >= Duration::from_millis(settings.remote_log_manager_task_interval_ms)
-            || (is_pressed && waited >= PRESSURE_INTERVAL);
-        let mut groups = if is_flush {
+            || waited >= Duration::from_millis(settings.remote_log_manager_task_interval_ms);
+        let mut groups = if is_flush || is_relief {
             Selection::All
         } else {
             remote.raft.active_groups()
@@ -112,7 +118,10 @@ impl Schedule {
         let (mut jobs, now_ms) = (Vec::new(), remote.partitions.now_ms());
         for (topic, replica) in &led {
             let group = replica.group();
-            let is_due = is_flush || self.due.contains(&group);
+            let placement = &topic.topic.partitions[replica.index as usize];
+            let is_pressed = topic.settings.remote.tiering().is_some()
+                && pressed.iter().any(|it| placement.is_on(*it));
+            let is_due = is_flush || (is_relief && is_pressed) || self.due.contains(&group);
             if is_due || busy.contains(&group) {
                 let scope = match settings.remote_backup_enable {
                     true if is_due => Scope::All,

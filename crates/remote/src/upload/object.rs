@@ -1,5 +1,6 @@
 //! Builds a data object in memory.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,12 +13,14 @@ use drave_protocol::batches::Batches;
 
 use crate::format::{Block, DATA_HEADER, encode_page};
 
+pub(super) type Uploads = BTreeMap<drave_raft::GroupId, (Arc<Partition>, Upload)>;
+
 pub(super) struct Object {
     pub id: ObjectId,
     /// The content so far.
     pub bytes: Vec<u8>,
     /// The commits that follow the upload.
-    pub uploads: Vec<(Arc<Partition>, Upload)>,
+    pub uploads: Uploads,
     /// The object is full at this size. Its last block and pages can exceed it.
     bytes_max: usize,
 }
@@ -31,7 +34,7 @@ impl Object {
         Object {
             id,
             bytes,
-            uploads: Vec::new(),
+            uploads: Uploads::new(),
             bytes_max,
         }
     }
@@ -63,6 +66,7 @@ impl Object {
         let extent = self.end_extent(position, &Block::trailer(aborted));
         Node {
             level: 0,
+            stamps: (self.id.stamp(), self.id.stamp()),
             offsets,
             bytes,
             timestamp_max,
@@ -74,9 +78,13 @@ impl Object {
     /// Adds a page with consecutive nodes of one level.
     pub(super) fn add_page(&mut self, children: &[Node]) -> Node {
         let (first, last) = (&children[0], &children[children.len() - 1]);
+        let stamp = self.id.stamp();
         let greatest = |time: fn(&Node) -> i64| children.iter().map(time).fold(-1, i64::max);
         Node {
             level: first.level + 1,
+            stamps: children.iter().fold((stamp, stamp), |(min, max), it| {
+                (min.min(it.stamps.0), max.max(it.stamps.1))
+            }),
             offsets: first.offsets.start..last.offsets.end,
             bytes: children.iter().map(|it| it.bytes).sum(),
             timestamp_max: greatest(|it| it.timestamp_max),

@@ -1,6 +1,7 @@
 //! Runs a set of jobs: builds, prepares, uploads and commits their objects in a pipeline.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,28 +10,28 @@ use drave_base::limits::{REMOTE_BLOCK_BYTES_MAX, REMOTE_OBJECT_BYTES_MAX};
 use drave_config::Config;
 use drave_config::memory::Memory;
 use drave_object_store::{Store, StoreError};
-use drave_partition::Partition;
 use drave_partition::log::ReadError;
 use drave_partition::tiers::chain::ObjectId;
-use drave_partition::tiers::manifest::{PREPARED_MAX, Upload};
-use drave_raft::GroupId;
+use drave_partition::tiers::leader::TierError;
+use drave_partition::tiers::manifest::PREPARED_MAX;
+use drave_raft::{GroupId, ProposeError};
 use futures_util::{StreamExt, stream};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use super::job::{Job, Turn};
-use super::object::Object;
+use super::object::{Object, Uploads};
 use crate::Remote;
 use crate::bucket::Bucket;
 use crate::error::RemoteError;
-use crate::format::{Key, origin_of};
+use crate::format::{DATA_HEADER, Key, origin_of};
 use crate::problems::Activity;
 use crate::rate::RateLimit;
 
 /// After this time, a pass only gives each remaining job its first turn. A large backlog therefore
 /// does not delay the backup of other partitions.
 const PASS_TIME: Duration = Duration::from_secs(3);
+const STALL_PAUSE: Duration = Duration::from_secs(10);
 /// Partitions that prepare or commit at the same time.
 const PROPOSALS_MAX: usize = 128;
 
@@ -44,7 +45,7 @@ struct InFlight {
     /// One task, which is aborted with the pass.
     put: JoinSet<Result<(), StoreError>>,
     content: Bytes,
-    uploads: Vec<(Arc<Partition>, Upload)>,
+    uploads: Uploads,
 }
 
 /// The state that outlives a pass.
@@ -59,6 +60,13 @@ pub(super) struct Pipeline {
     buffers: Vec<Vec<u8>>,
     /// The partitions that the current pass has not completed.
     unfinished: BTreeSet<GroupId>,
+    /// The partitions in which a proposal of the current pass has failed.
+    failed: BTreeSet<GroupId>,
+    /// When a proposal timed out. Such a partition is left out for a while, because it delays all.
+    stalled: BTreeMap<GroupId, Instant>,
+    has_put_failed: bool,
+    /// The last partition that has committed. The next pass begins after it.
+    last_group: GroupId,
 }
 
 impl Pipeline {
@@ -71,6 +79,10 @@ impl Pipeline {
             bytes_max,
             buffers: Vec::new(),
             unfinished: BTreeSet::new(),
+            failed: BTreeSet::new(),
+            stalled: BTreeMap::new(),
+            has_put_failed: false,
+            last_group: GroupId(0),
         }
     }
 
@@ -83,11 +95,34 @@ impl Pipeline {
         &mut self,
         mut jobs: Vec<Job>,
     ) -> Result<BTreeSet<GroupId>, RemoteError> {
+        self.stalled.retain(|_, at| at.elapsed() < STALL_PAUSE);
+        (self.unfinished, self.failed) = (self.stalled.keys().copied().collect(), BTreeSet::new());
+        jobs.retain(|job| !self.unfinished.contains(&job.replica.group()));
+        if jobs.is_empty() {
+            return Ok(std::mem::take(&mut self.unfinished));
+        }
+        self.remote.guard.check()?;
         let store = self.remote.bucket.owned().await?;
-        jobs.sort_by_key(|job| (job.lifetime(), job.replica.group()));
+        if self.has_put_failed {
+            // An empty object, so that a store that refuses writes does not fill the Raft logs
+            // with prepared uploads.
+            store
+                .put(
+                    &Key::Data(self.new_id()).to_string(),
+                    vec![DATA_HEADER.into()],
+                )
+                .await?;
+            self.has_put_failed = false;
+        }
+        jobs.sort_by_key(|job| {
+            (
+                job.lifetime(),
+                job.replica.group() <= self.last_group,
+                job.replica.group(),
+            )
+        });
         let (mut jobs, mut in_flight) = (VecDeque::from(jobs), VecDeque::new());
         let started = Instant::now();
-        self.unfinished.clear();
         while jobs
             .front()
             .is_some_and(|job| !job.has_begun || started.elapsed() < PASS_TIME)
@@ -101,14 +136,21 @@ impl Pipeline {
             {
                 self.commit(oldest).await?;
             }
-            jobs.retain(|job| !self.unfinished.contains(&job.replica.group()));
+            jobs.retain(|job| !self.failed.contains(&job.replica.group()));
         }
         for object in in_flight {
             self.commit(object).await?;
         }
         self.unfinished
             .extend(jobs.iter().map(|job| job.replica.group()));
-        Ok(std::mem::take(&mut self.unfinished))
+        Ok(&self.unfinished | &self.failed)
+    }
+
+    fn new_id(&self) -> ObjectId {
+        ObjectId::random(
+            origin_of(self.remote.metadata.image().cluster_id),
+            self.remote.partitions.now_ms(),
+        )
     }
 
     fn bytes_per_second(&self) -> u64 {
@@ -119,10 +161,7 @@ impl Pipeline {
     }
 
     async fn build(&mut self, jobs: &mut VecDeque<Job>) -> Result<Object, RemoteError> {
-        let id = ObjectId {
-            origin: origin_of(self.remote.metadata.image().cluster_id),
-            nonce: Uuid::new_v4(),
-        };
+        let id = self.new_id();
         // Under a rate limit, an object is a burst of at most a second.
         let bytes_max = self
             .bytes_per_second()
@@ -152,16 +191,13 @@ impl Pipeline {
         self.rate
             .take(bytes.len(), || self.bytes_per_second())
             .await;
-        let replicas: Vec<_> = uploads.iter().map(|(replica, _)| replica.clone()).collect();
-        let proposals = replicas.into_iter().map(|replica| async move {
-            replica
-                .prepare_upload(id)
-                .await
-                .err()
-                .map(|_| replica.group())
+        let proposals = uploads.iter().map(|(group, (replica, _))| {
+            let (group, replica) = (*group, replica.clone());
+            async move { (group, replica.prepare_upload(id).await) }
         });
-        let failed = self.propose(proposals.collect()).await;
-        uploads.retain(|(replica, _)| !failed.contains(&replica.group()));
+        let proposals = proposals.collect();
+        self.propose(proposals).await;
+        uploads.retain(|group, _| !self.failed.contains(group));
         if uploads.is_empty() {
             return None;
         }
@@ -187,32 +223,34 @@ impl Pipeline {
             _ => self.bytes_max + self.bytes_max / 16,
         };
         self.bytes_max = next.clamp(REMOTE_BLOCK_BYTES_MAX, self.bytes_full);
+        self.has_put_failed = put.is_err();
         put?;
         self.buffers
             .extend(object.content.try_into_mut().map(Vec::from));
-        let proposals = (object.uploads.into_iter()).map(|(replica, upload)| async move {
-            replica
-                .commit_upload(upload)
-                .await
-                .err()
-                .map(|_| replica.group())
+        self.last_group = object
+            .uploads
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or(self.last_group);
+        let proposals = (object.uploads.into_iter()).map(|(group, (replica, upload))| async move {
+            (group, replica.commit_upload(upload).await)
         });
         self.propose(proposals.collect()).await;
         Ok(())
     }
 
-    /// Runs proposals that return their partition if they fail. Returns those partitions.
     async fn propose(
         &mut self,
-        proposals: Vec<impl Future<Output = Option<GroupId>>>,
-    ) -> BTreeSet<GroupId> {
-        let outcomes: Vec<_> = stream::iter(proposals)
-            .buffer_unordered(PROPOSALS_MAX)
-            .collect()
-            .await;
-        let failed: BTreeSet<GroupId> = outcomes.into_iter().flatten().collect();
-        self.unfinished.extend(&failed);
-        failed
+        proposals: Vec<impl Future<Output = (GroupId, Result<(), TierError>)>>,
+    ) {
+        let mut outcomes = stream::iter(proposals).buffer_unordered(PROPOSALS_MAX);
+        while let Some((group, outcome)) = outcomes.next().await {
+            self.failed.extend(outcome.is_err().then_some(group));
+            if let Err(TierError::Propose(ProposeError::Unknown)) = outcome {
+                self.stalled.insert(group, Instant::now());
+            }
+        }
     }
 }
 
@@ -220,13 +258,13 @@ impl Pipeline {
 fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<GroupId> {
     let mut outdated = Vec::new();
     while let Some(mut job) = jobs.pop_front() {
-        match job.fill(object) {
+        let (topic, lifetime) = (job.topic.topic.id, job.lifetime());
+        // Short turns if many jobs wait, so that all have had one soon.
+        let bytes = (2 * REMOTE_OBJECT_BYTES_MAX / (jobs.len() + 1)).max(REMOTE_BLOCK_BYTES_MAX);
+        match job.fill(object, bytes) {
             Ok(Turn::Done) => {}
             Ok(Turn::Outdated) => outdated.push(job.replica.group()),
-            Ok(Turn::More) => {
-                jobs.push_back(job);
-                break;
-            }
+            Ok(Turn::More) => jobs.push_back(job),
             Err(error) => {
                 bucket
                     .problems
@@ -234,10 +272,13 @@ fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<G
             }
         }
         // A few long-lived records must not keep a large object of short-lived ones.
-        let is_last = jobs.front().is_some_and(|next| {
-            (next.lifetime() != job.lifetime() && object.bytes.len() >= REMOTE_BLOCK_BYTES_MAX)
-                || (next.replica.topic != job.replica.topic && object.is_half_full())
-        });
+        let is_last = jobs
+            .front()
+            .is_some_and(|next| match next.lifetime().cmp(&lifetime) {
+                Ordering::Less => !object.uploads.is_empty(),
+                Ordering::Greater => object.bytes.len() >= REMOTE_BLOCK_BYTES_MAX,
+                Ordering::Equal => next.topic.topic.id != topic && object.is_half_full(),
+            });
         if is_last || object.is_full() {
             break;
         }

@@ -40,6 +40,8 @@ const KNOWS_ZSTD: i16 = 10;
 const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// A quorum that has not confirmed its leader after this time is taken for lost.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+/// How long a fetch without records holds back an error of remote storage.
+const REMOTE_ERROR_DELAY: Duration = Duration::from_millis(200);
 /// How often a waiting fetch checks whether a follower has accepted its lease.
 const OFFER_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// How often a fetch that waits on a follower checks whether the lease still holds.
@@ -93,14 +95,14 @@ pub(crate) async fn fetch(
         };
         let (pass, loading) = read_all(partitions, consumer, &reading, limit).await;
         let is_loading = pass.bytes == 0 && !loading.is_empty();
-        let deadline = arrived
-            + if is_loading {
-                wait.max(remote.fetch_wait())
-            } else {
-                wait
-            };
+        let wait = match (pass.has_remote_error, is_loading) {
+            (true, _) => wait.min(REMOTE_ERROR_DELAY),
+            (false, true) => wait.max(remote.fetch_wait()),
+            (false, false) => wait,
+        };
+        let deadline = arrived + wait;
         let available = pass.bytes + pass.deferred_bytes;
-        let enough = available >= bytes_min || pass.urgent || pass.watched.is_empty();
+        let enough = available >= bytes_min || pass.urgent || pass.answers.is_empty();
         if enough || Instant::now() >= deadline {
             break pass;
         }
@@ -229,6 +231,8 @@ struct Pass {
     deferred_bytes: usize,
     /// An error, a redirect or a diverging log, which is returned without waiting.
     urgent: bool,
+    /// Such an error is held back for a moment, because some clients retry without a pause.
+    has_remote_error: bool,
     /// The shortest [`PartitionRead::recheck`].
     recheck: Option<Duration>,
     /// Position of the last partition with records: the next fetch of the session starts after it.
@@ -278,6 +282,7 @@ async fn read_all(
                     limit.at_least_one = false;
                 }
             }
+            Err(_) if std::mem::take(&mut limit.remote.has_failed) => pass.has_remote_error = true,
             Err(_) => pass.urgent = true,
         }
         pass.answers[position] = Some(answer);
@@ -312,6 +317,7 @@ async fn read_one(
     }
     if let Some(rack) = consumer.rack
         && partitions.has_follower_fetch()
+        && partition.fetch_offset >= from.view.local_start_offset()
         && is_valid_position(&from.view, asked)
     {
         match partitions.select_replica(registry, slot, rack, &context.listener) {
@@ -374,7 +380,7 @@ async fn read_follower(
     } else {
         let restores = replica.view.read().restores;
         let read = read_replica(partitions, &empty.from, asked, isolation, limit).await;
-        if read.is_err() && is_valid_position(&replica.view, asked) {
+        if read.is_err() && !limit.remote.has_failed && is_valid_position(&replica.view, asked) {
             replica.give_up_lease();
         }
         read.ok()

@@ -8,7 +8,7 @@ use drave_partition::log::times::TimestampAndOffset;
 use drave_partition::registry::Registry;
 use drave_partition::tiers::manifest::ChainKind;
 use drave_partition::view::Shared;
-use drave_remote::read::Reader;
+use drave_remote::read::{Reader, SEARCH_TIMEOUT};
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
@@ -23,6 +23,7 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use tokio::time::Instant;
 
 use super::record_reads::code_of_remote;
 use crate::handlers::context::Context;
@@ -38,7 +39,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// Partitions of a topic that are searched at the same time.
+/// Partitions of a tiered topic that are searched at the same time.
 const SEARCHES_MAX: usize = 16;
 
 /// Response when no record has the timestamp.
@@ -55,6 +56,7 @@ pub(crate) async fn list_offsets(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let registry = partitions.registry();
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
     let isolation = Isolation::of(request.isolation_level == READ_COMMITTED);
     let duplicates = duplicates(request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
@@ -64,13 +66,19 @@ pub(crate) async fn list_offsets(
     for topic in request.topics {
         let mut outcomes = Vec::with_capacity(topic.partitions.len());
         let mut answers = Vec::with_capacity(topic.partitions.len());
-        for asked in topic.partitions.chunks(SEARCHES_MAX) {
+        let is_tiered = registry
+            .by_name(&topic.name)
+            .is_some_and(|it| it.settings.remote.is_enabled());
+        for asked in topic
+            .partitions
+            .chunks(if is_tiered { SEARCHES_MAX } else { 1 })
+        {
             let mut searches = Vec::with_capacity(asked.len());
             for asked in asked {
                 let is_duplicate =
                     duplicates.contains(&(topic.name.clone(), asked.partition_index));
                 let search = find(
-                    (&partitions, &remote),
+                    (&partitions, &remote, deadline),
                     &registry,
                     &topic.name,
                     context.version,
@@ -116,7 +124,7 @@ pub(crate) async fn list_offsets(
 }
 
 async fn find(
-    (partitions, remote): (&Partitions, &Arc<Reader>),
+    (partitions, remote, deadline): (&Partitions, &Arc<Reader>, Instant),
     registry: &Registry,
     topic: &str,
     version: i16,
@@ -162,7 +170,7 @@ async fn find(
         return Ok(NOT_FOUND);
     };
     let found = remote
-        .find_by_timestamp(partitions, &replica, timestamp)
+        .find_by_timestamp(partitions, &replica, timestamp, deadline)
         .await;
     let found = found.map_err(|error| code_of_remote(&replica, &error))?;
     let readable = found.filter(|found| found.offset < view.end_offset(isolation));

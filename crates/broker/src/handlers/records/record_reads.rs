@@ -47,6 +47,8 @@ pub(crate) struct RemoteReads<'a> {
     pub reader: &'a Arc<Reader>,
     /// The loads of the partitions that had no records yet.
     pub loading: Loading,
+    /// Whether the last error came from remote storage.
+    pub has_failed: bool,
 }
 
 impl RemoteReads<'_> {
@@ -54,6 +56,7 @@ impl RemoteReads<'_> {
         RemoteReads {
             reader,
             loading: Loading::default(),
+            has_failed: false,
         }
     }
 }
@@ -72,10 +75,16 @@ pub(crate) async fn read(
         Ok(read) => return Ok(read),
         Err(error) => error,
     };
-    match remote.reader.read(replica, wanted) {
+    match remote
+        .reader
+        .read(replica, wanted, !remote.loading.is_full())
+    {
         None => Err(code_of(replica, &error)),
         Some(Ok(records)) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
-        Some(Err(Miss::Failed(error))) => Err(code_of_remote(replica, &error)),
+        Some(Err(Miss::Failed(error))) => {
+            remote.has_failed = true;
+            Err(code_of_remote(replica, &error))
+        }
         Some(Err(Miss::Loading(loading))) => {
             remote.loading.extend(loading);
             Ok((Records::default(), None))

@@ -188,7 +188,14 @@ async fn sharing(
         OffsetReset::ByDuration { ms } => {
             let now_ms = *time.insert(partitions.now_ms());
             let from = Some(now_ms.saturating_sub(ms));
-            let found = remote.find_by_timestamp(partitions, replica, from).await;
+            let found = remote
+                .find_by_timestamp(
+                    partitions,
+                    replica,
+                    from,
+                    Instant::now() + remote.fetch_wait(),
+                )
+                .await;
             let found = found.map_err(|error| record_reads::code_of_remote(replica, &error))?;
             found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
         }

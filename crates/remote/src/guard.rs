@@ -1,0 +1,170 @@
+//! Keeps local records while their remote copies are known to be unusable.
+//!
+//! A manifest can be wrong through no fault of the protocol: the bucket was emptied or adopted, a
+//! copy of the cluster uses it, or `drave recover` has brought back an old manifest. A store that
+//! does not respond proves none of this, and does not stop evictions.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use drave_metadata::SUBMIT_TIMEOUT;
+use drave_partition::Partition;
+use drave_partition::tiers::chain::{Node, ObjectId};
+use drave_storage::Unpoisoned;
+use tokio::time::{Instant, timeout};
+
+use crate::Remote;
+use crate::bucket::read_latest;
+use crate::error::RemoteError;
+use crate::format::Key;
+use crate::problems::Activity;
+use crate::read::remote_tier;
+
+/// An object's size is requested again after this time.
+const SIZE_TIME: Duration = Duration::from_secs(10);
+/// An eviction does not wait longer for one response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Partitions that are checked at the same time.
+const LANES: usize = 8;
+/// Nodes that are checked for one eviction.
+const CHECKED_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(crate) struct Guard {
+    /// Why the bucket is not this cluster's, by the last probe that had a response.
+    fault: Mutex<Option<RemoteError>>,
+    /// Partitions share objects, and so they share these requests.
+    sizes: Mutex<BTreeMap<ObjectId, (u64, Instant)>>,
+    /// A partition locks one during its check. Each has the time at which a request last failed.
+    lanes: [tokio::sync::Mutex<Option<Instant>>; LANES],
+}
+
+impl Guard {
+    pub(crate) fn check(&self) -> Result<(), RemoteError> {
+        self.fault.lock().unpoisoned().clone().map_or(Ok(()), Err)
+    }
+}
+
+impl Remote {
+    /// Checks the marker, and that only this cluster writes catalogs.
+    pub(crate) async fn probe_ownership(&self) -> Result<(), RemoteError> {
+        use RemoteError::{Foreign, NewerFormat, UnknownCatalog, Unmarked};
+        self.guard
+            .sizes
+            .lock()
+            .unpoisoned()
+            .retain(|_, (_, at)| at.elapsed() < SIZE_TIME);
+        let outcome = self.check_ownership().await;
+        if let Ok(()) | Err(Foreign { .. } | NewerFormat { .. } | UnknownCatalog(_) | Unmarked(_)) =
+            outcome
+        {
+            *self.guard.fault.lock().unpoisoned() = outcome.clone().err();
+        }
+        outcome
+    }
+
+    async fn check_ownership(&self) -> Result<(), RemoteError> {
+        let Some(latest) = read_latest(&self.bucket.owned().await?).await? else {
+            return Ok(());
+        };
+        let is_known = || {
+            self.metadata
+                .image()
+                .remote
+                .catalog_id()
+                .is_some_and(|it| it == latest || it.sequence > latest.sequence)
+        };
+        if !is_known() {
+            self.metadata
+                .catch_up(SUBMIT_TIMEOUT)
+                .await
+                .map_err(|error| error.refusal())?;
+        }
+        is_known()
+            .then_some(())
+            .ok_or(RemoteError::UnknownCatalog(latest.sequence))
+    }
+
+    /// Lowers `end` to the first local record whose object is missing, and has the records from
+    /// there on uploaded again.
+    pub(crate) async fn end_of_present(
+        &self,
+        replica: &Partition,
+        end: i64,
+    ) -> Result<i64, RemoteError> {
+        let mut failed_at = self.guard.lanes[replica.group().0 as usize % LANES]
+            .lock()
+            .await;
+        self.guard.check()?;
+        if failed_at.is_some_and(|at| at.elapsed() < SIZE_TIME) {
+            return Ok(end);
+        }
+        let (manifest, local_start) = remote_tier(replica);
+        let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
+        let mut kept = Vec::new();
+        while let Some(node) = stack.pop().filter(|it| it.offsets.start < end) {
+            if node.offsets.end <= local_start {
+                kept.push(node);
+                continue;
+            } else if kept.len() >= CHECKED_MAX && node.offsets.start > local_start {
+                return Ok(node.offsets.start);
+            }
+            match timeout(RESPONSE_TIMEOUT, self.expand(&node, &mut stack)).await {
+                Ok(Ok(())) => kept.extend((node.level == 0).then_some(node)),
+                Ok(Err(error)) if error.is_damage() => {
+                    drop(failed_at);
+                    self.probe_ownership().await?;
+                    self.bucket
+                        .problems
+                        .report_partition(Activity::Read, replica, &error);
+                    if node.offsets.start.max(manifest.start_offset) >= local_start {
+                        // The next eviction repeats this if it fails.
+                        drop(replica.rewind_uploads(manifest.last_object, kept).await);
+                    }
+                    return Ok(node.offsets.start);
+                }
+                _ => {
+                    *failed_at = Some(Instant::now());
+                    break;
+                }
+            }
+        }
+        Ok(end)
+    }
+
+    /// Checks that the node's object is long enough, and pushes the children of a page.
+    async fn expand(&self, node: &Node, stack: &mut Vec<Node>) -> Result<(), RemoteError> {
+        let (extent, key) = (node.extent, Key::Data(node.extent.object).to_string());
+        let known = self
+            .guard
+            .sizes
+            .lock()
+            .unpoisoned()
+            .get(&extent.object)
+            .copied();
+        let (size, at) = match known {
+            Some(known) => known,
+            None => (
+                self.bucket
+                    .store_of(extent.object)
+                    .await?
+                    .size(&key)
+                    .await?,
+                Instant::now(),
+            ),
+        };
+        if size < u64::from(extent.position) + u64::from(extent.length) {
+            return Err(RemoteError::Corrupt(key));
+        }
+        self.guard
+            .sizes
+            .lock()
+            .unpoisoned()
+            .insert(extent.object, (size, at));
+        if node.level > 0 {
+            stack.extend(self.reader.children(node).await?.iter().rev().cloned());
+        }
+        Ok(())
+    }
+}
