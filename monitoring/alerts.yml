@@ -246,3 +246,33 @@ groups:
         annotations:
           summary: "Mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
           runbook_url: docs/RUNBOOKS.md#dravemirrorbehind
+
+      # Per cluster, so that a leader change does not restart the wait.
+      - alert: DraveRemoteStorageFailing
+        expr: sum by (job, activity) (drave_remote_problems{activity!="collection"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Remote storage {{ $labels.activity }} fails"
+          runbook_url: docs/RUNBOOKS.md#draveremotestoragefailing
+
+      # The collector runs every 10 minutes by default, and one failure only delays deletions.
+      - alert: DraveRemoteCollectorFailing
+        expr: sum by (job) (drave_remote_problems{activity="collection"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Unreferenced objects are not deleted from remote storage"
+          runbook_url: docs/RUNBOOKS.md#draveremotecollectorfailing
+
+      # A broker with stale metadata reports too much, so the lowest value counts.
+      - alert: DraveBackupBehind
+        expr: min by (job) (drave_remote_backup_lag_seconds) > max by (job) (drave_remote_backup_interval_seconds) + 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup is {{ $value | humanizeDuration }} behind"
+          runbook_url: docs/RUNBOOKS.md#dravebackupbehind

@@ -28,6 +28,8 @@ for (const topic of ['invoices', 'orders']) {
   execFileSync(DRAVE, ['produce', topic, '--bootstrap', SOURCE], { input: 'record\n'.repeat(100) });
 }
 drave(['mirror', 'create', 'old', '--from', SOURCE]);
+drave(['topic', 'create', 'history', '--partitions', '3', '--config', 'remote.storage.enable=true', '--config', 'local.retention.bytes=0']);
+drave(['produce', 'history', '--key-separator', ':'], `${lines.join('\n')}\n`);
 // A group that reads, but more slowly than is written.
 const load = spawn(DRAVE, ['produce', 'payments', ...bootstrap], { stdio: ['pipe', 'ignore', 'ignore'] });
 let payments = 0;
@@ -80,6 +82,8 @@ const VIEWS = {
   groups: ['#/groups', 'billing'],
   group: ['#/groups/ledger', 'Consumer lag (time)'],
   mirrors: ['#/mirrors', '100%'],
+  remote: ['#/remote', 'The backup is'],
+  tiers: ['#/topics/history', 'First local offset'],
   broker: ['#/brokers/2', 'Default configs'],
 };
 

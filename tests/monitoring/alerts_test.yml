@@ -262,3 +262,28 @@ tests:
           - { labels: '{alertname="DraveMirrorFailing", mirror="conflict"}', value: 1 }
           - { labels: '{alertname="DraveMirrorBehind", mirror="stopped"}', value: 1 }
           - { labels: '{alertname="DraveMirrorBehind", mirror="paused"}', value: 1 }
+
+  - name: remote storage with an outage, brief faults, a broker with stale metadata and an hourly backup
+    interval: 1m
+    input_series:
+      - { series: 'drave_remote_problems{job="outage", instance="a", activity="upload"}', values: 1x67 0x2 }
+      - { series: 'drave_remote_problems{job="outage", instance="b", activity="upload"}', values: 0x67 1x2 }
+      - { series: 'drave_remote_problems{job="outage", instance="a", activity="collection"}', values: 1x70 }
+      - { series: 'drave_remote_backup_lag_seconds{job="outage", instance="a"}', values: 0+60x70 }
+      - { series: 'drave_remote_backup_interval_seconds{job="outage", instance="a"}', values: 60x70 }
+      - { series: 'drave_remote_problems{job="brief", instance="a", activity="read"}', values: 0x67 1x2 }
+      - { series: 'drave_remote_problems{job="brief", instance="a", activity="collection"}', values: 0x60 1x9 }
+      - { series: 'drave_remote_backup_lag_seconds{job="brief", instance="a"}', values: 30x67 200x2 }
+      - { series: 'drave_remote_backup_interval_seconds{job="brief", instance="a"}', values: 60x70 }
+      - { series: 'drave_remote_backup_lag_seconds{job="stale", instance="a"}', values: 30x70 }
+      - { series: 'drave_remote_backup_lag_seconds{job="stale", instance="b"}', values: 0+60x70 }
+      - { series: 'drave_remote_backup_interval_seconds{job="stale", instance="a"}', values: 60x70 }
+      - { series: 'drave_remote_backup_lag_seconds{job="hourly", instance="a"}', values: 1800x70 }
+      - { series: 'drave_remote_backup_interval_seconds{job="hourly", instance="a"}', values: 3600x70 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="DraveRemoteStorageFailing", job="outage"}', value: 1 }
+          - { labels: '{alertname="DraveRemoteCollectorFailing", job="outage"}', value: 1 }
+          - { labels: '{alertname="DraveBackupBehind", job="outage"}', value: 1 }

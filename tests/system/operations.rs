@@ -281,17 +281,19 @@ fn topic_configs_table() -> String {
             "" => String::new(),
             default => format!("`{default}`"),
         };
-        table += &format!(
-            "| `{}` | `{}` | {default} | {does} |\n",
-            config.name, config.broker_name
-        );
+        let for_all = if drave_config::dynamic::sets_tiering_switch(config.name, "true") {
+            String::new()
+        } else {
+            format!("`{}`", config.broker_name)
+        };
+        table += &format!("| `{}` | {for_all} | {default} | {does} |\n", config.name);
     }
     table
 }
 
 fn series_table() -> String {
     let mut table = "| series | type | labels | meaning |\n| --- | --- | --- | --- |\n".to_owned();
-    for series in SERIES {
+    for series in SERIES.iter() {
         let (name, kind) = (series.sample_name(), series.kind.as_str());
         let labels = series.labels.iter().map(|label| format!("`{label}`"));
         let labels = labels.collect::<Vec<_>>().join(", ");
@@ -327,7 +329,7 @@ fn scrape(node: &cluster::Node) -> HashMap<String, f64> {
             assert_eq!(before, None, "{name} is there twice");
         }
     }
-    for series in SERIES {
+    for series in SERIES.iter() {
         let (name, help) = (series.sample_name(), format!("# HELP {} ", series.family()));
         assert!(text.contains(&help), "{name} is not described");
     }

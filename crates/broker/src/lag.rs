@@ -13,6 +13,7 @@ use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_partition::Partitions;
 use drave_partition::unread::Unread;
 use drave_raft::{FormatError, GroupId, RaftNode};
+use drave_remote::Remote;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -102,7 +103,12 @@ pub async fn unread_at(broker: &Broker, positions: &[Position]) -> Vec<Option<Un
                 Some(unread) => unread,
                 None => {
                     leader = None;
-                    answer_here(broker.partitions.clone(), asked).await
+                    answer_here(
+                        broker.partitions.clone(),
+                        Some(broker.remote.clone()),
+                        asked,
+                    )
+                    .await
                 }
             };
             found.extend(some.iter().copied().zip(unread));
@@ -137,20 +143,32 @@ impl PeerRequest for AskUnread {
 
 /// Registers the service that other brokers call.
 pub fn serve(broker: &Broker) {
-    peer_calls::serve(&broker.raft, &broker.partitions, |partitions, _, asked| {
-        answer_here(partitions, asked)
-    });
+    let remote = Arc::downgrade(&broker.remote);
+    peer_calls::serve(
+        &broker.raft,
+        &broker.partitions,
+        move |partitions, _, asked| answer_here(partitions, remote.upgrade(), asked),
+    );
 }
 
-async fn answer_here(partitions: Arc<Partitions>, asked: AskUnread) -> Vec<Option<Unread>> {
+async fn answer_here(
+    partitions: Arc<Partitions>,
+    remote: Option<Arc<Remote>>,
+    asked: AskUnread,
+) -> Vec<Option<Unread>> {
     let registry = partitions.registry();
+    let committed = Vec::from_iter(asked.0.iter().map(|it| {
+        let slot = registry.by_id(&it.topic)?.partition(it.partition)?;
+        Some((slot.replica()?, it.offset))
+    }));
+    if let Some(remote) = remote {
+        remote.load_times(&committed).await;
+    }
     let found = partitions.run_blocking(move || {
         let mut disk_reads = LAG_DISK_READS_MAX;
-        let unread = asked.0.iter().map(|position| {
-            let topic = registry.by_id(&position.topic)?;
-            let replica = topic.partition(position.partition)?.replica()?;
-            Some(replica.unread(position.offset, &mut disk_reads))
-        });
+        let unread = committed
+            .into_iter()
+            .map(|it| it.map(|(replica, offset)| replica.unread(offset, &mut disk_reads)));
         Ok(unread.collect())
     });
     found.await.unwrap_or_default()

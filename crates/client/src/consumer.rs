@@ -26,6 +26,7 @@ use super::waits::Wait;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const REFRESH_PAUSE: Duration = Duration::from_millis(100);
 const OFFSET_OUT_OF_RANGE: i16 = 1;
+const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// Fetch settings.
 #[derive(Clone, Debug)]
@@ -85,6 +86,8 @@ struct Shared {
     topic: String,
     config: ConsumerConfig,
     positions: Mutex<BTreeMap<i32, Position>>,
+    /// The partitions with a storage error since their last records.
+    unreadable: Mutex<BTreeMap<i32, Wait>>,
     /// Held while batches are queued and the position advances: after a change of leader, the
     /// tasks of both brokers may have fetched the same batches.
     delivery: tokio::sync::Mutex<()>,
@@ -125,6 +128,7 @@ impl Consumer {
             topic: topic.to_owned(),
             config,
             positions: Mutex::new(offsets.iter().map(position).collect()),
+            unreadable: Mutex::default(),
             delivery: tokio::sync::Mutex::new(()),
         });
         let (queue, fetched) = mpsc::channel(4);
@@ -344,6 +348,10 @@ impl Shared {
                     continue;
                 }
                 Err(error) if error.is_retriable() => {
+                    if error.code() == Some(KAFKA_STORAGE_ERROR) {
+                        let begin = || self.cluster.waits().begin(error);
+                        self.unreadable.lock().entry(index).or_insert_with(begin);
+                    }
                     moved = true;
                     self.update_at_end(index, from_offset, i64::MAX);
                     continue;
@@ -357,6 +365,9 @@ impl Shared {
             };
             let bytes = partition.records.unwrap_or_default();
             let size = bytes.len();
+            if size > 0 || from_offset >= end {
+                self.unreadable.lock().remove(&index);
+            }
             let mut batches = decode_batches(bytes, connection.address())?;
             let Some(last) = batches.last() else {
                 self.update_at_end(index, from_offset, end);

@@ -33,6 +33,8 @@ pub async fn record_time(
         .with_partitions(vec![asked]);
     let request = FetchRequest::default()
         .with_replica_id(BrokerId(-1))
+        // Otherwise the broker does not wait for a record from remote storage.
+        .with_min_bytes(1)
         .with_max_bytes(1)
         .with_session_epoch(-1)
         .with_topics(vec![topics]);

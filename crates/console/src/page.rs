@@ -34,7 +34,7 @@ macro_rules! file {
     };
 }
 
-static FILES: [File; 16] = [
+static FILES: [File; 17] = [
     file!("/", "index.html", "text/html"),
     file!("/console/style.css", "style.css", "text/css"),
     file!("/console/main.js", "main.js", "text/javascript"),
@@ -47,6 +47,7 @@ static FILES: [File; 16] = [
     file!("/console/groups.js", "groups.js", "text/javascript"),
     file!("/console/lag.js", "lag.js", "text/javascript"),
     file!("/console/mirrors.js", "mirrors.js", "text/javascript"),
+    file!("/console/remote.js", "remote.js", "text/javascript"),
     file!("/console/settings.js", "settings.js", "text/javascript"),
     file!(
         "/console/vendor/preact.js",

@@ -17,7 +17,7 @@ use drave_client::{
     available_offsets,
 };
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cursor::{Cursor, Ranges, UNAVAILABLE};
 use super::failure::Failure;
@@ -27,6 +27,8 @@ use super::shown::{Contents, Shown};
 
 /// Time for a request.
 const TIME: Duration = Duration::from_millis(1_500);
+/// Additional time for a single record that is within the log, and may be in remote storage.
+const REMOTE_TIME: Duration = Duration::from_secs(3);
 /// Records that a request gets unless it says how many.
 const COUNT: usize = 50;
 /// The newest records, newest first. Other places are those of `drave consume --from`.
@@ -131,10 +133,20 @@ pub(crate) async fn one(
 ) -> Result<Option<Shown>, Failure> {
     let offsets = BTreeMap::from([(partition, offset)]);
     let mut consumer = Consumer::start(cluster.clone(), topic, &offsets, config()).await?;
-    let Ok(Some(fetched)) = timeout_at(Instant::now() + TIME, consumer.next()).await else {
+    let mut fetched = timeout(TIME, consumer.next()).await;
+    if fetched.is_err() {
+        let is_at_end = consumer.unfinished().is_none();
         let ends = available_offsets(cluster, topic, LATEST).await?;
         check_available(cluster, topic, partition, ends.contains_key(&partition)).await?;
-        return Ok(None);
+        if !(0..ends[&partition]).contains(&offset) || is_at_end {
+            return Ok(None);
+        }
+        fetched = timeout(REMOTE_TIME, consumer.next()).await;
+    }
+    let Ok(Some(fetched)) = fetched else {
+        return Err(unreadable(&format!(
+            "offset {offset} of {topic}-{partition}"
+        )));
     };
     for batch in fetched?.batches.iter().filter(|batch| !batch.is_control()) {
         let mut records = drave_client::records(batch)?.into_iter();
@@ -149,6 +161,13 @@ pub(crate) async fn one(
     Ok(None)
 }
 
+fn unreadable(what: &str) -> Failure {
+    Failure {
+        status: StatusCode::SERVICE_UNAVAILABLE,
+        reason: format!("{what} cannot be read now: its storage is slow or failing"),
+    }
+}
+
 async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor, Failure> {
     let from = wanted.from.as_deref().unwrap_or(NEWEST);
     let newest_first = from == NEWEST;
@@ -158,7 +177,16 @@ async fn begin(cluster: &Cluster, topic: &str, wanted: &Wanted) -> Result<Cursor
         from.parse()
             .map_err(|why| Failure::bad(format!("from: {why}")))?
     };
+    // A search by time can wait for remote storage. That must not count as a missing leader.
+    let mut led = match position {
+        StartPosition::Time(_) => available_offsets(cluster, topic, LATEST).await?,
+        _ => BTreeMap::new(),
+    };
+    led.retain(|it, _| wanted.partition.is_none_or(|only| only == *it));
     let starts = position.available_offsets(cluster, topic).await?;
+    if let Some(it) = led.keys().find(|it| !starts.contains_key(it)) {
+        return Err(unreadable(&format!("{topic}-{it}")));
+    }
     let ends = available_offsets(cluster, topic, LATEST).await?;
     let range = |it: i32| Some((*starts.get(&it)?.min(ends.get(&it)?), *ends.get(&it)?));
     let partitions = match wanted.partition {
@@ -289,6 +317,8 @@ fn take(
                 continue;
             }
             if record.offset >= range.1 {
+                // The last offsets of the range can have no records.
+                range.0 = range.1;
                 return Ok(true);
             }
             if Instant::now() > until {

@@ -40,6 +40,7 @@ pub(crate) enum Question {
     Group(String),
     Lag,
     Mirrors,
+    Remote,
 }
 
 impl Question {

@@ -86,6 +86,14 @@ pub(crate) fn records_deleted(end: i64, source_start: i64) -> Problem {
     new(ProblemKind::RecordsDeleted, message, START_AGAIN)
 }
 
+pub(crate) fn remote_tier(error: std::io::Error) -> Problem {
+    new(
+        ProblemKind::Local,
+        error.to_string(),
+        "run `drave remote check`",
+    )
+}
+
 pub(crate) fn marker_removed(first_offset: i64) -> Problem {
     let message = format!(
         "the source compacted the transaction at offset {first_offset} before its outcome was mirrored"
@@ -108,6 +116,7 @@ pub(crate) fn invalid_batch(offset: i64, fault: impl Display) -> Problem {
 pub(crate) fn no_records(end: i64, source_end: i64) -> Problem {
     let message =
         format!("the source returns no records at offset {end}, below its end offset {source_end}");
-    let remedy = "if compaction has removed them, produce one record to the source partition";
+    let remedy = "if compaction has removed them, produce one record to the source partition; \
+                  for a tiered topic, check the source's remote storage";
     new(ProblemKind::SourceUnavailable, message, remedy)
 }

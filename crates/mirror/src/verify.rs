@@ -4,6 +4,7 @@
 //! because each cluster compacts on its own schedule.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,13 @@ use drave_partition::Partition;
 use drave_partition::import::state::Fingerprint;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
-use drave_partition::log::read::ReadRange;
+use drave_partition::log::read::{ReadRange, Records};
 use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::record_digests;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::source::{self, Bound, Layout, Remote};
 use crate::{Mirroring, problems};
@@ -30,6 +31,10 @@ use crate::{Mirroring, problems};
 /// A query returns after this long, and the client continues with another one.
 const QUERY_TIME: Duration = Duration::from_secs(2);
 const READ_BYTES: usize = 2 << 20;
+
+/// Reads this cluster's remote tier. The result is `None` if the offset is not there.
+type ReadTier<'a> =
+    dyn Fn(Arc<Partition>, ReadRange) -> BoxFuture<'a, Option<io::Result<Records>>> + Sync + 'a;
 
 /// Which records compaction can have removed.
 #[derive(Clone, Copy)]
@@ -46,6 +51,7 @@ impl Mirroring {
         topic: &'a str,
         index: i32,
         from: i64,
+        read_tier: &'a ReadTier<'a>,
     ) -> BoxFuture<'a, Result<Verified, Refusal>> {
         Box::pin(async move {
             let (mirror, registry) = (self.mirror(name)?, self.partitions.registry());
@@ -68,7 +74,7 @@ impl Mirroring {
                 .as_ref()
                 .and_then(|it| Some(it.ended.as_ref()?.offset));
             let end = ended.unwrap_or(i64::MAX).min(replica.view.high_watermark());
-            let start = from.max(replica.view.local_start_offset());
+            let start = from.max(replica.view.log_start_offset());
             let mut verified = Verified {
                 start,
                 next: start,
@@ -81,8 +87,13 @@ impl Mirroring {
                 let remote = layout.find(topic, mirrored.source_id, index, end)?;
                 let leader = source.broker(remote.leader).await.map_err(problems::of)?;
                 let is_compacted = known.settings.compaction.is_some();
-                self.compare_ranges((&leader, &remote), &replica, is_compacted, &mut verified)
-                    .await
+                self.compare_ranges(
+                    (&leader, &remote),
+                    (&replica, read_tier),
+                    is_compacted,
+                    &mut verified,
+                )
+                .await
             };
             match compared.await {
                 Ok(()) => {}
@@ -107,7 +118,7 @@ impl Mirroring {
     async fn compare_ranges(
         &self,
         (leader, remote): (&Connection, &Remote),
-        replica: &Arc<Partition>,
+        (replica, read_tier): (&Arc<Partition>, &ReadTier<'_>),
         in_source: bool,
         verified: &mut Verified,
     ) -> Result<(), Problem> {
@@ -156,21 +167,27 @@ impl Mirroring {
             remote.check(data.error_code)?;
             let theirs = data.records.unwrap_or_default();
             let Some(end) = end_of(&theirs).filter(|end| *end > offset) else {
-                if fetched.throttle.is_zero() {
+                // A source can be loading remote records. An error would discard the progress.
+                if fetched.throttle.is_zero() && offset == verified.start {
                     return Err(problems::no_records(offset, source_end));
                 }
                 break;
             };
+            let range = ReadRange {
+                offset,
+                bytes_max: 2 * READ_BYTES,
+                at_least_one: true,
+                isolation: Isolation::ReadUncommitted,
+            };
+            // A slow download continues, and the next query finds it in the cache.
+            let Ok(tiered) = timeout(QUERY_TIME, read_tier(replica.clone(), range)).await else {
+                break;
+            };
+            let tiered = tiered.transpose().map_err(problems::remote_tier)?;
             let (replica, mut result) = (replica.clone(), verified.clone());
             let compared = self.partitions.run_blocking(move || {
-                let isolation = Isolation::ReadUncommitted;
-                let range = ReadRange {
-                    offset,
-                    bytes_max: 2 * READ_BYTES,
-                    at_least_one: true,
-                    isolation,
-                };
-                let ours = replica.log.read(range)?.chunks.concat();
+                let ours = tiered.map_or_else(|| replica.log.read(range), Ok)?;
+                let ours = ours.chunks.concat();
                 let sparse_end = replica.view.read().import.as_ref().map(|it| it.sparse_end);
                 // The source's replicas also compact independently of each other.
                 let here_before = replica

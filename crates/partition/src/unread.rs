@@ -59,8 +59,6 @@ impl Partition {
         let next = committed.max(self.view.log_start_offset());
         let records = (self.view.high_watermark() - next).max(0);
         let age = |time_ms| self.clock.now_ms().saturating_sub(time_ms).max(0) as f64 / 1_000.0;
-        // For a remote record, the age of the first local one is a lower bound.
-        let next = next.max(self.view.local_start_offset());
         let seconds = match records {
             0 => Some(0.0),
             // Records need not have a timestamp.
@@ -69,7 +67,31 @@ impl Partition {
         Unread { records, seconds }
     }
 
+    /// The first unread offset, if it is remote and its timestamp has not been read.
+    pub fn remote_offset_without_time(&self, committed: i64) -> Option<i64> {
+        let remote = self.view.remote_offsets();
+        Some(committed.max(remote.start))
+            .filter(|it| *it < remote.end && self.unread_times.of(*it).is_none())
+    }
+
+    /// Remembers the timestamp of a remote record.
+    pub fn keep_time(&self, offset: i64, time_ms: Option<i64>) {
+        self.unread_times.keep(offset, time_ms);
+    }
+
+    /// Until the timestamp has been read, the manifest gives an upper bound.
+    fn remote_time_at(&self, offset: i64) -> Option<i64> {
+        self.unread_times.of(offset).flatten().or_else(|| {
+            let manifest = self.view.read().current_manifest();
+            let mut roots = manifest.stable.nodes.iter();
+            Some(roots.find(|it| offset < it.offsets.end)?.timestamp_max)
+        })
+    }
+
     fn time_at(&self, offset: i64, disk_reads: &mut usize) -> Option<i64> {
+        if offset < self.view.local_start_offset() {
+            return self.remote_time_at(offset);
+        }
         if let Some(known) = self.unread_times.of(offset) {
             return known;
         }

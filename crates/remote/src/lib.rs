@@ -24,9 +24,12 @@ mod collector;
 pub mod error;
 pub mod format;
 mod guard;
+pub mod metrics;
 pub mod problems;
 mod rate;
 pub mod read;
+mod record_times;
+mod references;
 mod restore;
 mod retention;
 mod status;
@@ -72,6 +75,7 @@ pub struct Remote {
     restore: restore::Local,
     guard: guard::Guard,
     checks: check::Checks,
+    time_reads: record_times::TimeReads,
     backup_wait: status::BackupWait,
 }
 
@@ -97,6 +101,7 @@ impl Remote {
             restore: restore::Local::default(),
             guard: guard::Guard::default(),
             checks: check::Checks::default(),
+            time_reads: record_times::TimeReads::default(),
             backup_wait: status::BackupWait::default(),
         });
         backup::leaders::serve(&remote);

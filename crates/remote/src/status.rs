@@ -229,10 +229,13 @@ impl Remote {
                 || registry.topics().any(|it| it.settings.remote.is_enabled()))
     }
 
-    /// The entries for the `degraded` list of `/health`.
+    /// The entries for the `degraded` list of `/health`. It needs no authentication, so they omit
+    /// the messages, which name the bucket and its server.
     pub fn degraded(&self) -> Vec<String> {
         let overdue = self.backup_status().and_then(|it| it.overdue());
-        let problems = self.problems().into_iter().map(|it| it.to_string());
+        let problems = self.problems().into_iter().map(|Problem { activity, .. }| {
+            format!("remote storage {activity} fails: see `drave remote status`")
+        });
         problems.chain(overdue).collect()
     }
 }

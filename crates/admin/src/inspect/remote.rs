@@ -7,6 +7,8 @@ use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
 
+use super::words::count;
+
 /// Describes the tiers of one topic, or of all.
 pub async fn status(
     cluster: &Cluster,
@@ -72,7 +74,7 @@ pub(crate) fn check_response(code: i16, message: Option<&str>) -> Result<(), Cli
     check(code, || "remote storage".to_owned(), message)
 }
 
-/// Lists an overdue backup and the brokers' problems. Brokers with the same problem share a line.
+/// Lists an overdue backup, problems and missing responses. Brokers with one problem share a line.
 pub fn faults(status: &Status) -> Vec<String> {
     let mut grouped: Vec<(String, Vec<String>)> = Vec::new();
     for broker in &status.brokers {
@@ -88,5 +90,15 @@ pub fn faults(status: &Status) -> Vec<String> {
         format!("broker{plural} {}: {problem}", ids.join(", "))
     });
     let overdue = status.backup.and_then(|it| it.overdue());
-    overdue.into_iter().chain(problems).collect()
+    let mut problems = Vec::from_iter(overdue.into_iter().chain(problems));
+    let silent = status.brokers.iter().filter(|it| !it.responded);
+    problems.extend(silent.map(|it| format!("broker {} does not respond", it.id)));
+    let unknown: usize = status.topics.iter().map(|it| it.unknown_partitions).sum();
+    if unknown > 0 {
+        problems.push(format!(
+            "the sizes omit {} without a responding leader",
+            count(unknown, "partition")
+        ));
+    }
+    problems
 }

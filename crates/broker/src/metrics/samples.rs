@@ -122,6 +122,18 @@ pub(super) fn per_partition(
     of_partitions(now, |offsets| Value::Gauge(value(offsets)))
 }
 
+/// Omits the partitions without a value.
+pub(super) fn per_known_partition(
+    now: &Snapshot,
+    value: fn(&PartitionMetrics) -> Option<i64>,
+) -> Vec<Sample<'_>> {
+    let sample = |partition| {
+        let (value, labels) = (Value::Gauge(value(partition)?), partition_labels(partition));
+        Some(Sample { labels, value })
+    };
+    now.partitions.iter().filter_map(sample).collect()
+}
+
 pub(super) fn per_partition_total(
     now: &Snapshot,
     value: fn(&PartitionMetrics) -> u64,
@@ -140,7 +152,7 @@ fn of_partitions(
     now.partitions.iter().map(sample).collect()
 }
 
-pub(super) fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
+fn partition_labels(offsets: &PartitionMetrics) -> Vec<Cow<'_, str>> {
     vec![
         Cow::Borrowed(offsets.topic.as_str()),
         label(offsets.partition),

@@ -8,6 +8,7 @@ use drave_config::memory::Memory;
 use drave_kafka_server::request_metrics::ApiRequestMetrics;
 use drave_metadata::broker::progress;
 use drave_metadata::broker::view::PartitionInfo;
+use drave_metadata::remote_api::Sizes;
 use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::compaction::pace::Cleaned;
 use drave_partition::traffic::{self, Totals};
@@ -55,6 +56,7 @@ pub(crate) struct Snapshot {
     /// Records that this broker has written to dead-letter queues, and those that it has dropped.
     pub dead_letters: [(&'static str, u64); 2],
     pub mirrors: Vec<MirrorMetrics>,
+    pub remote: drave_remote::metrics::Metrics,
     pub process: Process,
     /// Replicas on this broker that are still being rebuilt; `None` until the broker is registered.
     pub replicas_catching_up: Option<u32>,
@@ -136,6 +138,10 @@ pub(crate) struct PartitionMetrics {
     /// Offset after the last record that clients may read.
     pub high_watermark: i64,
     pub log_start: i64,
+    /// Set if the cluster has a bucket.
+    pub local_log_start: Option<i64>,
+    /// The same, on the leader only.
+    pub remote: Option<Sizes>,
     /// Offset up to which the log is compacted, if it ever was.
     pub compacted: Option<i64>,
     /// State of a compacted log that this broker leads.
@@ -185,6 +191,7 @@ impl Snapshot {
                     .map(|(outcome, count)| (outcome, count.load(Ordering::Relaxed)))
             },
             mirrors: MirrorMetrics::all(broker),
+            remote: broker.remote.metrics(),
             process: Process::this(),
             ..Snapshot::default()
         };
@@ -199,6 +206,7 @@ impl Snapshot {
         let registry = broker.partitions.registry();
         let mut topics: Vec<_> = registry.topics().collect();
         topics.sort_unstable_by_key(|topic| &topic.topic.name);
+        let has_bucket = broker.remote.is_used();
         for topic in topics {
             let placements = topic.topic.partitions.iter();
             for (number, (slot, placement)) in topic.partitions.iter().zip(placements).enumerate() {
@@ -218,6 +226,9 @@ impl Snapshot {
                     log_end: replica.view.read().log.next_offset(),
                     high_watermark: replica.view.high_watermark(),
                     log_start: replica.view.log_start_offset(),
+                    local_log_start: has_bucket.then(|| replica.view.local_start_offset()),
+                    remote: (has_bucket && replica.serving_epoch().is_some())
+                        .then(|| broker.remote.tiers(topic.settings.remote, &replica).sizes),
                     compacted: replica.log.compacted_offset(),
                     cleaning: (topic.settings.compaction).and_then(|_| replica.cleaning_status()),
                     pending_entries: replica.pending_entries(),

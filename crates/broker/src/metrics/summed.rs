@@ -54,6 +54,12 @@ impl Snapshot {
             sum.log_end += it.log_end;
             sum.high_watermark += it.high_watermark;
             sum.log_start += it.log_start;
+            if let Some(offset) = it.local_log_start {
+                *sum.local_log_start.get_or_insert(0) += offset;
+            }
+            if let Some(sizes) = it.remote {
+                *sum.remote.get_or_insert_default() += sizes;
+            }
             sum.pending_entries += it.pending_entries;
             sum.received_bytes += it.received_bytes;
             sum.received_records += it.received_records;

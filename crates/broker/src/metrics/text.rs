@@ -23,7 +23,7 @@ impl Snapshot {
 
 impl Collector for Snapshot {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        for series in SERIES {
+        for series in SERIES.iter() {
             let family = series.family();
             let mut metric = encoder.encode_descriptor(&family, series.help, None, series.kind)?;
             for sample in (series.samples)(self) {
@@ -135,7 +135,7 @@ mod tests {
     #[test]
     fn names_keep_to_the_conventions() {
         let snapshot = snapshot();
-        for series in SERIES {
+        for series in SERIES.iter() {
             let legal = |c: char| c.is_ascii_lowercase() || c == '_';
             assert!(series.name.chars().all(legal), "{}", series.name);
             let help = series.help;

@@ -59,6 +59,11 @@ static PATH: LazyLock<Regex> = LazyLock::new(|| {
 static MIRROR_ERROR: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(?m)^(.*?mirror.*?\b(?:error|verdict)=).*$").expect("the pattern is valid")
 });
+/// The error or URL in a log line about remote storage. It can name the bucket and its server.
+static REMOTE_DETAIL: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?m)^(.*?(?:remote|object.store|restor|catalog|bucket).*?\b(?:error|url)=).*$")
+        .expect("the pattern is valid")
+});
 /// What may be an address: [`IpAddr`] decides.
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}|\w*:[\w:.]*:[\w:.]*").expect("the pattern is valid")
@@ -82,6 +87,7 @@ pub(super) fn anonymize(files: &mut Files, known: &KnownNames) {
             *text = text.lines().map(|line| setting(line) + "\n").collect();
         } else if name.ends_with("log.txt") {
             *text = MIRROR_ERROR.replace_all(text, "${1}…").into_owned();
+            *text = REMOTE_DETAIL.replace_all(text, "${1}…").into_owned();
         }
     }
     let names = names(files, known);

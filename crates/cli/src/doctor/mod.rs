@@ -10,6 +10,7 @@ mod bundle;
 mod machines;
 mod mirrors;
 mod port;
+mod remote;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -94,6 +95,9 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     if found.advice.is_none() {
         examine_health(&cluster, &mut found).await;
         examine_mirrors(&cluster, &mut found).await;
+        if let Some((finding, advice)) = remote::check(&cluster).await {
+            found.note("remote storage", finding, advice);
+        }
     }
     let code = ExitCode::from(u8::from(found.advice.is_some()));
     let said = json!({ "checks": found.checks, "advice": found.advice });

@@ -6,7 +6,7 @@ use drave_metadata::remote_api::{Backup, Query, Sizes, Status, TopicStatus};
 use indicatif::HumanBytes;
 
 use super::session::RemoteArgs;
-use crate::output::{Output, count, print_json, print_line, table};
+use crate::output::{Output, print_json, print_line, table};
 
 /// Arguments of `drave remote status`.
 #[derive(Args)]
@@ -41,17 +41,7 @@ pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow
         "Bucket:  {url}\nBackup:  {}",
         backup(status.backup)
     ))?;
-    let mut problems = faults(&status);
-    let silent = status.brokers.iter().filter(|it| !it.responded);
-    problems.extend(silent.map(|it| format!("broker {} does not respond", it.id)));
-    let unknown: usize = status.topics.iter().map(|it| it.unknown_partitions).sum();
-    if unknown > 0 {
-        problems.push(format!(
-            "the sizes omit {} without a responding leader",
-            count(unknown, "partition")
-        ));
-    }
-    for problem in problems {
+    for problem in faults(&status) {
         print_line(&format!("Problem: {problem}"))?;
     }
     let (header, rows): (&[&str], Vec<_>) = if partitions {

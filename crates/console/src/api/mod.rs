@@ -4,6 +4,7 @@
 mod cluster;
 mod groups;
 mod mirrors;
+mod remote;
 mod topics;
 
 use axum::http::HeaderValue;
@@ -36,6 +37,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/api/v1/groups/{group}/lag", get(groups::lag))
         .route("/api/v1/lag", get(groups::furthest_behind))
         .route("/api/v1/mirrors", get(mirrors::list))
+        .route("/api/v1/remote", get(remote::status))
         .route("/api/{*path}", get(nothing))
 }
 

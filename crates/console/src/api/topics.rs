@@ -8,7 +8,7 @@ use drave_broker::http_server::Caller;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Answer, Fresh};
+use super::{Answer, Fresh, remote};
 use crate::Console;
 use crate::failure::{Asked, Failure, Named};
 use crate::paging::Page;
@@ -22,6 +22,8 @@ struct SizedTopic<'a> {
     topic: &'a TopicLine,
     /// Of the leaders' records; `None` if no leader has answered.
     bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_bytes: Option<u64>,
 }
 
 pub(super) async fn list(
@@ -34,10 +36,12 @@ pub(super) async fn list(
         let metadata = cluster.metadata_with_retry(None).await?;
         let lines = topics::list(&metadata);
         let names: Vec<&str> = lines.iter().map(|line| &*line.name).collect();
-        let sizes = sizes::of_topics(&cluster, &metadata, &names).await;
+        let sizes = sizes::of_topics(&cluster, &metadata, &names);
+        let (sizes, tiers) = tokio::join!(sizes, remote::tiers(&console, &caller, None));
         let sized = lines.iter().map(|topic| SizedTopic {
             topic,
             bytes: sizes.get(&topic.name).map(|size| size.values().sum()),
+            remote_bytes: tiers.get(&topic.name).map(|it| it.sizes.remote_bytes),
         });
         Ok(json!({ "topics": sized.collect::<Vec<_>>() }))
     };
@@ -56,10 +60,25 @@ pub(super) async fn describe(
         let described = topics::describe(&cluster, &topic).await?;
         let metadata = cluster.metadata_with_retry(Some(&[&topic])).await?;
         let sizes = sizes::of_topics(&cluster, &metadata, &[&topic]).await;
+        let tiers = remote::tiers(&console, &caller, Some(&topic))
+            .await
+            .remove(&topic);
         let mut answer = json!(described);
         for (at, line) in described.partitions.iter().enumerate() {
             let size = sizes.get(&topic).and_then(|it| it.get(&line.partition));
-            answer["partitions"][at]["bytes"] = json!(size);
+            let row = &mut answer["partitions"][at];
+            row["bytes"] = json!(size);
+            if let Some(Some(it)) = tiers
+                .as_ref()
+                .and_then(|it| it.partitions.get(line.partition as usize))
+            {
+                row["first_local_offset"] = json!(it.local_start_offset);
+                row["remote_bytes"] = json!(it.sizes.remote_bytes);
+                row["pending_bytes"] = json!(it.sizes.pending_bytes);
+            }
+        }
+        if let Some(tiers) = tiers {
+            answer["remote_mode"] = json!(tiers.mode);
         }
         Ok(answer)
     };

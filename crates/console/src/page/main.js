@@ -8,6 +8,7 @@ import { Mirrors } from './mirrors.js';
 import { Problem, address } from './parts.js';
 import { html, render, useEffect, useRef, useState } from './vendor/preact.js';
 import { Records } from './records.js';
+import { Remote } from './remote.js';
 import { Topic, Topics } from './topics.js';
 
 /** `#/topics/orders?sort=name` as its parts. */
@@ -28,6 +29,7 @@ function viewOf({ path }) {
   if (kind === 'topics') return !name ? Topics : part === 'records' ? Records : Topic;
   if (kind === 'groups') return name ? Group : Groups;
   if (kind === 'mirrors') return Mirrors;
+  if (kind === 'remote') return Remote;
   if (kind === 'brokers' && name) return Broker;
   return Overview;
 }
@@ -38,6 +40,7 @@ const MENU = [
   ['Topics', ['topics']],
   ['Groups', ['groups']],
   ['Mirrors', ['mirrors']],
+  ['Remote storage', ['remote']],
 ];
 
 function Page() {
@@ -57,7 +60,7 @@ function Page() {
     if (shown.current !== place) document.getElementById('content').focus();
     shown.current = place;
   }, [place]);
-  const menu = ['topics', 'groups', 'mirrors'].find((kind) => kind === route.path[0]);
+  const menu = ['topics', 'groups', 'mirrors', 'remote'].find((kind) => kind === route.path[0]);
   const { answer } = known;
   return html`
     <a class="skip" href="#content" onClick=${(event) => {

@@ -162,6 +162,7 @@ export function Records({ route, known }) {
         const { unread } = state;
         state = { ...answer, records: isLive ? records.slice(0, SHOWN_MAX) : records, searched: state.searched + answer.searched };
         state.unread = answer.unread ? { ...answer.unread, count: answer.unread.count + (unread?.count ?? 0) } : unread;
+        state.isStalled = !answer.done && answer.searched === 0;
         setFound(state);
         if (isLive && answer.done) await new Promise((wake) => setTimeout(wake, 1000));
       }
@@ -222,6 +223,7 @@ export function Records({ route, known }) {
       html`<button class="plain" onClick=${() => save(topic, found.records).catch((error) => setProblem(error.message))}>Save ${counted(found.records.length, 'record')}</button>`}
     </p>
     <${Problem} text=${found.unavailable && `Skipped partitions without a leader: ${found.unavailable.map((it) => `${topic}-${it}`).join(', ')}`} />
+    ${isRunning && found.isStalled && html`<p class="quiet">Waiting for records. If the topic is tiered, see <a href="#/remote">Remote storage</a>.</p>`}
     ${found.unread && html`<p class="quiet">The expression could not be evaluated on ${counted(found.unread.count, 'record')}: ${found.unread.because}</p>`}
     <div class="scroll" tabindex="0" role="region" aria-label="Records">
       <table class="records">

@@ -4,16 +4,20 @@
 import { change, useAnswer } from './ask.js';
 import { Change, Field, allows, typed } from './change.js';
 import { Finder, Pages, Problem, Table, address, bytes, counted, number, paged } from './parts.js';
+import { MODES } from './remote.js';
 import { Settings } from './settings.js';
 import { html } from './vendor/preact.js';
 
 const flag = (value) => (value > 0 ? html`<b class="bad">${number(value)}</b>` : '0');
 
-const topics = [
+const size = (title, field) => ({ title, sort: field, kind: 'number', cell: (it) => bytes(it[field]) });
+const sizes = (hasBucket) => (hasBucket ? [size('Local size', 'bytes'), size('Remote size', 'remote_bytes')] : [size('Size', 'bytes')]);
+
+const topics = (hasBucket) => [
   { title: 'Topic', sort: 'name', cell: (it) => html`<a href=${address(['topics', it.name])}>${it.name}</a>` },
   { title: 'Partitions', sort: 'partitions', kind: 'number', cell: (it) => number(it.partitions) },
   { title: 'Replication factor', sort: 'replication_factor', kind: 'number', cell: (it) => it.replication_factor },
-  { title: 'Size', sort: 'bytes', kind: 'number', cell: (it) => bytes(it.bytes) },
+  ...sizes(hasBucket),
   { title: 'Without leader', sort: 'without_leader', kind: 'number', cell: (it) => flag(it.without_leader) },
   { title: 'Under-replicated', sort: 'under_replicated', kind: 'number', cell: (it) => flag(it.under_replicated) },
   {
@@ -45,7 +49,7 @@ export function Topics({ route, known }) {
     </div>
     ${allows(known, 'topics') && html`<${NewTopic} again=${again} />`}
     <${Problem} text=${error} />
-    ${answer && html`<${Table} label="Topics" columns=${topics} rows=${answer.topics} route=${route} />`}
+    ${answer && html`<${Table} label="Topics" columns=${topics(answer.topics.some((it) => 'remote_bytes' in it))} rows=${answer.topics} route=${route} />`}
     ${answer && html`<${Pages} route=${route} found=${answer.found} />`}
   `;
 }
@@ -89,6 +93,7 @@ export function Topic({ route, known }) {
   const { answer, error, again } = useAnswer(path, paged(route));
   const alter = allows(known, 'configs') && !answer?.internal && ((configs) => change('PATCH', path, { configs }));
   const look = (partition) => address(['topics', name, 'records'], { partition });
+  const mode = MODES[answer?.remote_mode];
   const partitions = [
     { title: 'Partition', sort: 'partition', cell: (it) => html`<a href=${look(it.partition)}>${it.partition}</a>` },
     { title: 'Leader', sort: 'leader', kind: 'number', cell: (it) => it.leader ?? html`<b class="bad">none</b>` },
@@ -102,8 +107,10 @@ export function Topic({ route, known }) {
         }),
     },
     { title: 'First offset', sort: 'first_offset', kind: 'number', cell: (it) => number(it.first_offset) },
+    ...(mode ? [{ title: 'First local offset', sort: 'first_local_offset', kind: 'number', cell: (it) => number(it.first_local_offset) }] : []),
     { title: 'Next offset', sort: 'next_offset', kind: 'number', cell: (it) => number(it.next_offset) },
-    { title: 'Size', sort: 'bytes', kind: 'number', cell: (it) => bytes(it.bytes) },
+    ...sizes(mode),
+    ...(mode ? [size('Pending upload', 'pending_bytes')] : []),
   ];
   return html`
     <div class="head">
@@ -113,7 +120,7 @@ export function Topic({ route, known }) {
     <${Problem} text=${error} />
     ${answer &&
     html`
-      <p class="quiet">${counted(answer.all, 'partition')}${answer.internal ? ', internal' : ''}, id ${answer.id}</p>
+      <p class="quiet">${counted(answer.all, 'partition')}${answer.internal ? ', internal' : ''}${mode ? `, ${mode}` : ''}, id ${answer.id}</p>
       <${Table} label="Partitions" columns=${partitions} rows=${answer.partitions} route=${route} />
       <${Pages} route=${route} found=${answer.found} />
       <${Settings} path=${`${path}/configs`} alter=${alter} />

@@ -43,7 +43,7 @@ pub(super) async fn describe(
             .get(&visit.scope.topic)
             .filter(|it| it.id == topic_id);
         let remedy = match topic.and_then(|it| it.partitions.get(partition)) {
-            Some(placement) => remedy(&offsets, tiers.get(&placement.group)),
+            Some(placement) => remedy(fault, &offsets, tiers.get(&placement.group)),
             None => format!("the topic is deleted; before restoring it, {RECOVER}"),
         };
         let records = Some(Affected {
@@ -90,11 +90,14 @@ fn merge(unreadable: &[(Visit, Fault)]) -> Vec<(&Visit, Fault, Range<i64>)> {
     merged
 }
 
-fn remedy(offsets: &Range<i64>, tiers: Option<&Tiers>) -> String {
+fn remedy(fault: Fault, offsets: &Range<i64>, tiers: Option<&Tiers>) -> String {
     match tiers {
         Some(it) if offsets.end <= it.start_offset => {
             "none is needed: the records are deleted, and the next catalog omits them".to_owned()
         }
+        Some(it) if offsets.start >= it.local_start_offset && fault == Fault::Missing => format!(
+            "{RECOVER}. The records are still local: a tiered topic uploads them again before they leave the disk"
+        ),
         Some(it) if offsets.start >= it.local_start_offset => format!(
             "{RECOVER}. The records are still local: on a tiered topic, raise the local retention until then"
         ),

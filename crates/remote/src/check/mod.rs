@@ -145,6 +145,9 @@ async fn check(
             .warnings
             .push(format!("{cause}: they were checked up to the last catalog"));
     }
+    if remote.metadata.image().remote.active_restore().is_some() {
+        report.warnings.push("a restore is in progress".to_owned());
+    }
     let has_lost_page = walk.confirmed.iter().any(|(visit, _)| visit.node.level > 0);
     if has_lost_page || snapshot.lost_catalog.is_some() || !report.warnings.is_empty() {
         report.warnings.push(

@@ -1,6 +1,8 @@
 //! Exposes mirrors as a config resource type; see [`drave_metadata::mirror_api`].
 
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_auth::authorizer::Resource;
@@ -8,7 +10,9 @@ use drave_base::limits::MIRROR_REQUEST_BYTES_MAX;
 use drave_metadata::mirror_api::{Action, Query};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
+use drave_partition::Partition;
 use drave_protocol::extensions::RESOURCE_MESSAGE;
+use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use serde::de::DeserializeOwned;
@@ -74,7 +78,20 @@ pub(super) async fn query(
                     message,
                 ));
             }
-            serde_json::to_vec(&mirrors.verify(name, &topic, partition, from).await?)
+            let read_tier = |replica: Arc<Partition>, range| {
+                let reader = broker.remote.reader.clone();
+                async move {
+                    Some(
+                        reader
+                            .load(&replica, range)
+                            .await?
+                            .map_err(io::Error::other),
+                    )
+                }
+                .boxed()
+            };
+            let verified = mirrors.verify(name, &topic, partition, from, &read_tier);
+            serde_json::to_vec(&verified.await?)
         }
     };
     Ok(response.expect("the responses contain no maps").into())

@@ -1,0 +1,40 @@
+//! The metrics of consumer groups and share groups.
+
+use prometheus_client::metrics::MetricType;
+
+use crate::metrics::samples::{counters, per_lag};
+use crate::metrics::types::{Series, Value};
+
+pub(super) const SERIES: &[Series] = &[
+    Series {
+        name: "group_committed_offset",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Committed offset of a consumer group, reported by its coordinator. For a share \
+               group, the start offset, reported by the partition leader.",
+        samples: |now| per_lag(now, |lag| Some(Value::Gauge(lag.committed))),
+    },
+    Series {
+        name: "group_lag_records",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Consumer lag in records; absent while no replica of the partition responds.",
+        samples: |now| per_lag(now, |lag| lag.records.map(Value::Gauge)),
+    },
+    Series {
+        name: "group_lag_seconds",
+        kind: MetricType::Gauge,
+        labels: &["group", "topic", "partition"],
+        help: "Age of the group's oldest unread record by its timestamp; 0 without lag. Can be \
+               absent at first if many timestamps must be read from disk.",
+        samples: |now| per_lag(now, |lag| lag.seconds.map(Value::Real)),
+    },
+    Series {
+        name: "dead_letters",
+        kind: MetricType::Counter,
+        labels: &["outcome"],
+        help: "Records that share groups could not process, reported by the partition leader: \
+               written to the dead-letter queue, or dropped because the queue cannot accept them.",
+        samples: |now| counters(now.dead_letters),
+    },
+];

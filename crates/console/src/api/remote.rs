@@ -1,0 +1,60 @@
+//! The API endpoint for tiered storage and backup.
+
+use std::collections::BTreeMap;
+
+use axum::extract::{Extension, State};
+use drave_admin::inspect::remote;
+use drave_auth::authorizer::Resource;
+use drave_broker::http_server::Caller;
+use drave_metadata::remote_api::TopicStatus;
+use drave_metadata::state::acls::Operation;
+use serde_json::{Value, json};
+
+use super::{Answer, Fresh};
+use crate::Console;
+use crate::failure::Asked;
+use crate::paging::Page;
+use crate::sharing::Question;
+
+/// Returns the status, with one page of topics.
+pub(super) async fn status(
+    State(console): State<Console>,
+    Extension(caller): Extension<Caller>,
+    Asked(page): Asked<Page>,
+) -> Answer<Value> {
+    let asked = async {
+        let status = remote::status(&console.cluster(&caller), None, false).await?;
+        Ok(json!({
+            "url": status.url,
+            "backup": status.backup,
+            "problems": remote::faults(&status),
+            "topics": Vec::from_iter(status.topics.iter().map(topic_row)),
+        }))
+    };
+    let shared = console.shared(&caller, Question::Remote, asked);
+    Ok(Fresh(page.of(&*shared.await?, "topics", "name")))
+}
+
+fn topic_row(topic: &TopicStatus) -> Value {
+    let mut row = json!(topic.sizes);
+    row["name"] = json!(topic.name);
+    row["mode"] = json!(topic.mode);
+    row
+}
+
+/// One topic with its partitions, or all topics. Empty without remote storage or permission.
+pub(super) async fn tiers(
+    console: &Console,
+    caller: &Caller,
+    topic: Option<&str>,
+) -> BTreeMap<String, TopicStatus> {
+    let is_allowed = console
+        .rights(caller)
+        .have(Operation::Describe, Resource::Cluster);
+    if !is_allowed || !console.broker.remote.is_used() {
+        return BTreeMap::new();
+    }
+    let status = remote::status(&console.cluster(caller), topic, topic.is_some()).await;
+    let topics = status.unwrap_or_default().topics.into_iter();
+    topics.map(|it| (it.name.clone(), it)).collect()
+}

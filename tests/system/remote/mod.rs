@@ -1,0 +1,19 @@
+//! Tiered storage, backup and restore on `file://`, from the view of clients and operators.
+
+mod bucket;
+mod faults;
+pub(crate) mod levels;
+mod operations;
+mod reads;
+mod replicas;
+mod restore;
+mod restore_topic;
+mod retention;
+mod settings;
+mod site;
+mod tools;
+mod topic;
+
+const DAY_MS: i64 = 86_400_000;
+/// Longer than any test.
+const TRANSACTION_TIMEOUT_MS: i32 = 900_000;
