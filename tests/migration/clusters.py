@@ -1,4 +1,4 @@
-"""Local Kafka and drave clusters of three brokers, for migrate.py and benches/mirror."""
+"""Local Kafka and drave clusters of three brokers, for tests and benchmarks in Python."""
 
 import json
 import os
@@ -119,6 +119,16 @@ class Cluster:
 
     def partitions(self, topic: str) -> list[dict[str, Any]]:
         return self.query("topic", "describe", topic)["partitions"]
+
+    def tiers(self, topic: str) -> list[dict[str, Any]]:
+        """The offsets and sizes of each partition's local and remote tier."""
+
+        def complete() -> list[dict[str, Any]] | None:
+            topics = self.query("remote", "status", "--partitions")["topics"]
+            found = next((it["partitions"] for it in topics if it["name"] == topic), [])
+            return None if None in found else found
+
+        return wait_for(f"the leaders of {topic}", complete)
 
     def end_offset_sum(self, topic: str) -> int:
         return sum(it["next_offset"] or 0 for it in self.partitions(topic))

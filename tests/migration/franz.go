@@ -1,12 +1,14 @@
-// The franz-go clients of the migration test. Built with the module in tests/compat/go.
+// The franz-go clients of the migration and disaster tests. Built with the module in tests/compat/go.
 //
 //	consume BOOTSTRAP COUNT TOPIC...        consumes and commits COUNT records; prints their offsets
+//	digest BOOTSTRAP COUNT TOPIC...         like tests/disaster/Digest.java
 //	produce BOOTSTRAP ID TOPIC              writes the first record of producer ID; prints its offset
 //	raise-epochs BOOTSTRAP EPOCH TOPIC...   moves leaders until every leader epoch is at least EPOCH
 package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"hash/crc32"
 	"log"
@@ -49,6 +51,32 @@ func consume(seeds kgo.Opt, count int, topics []string) {
 		}
 	}
 	check(client.CommitUncommittedOffsets(ctx))
+}
+
+func hash(bytes []byte) string {
+	if bytes == nil {
+		return "null"
+	}
+	return fmt.Sprintf("%x", sha256.Sum256(bytes))
+}
+
+func digest(seeds kgo.Opt, count int, topics []string) {
+	client := must(kgo.NewClient(seeds, kgo.ConsumeTopics(topics...),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted())))
+	defer client.Close()
+	for count > 0 {
+		fetches := client.PollFetches(ctx)
+		check(fetches.Err())
+		for _, it := range fetches.Records() {
+			fields := []any{it.Topic, it.Partition, it.Offset, it.Timestamp.UnixMilli(),
+				hash(it.Key), hash(it.Value)}
+			for _, header := range it.Headers {
+				fields = append(fields, header.Key, hash(header.Value))
+			}
+			fmt.Println(fields...)
+			count--
+		}
+	}
 }
 
 // produce encodes the batch itself, because the client cannot be given a producer id.
@@ -109,6 +137,8 @@ func main() {
 	switch os.Args[1] {
 	case "consume":
 		consume(seeds, number, topics)
+	case "digest":
+		digest(seeds, number, topics)
 	case "produce":
 		produce(seeds, int64(number), topics[0])
 	case "raise-epochs":
