@@ -20,6 +20,8 @@ use crate::{Backend, Call, Listed, StoreError};
 
 /// The folder of unfinished uploads.
 pub(crate) const UPLOADS: &str = ".uploads";
+/// The ending of temporary files. No other file is removed from [`UPLOADS`].
+const TEMPORARY: &str = ".drave-upload";
 /// A temporary file of this age is abandoned. If its upload is still running, the rename fails.
 const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
@@ -29,11 +31,8 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    pub(crate) fn new(root: PathBuf) -> Directory {
-        Directory {
-            root,
-            threads: Threads::new(),
-        }
+    pub(crate) fn new(root: PathBuf, threads: Threads) -> Directory {
+        Directory { root, threads }
     }
 
     /// Calls `work` with the root and the key.
@@ -96,7 +95,7 @@ fn failure(root: &Path, key: String, error: &io::Error) -> StoreError {
     let message = format!("{}: {error}", root.join(&key).display());
     match error.kind() {
         ErrorKind::NotFound if root.is_dir() => StoreError::NotFound(key),
-        ErrorKind::NotFound => StoreError::Unavailable(format!(
+        ErrorKind::NotFound => StoreError::Invalid(format!(
             "directory {} does not exist: create or mount it",
             root.display()
         )),
@@ -119,7 +118,15 @@ fn read(mut file: File, range: Range<u64>) -> io::Result<Bytes> {
 fn upload(root: &Path, key: &str, parts: &[Bytes]) -> io::Result<()> {
     let uploads = root.join(UPLOADS);
     create_folder(&uploads)?;
-    let temporary = uploads.join(format!("{:016x}", RandomState::new().hash_one(key)));
+    if uploads.is_symlink() {
+        return Err(io::Error::other(format!(
+            "{UPLOADS} is a symbolic link: remove it"
+        )));
+    }
+    let temporary = uploads.join(format!(
+        "{:016x}{TEMPORARY}",
+        RandomState::new().hash_one(key)
+    ));
     let file = File::options()
         .write(true)
         .create_new(true)
@@ -170,7 +177,8 @@ fn create_folder(path: &Path) -> io::Result<()> {
 fn remove_abandoned(uploads: &Path, now: SystemTime) {
     for entry in fs::read_dir(uploads).into_iter().flatten().flatten() {
         let modified = entry.metadata().and_then(|it| it.modified());
-        if modified.is_ok_and(|it| it < now - ABANDONED_AFTER) {
+        let is_temporary = entry.file_name().to_string_lossy().ends_with(TEMPORARY);
+        if is_temporary && modified.is_ok_and(|it| it < now - ABANDONED_AFTER) {
             drop(fs::remove_file(entry.path()));
         }
     }

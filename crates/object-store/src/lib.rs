@@ -23,15 +23,17 @@ use futures_util::stream::{BoxStream, StreamExt};
 use self::cloud::Cloud;
 use self::directory::Directory;
 pub use self::limits::descriptors_max;
+use self::threads::Threads;
 
 /// The empty object that is written and deleted to check permissions.
 pub const PROBE_KEY: &str = "probe";
 
 /// Opens the store at `url`, without a request to it. Blocks on local files.
 pub fn connect(url: &str, config: &Config) -> Result<Arc<dyn Backend>, StoreError> {
+    let threads = Threads::of_store(config.remote_url() == Some(url));
     match Location::parse(url) {
-        Ok(Location::Directory(root)) => Ok(Arc::new(Directory::new(root))),
-        Ok(Location::Bucket(bucket)) => Ok(Arc::new(Cloud::open(bucket, config)?)),
+        Ok(Location::Directory(root)) => Ok(Arc::new(Directory::new(root, threads))),
+        Ok(Location::Bucket(bucket)) => Ok(Arc::new(Cloud::open(bucket, config, threads)?)),
         Err(error) => Err(StoreError::Invalid(format!("the URL {error}"))),
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::StoreError;
 
-/// The threads of one store.
+/// The threads of one share.
 pub(crate) const THREADS_MAX: usize = 16;
 
 /// Only its blocking pool is used.
@@ -22,12 +22,24 @@ static POOL: LazyLock<Runtime> = LazyLock::new(|| {
         .expect("a runtime without drivers needs no system resources")
 });
 
-/// One store's share of the threads.
+static OF_SOURCES: LazyLock<Threads> = LazyLock::new(Threads::new);
+
+/// A share of the threads.
+#[derive(Clone)]
 pub(crate) struct Threads(Arc<Semaphore>);
 
 impl Threads {
     pub(crate) fn new() -> Threads {
         Threads(Arc::new(Semaphore::new(THREADS_MAX)))
+    }
+
+    /// All restore sources have one share, so that they cannot stop the cluster's own store.
+    pub(crate) fn of_store(is_own: bool) -> Threads {
+        if is_own {
+            Threads::new()
+        } else {
+            OF_SOURCES.clone()
+        }
     }
 
     /// Work that has started counts against the share until it ends, even if the caller gives up.

@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -106,12 +106,12 @@ impl Response {
 pub(super) struct Http {
     id: u64,
     tls: Connector,
-    pub threads: Arc<Threads>,
+    pub threads: Threads,
 }
 
 impl Http {
     /// Blocks on local files.
-    pub(super) fn new(ca_file: Option<&str>) -> Result<Http, StoreError> {
+    pub(super) fn new(ca_file: Option<&str>, threads: Threads) -> Result<Http, StoreError> {
         let tls = match ca_file.map(|file| Trust::load(&Truststore::file(file), None)) {
             Some(Ok(trust)) => Connector::trusting(trust),
             Some(Err(error)) => {
@@ -124,7 +124,7 @@ impl Http {
         Ok(Http {
             id: rand::random(),
             tls,
-            threads: Arc::new(Threads::new()),
+            threads,
         })
     }
 

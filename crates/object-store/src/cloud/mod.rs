@@ -26,6 +26,7 @@ use self::http::Http;
 use self::providers::Setup;
 use self::session::Session;
 use self::variables::Variables;
+use crate::threads::Threads;
 use crate::{Backend, Call, Listed, StoreError};
 
 /// The minimum time between two reads of the credentials file.
@@ -54,7 +55,11 @@ struct CredentialsFile {
 
 impl Cloud {
     /// Sends no request. Blocks on local files.
-    pub(crate) fn open(bucket: BucketUrl, config: &Config) -> Result<Cloud, StoreError> {
+    pub(crate) fn open(
+        bucket: BucketUrl,
+        config: &Config,
+        threads: Threads,
+    ) -> Result<Cloud, StoreError> {
         let (variables, file) = match config.remote_log_storage_credentials_file.clone() {
             Some(path) => {
                 let accepted = variables::read(&path)?;
@@ -69,7 +74,7 @@ impl Cloud {
             }
             None => (Variables::of_environment(), None),
         };
-        let http = Http::new(config.remote_log_storage_ca_file.as_deref())?;
+        let http = Http::new(config.remote_log_storage_ca_file.as_deref(), threads)?;
         let session = Session::new(&Setup {
             bucket: &bucket,
             config,

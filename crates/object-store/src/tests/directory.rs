@@ -9,7 +9,7 @@ use drave_config::Config;
 use futures_util::FutureExt;
 
 use super::keys;
-use crate::StoreError::{NotFound, Unavailable, WrongSize};
+use crate::StoreError::{Invalid, NotFound, WrongSize};
 use crate::directory::UPLOADS;
 use crate::threads::{THREADS_MAX, Threads};
 use crate::{Store, connect};
@@ -46,10 +46,10 @@ async fn reads_create_nothing_and_a_missing_root_is_not_a_missing_object() {
     let (empty, missing) = (open(root.path()), open(&root.path().join("unmounted")));
     assert_eq!(keys(&empty, "data").await, Ok(Vec::new()));
     assert!(matches!(empty.get("a/k", 9).await, Err(NotFound(_))));
-    assert!(matches!(missing.get("a/k", 9).await, Err(Unavailable(_))));
+    assert!(matches!(missing.get("a/k", 9).await, Err(Invalid(_))));
     assert!(matches!(
         missing.put("a/k", Vec::new()).await,
-        Err(Unavailable(_))
+        Err(Invalid(_))
     ));
     assert!(keys(&missing, "data").await.is_err());
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
@@ -60,15 +60,22 @@ async fn an_upload_removes_the_files_of_killed_uploads() {
     let root = tempfile::tempdir().unwrap();
     let (store, uploads) = (open(root.path()), root.path().join(UPLOADS));
     fs::create_dir(&uploads).unwrap();
-    let (killed, running) = (uploads.join("killed"), uploads.join("running"));
-    File::create(&killed)
-        .unwrap()
-        .set_modified(SystemTime::UNIX_EPOCH)
-        .unwrap();
+    let [killed, running, other] =
+        ["1.drave-upload", "2.drave-upload", "other"].map(|it| uploads.join(it));
+    for old in [&killed, &other] {
+        File::create(old)
+            .unwrap()
+            .set_modified(SystemTime::UNIX_EPOCH)
+            .unwrap();
+    }
     File::create(&running).unwrap();
     store.put("k", Vec::new()).await.unwrap();
-    assert!(!killed.exists() && running.exists());
+    assert!(!killed.exists() && running.exists() && other.exists());
     assert_eq!(keys(&store, "").await.unwrap(), ["k"]);
+
+    fs::rename(&uploads, root.path().join("elsewhere")).unwrap();
+    std::os::unix::fs::symlink("elsewhere", &uploads).unwrap();
+    assert!(store.put("k", Vec::new()).await.is_err());
 }
 
 #[test]
