@@ -5,7 +5,6 @@ use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::mirror_changes::MirrorChange;
-use drave_metadata::state::topic_configs::tiering;
 use drave_metadata::{SUBMIT_TIMEOUT, done_or_refusal};
 use uuid::Uuid;
 
@@ -152,19 +151,6 @@ impl Control<'_> {
 
     async fn follow(&self, topic: &Topic, total: u32, mut changes: Configs) -> Result<(), Refusal> {
         let metadata = &self.link.broker.metadata;
-        let mut outcome = Ok(());
-        if let Some((_, policy)) = changes.iter_mut().find(|it| it.0 == "cleanup.policy")
-            && tiering::compacts(policy.as_deref())
-            && tiering::is_tiered(&topic.configs)
-        {
-            // Compaction would drop tombstones whose keys remain in the remote tier, and retention
-            // would delete records that the source keeps. The empty policy does neither.
-            *policy = Some(String::new());
-            outcome = Err(Refusal::new(
-                kafka_protocol::ResponseError::InvalidConfig,
-                "the source topic is compacted, but the copy is tiered and keeps all records",
-            ));
-        }
         changes.retain(|(name, value)| topic.configs.get(name) != value.as_ref());
         if !changes.is_empty() {
             let change = MirrorChange::Configure(topic.id, changes);
@@ -182,7 +168,7 @@ impl Control<'_> {
                     .await,
             )?;
         }
-        outcome
+        Ok(())
     }
 }
 
