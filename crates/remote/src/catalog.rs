@@ -106,6 +106,15 @@ pub struct PartitionBackup {
     pub share_offsets: Vec<(String, i64)>,
 }
 
+impl TopicBackup {
+    pub(crate) fn deleted_at(&self, at_ms: i64) -> TopicBackup {
+        TopicBackup {
+            deleted_at_ms: Some(at_ms),
+            ..self.clone()
+        }
+    }
+}
+
 impl Catalog {
     /// The id of the entry from which a topic is restored: its own or its predecessor's.
     pub(crate) fn restorable(&self, id: Uuid) -> Uuid {

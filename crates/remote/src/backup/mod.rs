@@ -23,6 +23,7 @@ use drave_metadata::broker::confirmation::{Decision, Premise};
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
 use drave_metadata::state::topic_configs::TopicSettings;
+use drave_metadata::state::topic_configs::tiering::is_tiered;
 use drave_object_store::Store;
 use drave_partition::tiers::manifest::ChainKind;
 use tokio::sync::Mutex;
@@ -41,6 +42,8 @@ use crate::{Remote, TICK};
 
 /// The previous catalog is given up after it was missing or corrupt in this many rounds.
 const DAMAGED_READS_MAX: u32 = 8;
+/// Consecutive incomplete catalogs after which the next round no longer begins early.
+const EARLY_ROUNDS_MAX: u32 = 4;
 /// The longest wait for uploads, and the longest pause after an incomplete round.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
@@ -73,15 +76,24 @@ impl Publisher {
 
     pub(crate) async fn run(&self) {
         let bucket = &self.remote.bucket;
+        let mut incomplete: u32 = 0;
         loop {
             let (started, has_backup) = (Instant::now(), bucket.settings().remote_backup_enable);
             let outcome = self.publish().await;
             bucket.problems.report(Activity::Backup, &outcome);
-            let is_complete = outcome.is_ok_and(|it| {
-                !has_backup || it.catalog.complete_at_ms() == it.catalog.taken_at_ms
-            });
+            let catalog = outcome.ok().map(|it| it.catalog);
+            if let Some(it) = &catalog {
+                let is_complete = !has_backup || it.complete_at_ms() == it.taken_at_ms;
+                incomplete = if is_complete {
+                    0
+                } else {
+                    incomplete.saturating_add(1)
+                };
+            }
+            let is_early = catalog.is_none() || (1..=EARLY_ROUNDS_MAX).contains(&incomplete);
+            let is_empty = catalog.is_some_and(|it| it.cluster.is_none() && it.topics.is_empty());
             let pause = || {
-                if is_complete {
+                if !is_early {
                     self.interval() / 2
                 } else {
                     WAIT_MAX.min(self.interval() / 8)
@@ -90,6 +102,22 @@ impl Publisher {
             sleep(TICK).await;
             while started.elapsed() < pause() {
                 sleep(TICK).await;
+            }
+            if is_empty {
+                self.wait_for_use().await;
+            }
+        }
+    }
+
+    /// Waits until backup is on or a topic is tiered. A round costs a read barrier per partition.
+    async fn wait_for_use(&self) {
+        let mut images = self.remote.metadata.watch();
+        loop {
+            let image = images.borrow_and_update().clone();
+            let is_used = self.remote.bucket.settings().remote_backup_enable
+                || image.topics.values().any(|it| is_tiered(&it.configs));
+            if is_used || images.changed().await.is_err() {
+                return;
             }
         }
     }
@@ -177,7 +205,7 @@ impl Publisher {
         let mut topics = Vec::from_iter(image.topics.values());
         topics.retain(|it| !image.remote.is_restoring(&it.name, it.id));
         let placements = topics.iter().flat_map(|topic| &topic.partitions);
-        let groups: Vec<u64> = placements.map(|it| it.group).collect();
+        let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
         let mut offsets = Offsets::default();
         if has_backup {
@@ -191,10 +219,23 @@ impl Publisher {
             catalog.cluster = Some(state::capture(image, at_ms));
         }
         let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
-        let reports = leaders::gather(&self.remote, groups, flush).await;
+        let mut reports = leaders::gather(&self.remote, groups.clone(), flush).await;
+        // A leader may have changed during the flush.
+        groups.retain(|it| !reports.contains_key(it));
+        reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
         let (config, current) = (self.remote.bucket.settings(), self.remote.metadata.image());
         let defaults = Arc::new(state::topic_defaults(image, &config));
         for topic in topics {
+            let known = previous.and_then(|it| it.topics.get(&topic.id));
+            if let Some(known) = known.filter(|it| has_lost_records(topic, it, &reports)) {
+                warn!(
+                    topic = topic.name,
+                    "the backup has records that the topic has lost: keeping them as a deleted topic"
+                );
+                catalog
+                    .topics
+                    .insert(Uuid::new_v4(), known.deleted_at(now_ms));
+            }
             let mut entry = TopicBackup {
                 name: topic.name.clone(),
                 configs: topic.configs.clone(),
@@ -229,13 +270,7 @@ impl Publisher {
             if !image.topic_names.contains_key(id)
                 && now_ms < deleted_at_ms.saturating_add_unsigned(retention_ms)
             {
-                catalog.topics.insert(
-                    *id,
-                    TopicBackup {
-                        deleted_at_ms: Some(deleted_at_ms),
-                        ..topic.clone()
-                    },
-                );
+                catalog.topics.insert(*id, topic.deleted_at(deleted_at_ms));
             }
         }
         if let Some(previous) = previous.filter(|_| has_backup) {
@@ -294,14 +329,23 @@ fn keep_predecessors(catalog: &mut Catalog, previous: &Catalog) {
         );
     }
     for (id, topic) in kept {
-        catalog.topics.insert(
-            *id,
-            TopicBackup {
-                deleted_at_ms: Some(now_ms),
-                ..topic.clone()
-            },
-        );
+        catalog.topics.insert(*id, topic.deleted_at(now_ms));
     }
+}
+
+/// Whether a log ends before its backup, as it can after `drave recover`.
+fn has_lost_records(topic: &Topic, known: &TopicBackup, reports: &BTreeMap<u64, Report>) -> bool {
+    topic
+        .partitions
+        .iter()
+        .zip(&known.partitions)
+        .any(|(placement, known)| {
+            let end = known.manifest.end(ChainKind::Unstable);
+            reports.get(&placement.group).is_some_and(|it| {
+                it.manifest.end(ChainKind::Unstable) < end
+                    && it.high_watermark.is_some_and(|it| it < end)
+            })
+        })
 }
 
 fn partition_entries(

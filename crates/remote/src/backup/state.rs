@@ -13,16 +13,13 @@ use crate::catalog::{ClusterBackup, Configs, TopicBackup};
 
 const ACLS_PER_COMMAND: usize = scaled!(256, 4);
 /// The topic configs that decide which records are kept, and where.
-const PINNED: [&str; 11] = [
+const PINNED: [&str; 8] = [
     "cleanup.policy",
     "delete.retention.ms",
     "local.retention.bytes",
     "local.retention.ms",
     "max.compaction.lag.ms",
     "min.compaction.lag.ms",
-    "remote.log.copy.disable",
-    "remote.log.delete.on.disable",
-    "remote.storage.enable",
     "retention.bytes",
     "retention.ms",
 ];

@@ -82,6 +82,8 @@ pub(crate) async fn run(remote: Arc<Remote>) {
         remote.restore.outcomes.lock().unpoisoned().clear();
         let work = async {
             if let Some(restore) = image.remote.active_restore() {
+                // Any broker can become a leader later. The steps report a failure.
+                drop(catalog_of(&remote, restore).await);
                 futures_util::future::join(
                     control::run(&remote, restore),
                     records::run(&remote, restore),

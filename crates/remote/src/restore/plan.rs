@@ -1,13 +1,14 @@
 //! Validates a request, finds its catalog, and records the restore in the metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drave_config::remote::Location;
 use drave_metadata::audit_topic::{AUDIT_TOPIC, check_creation};
 use drave_metadata::restore_api::{Backup, BackupTopic};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
-    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, topic_name_fault,
+    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, summarize, topic_name_fault,
 };
 use drave_metadata::state::remote::{
     CatalogRef, RemoteChange, Request, Restore, RestoredTopic, Source, Step,
@@ -142,6 +143,10 @@ fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError
         from.unwrap_or(own),
         own.split(':').next().unwrap_or_default(),
     );
+    Location::parse(url).map_err(|error| refused(format!("--from {error}")))?;
+    if Location::parse(url) == Location::parse(own) {
+        return Ok(own.trim_end_matches('/').to_owned());
+    }
     if !url.starts_with(&format!("{scheme}://")) {
         return Err(refused(format!(
             "--from must have the scheme of remote.log.storage.url, {scheme}://"
@@ -312,6 +317,22 @@ fn add_topics(
         let warning = "remote.backup.enable was false: the bucket has only the uploaded records of \
                        tiered topics, and no ACLs, users or current group offsets";
         restore.warnings.push(warning.to_owned());
+    }
+    let topics = selected.iter().map(|(_, id)| &catalog.topics[id]);
+    let lagging = topics
+        .clone()
+        .filter(|it| it.partitions.iter().any(|it| it.awaited.is_some()));
+    if let (1.., names) = summarize(lagging.map(|it| it.name.clone())) {
+        restore.warnings.push(format!("the upload of these topics had not caught up, so their newest records are missing: {names}"));
+    }
+    let urls: BTreeSet<String> = catalog.sources.values().cloned().collect();
+    if let (1.., urls) = summarize(urls)
+        && restore.may_attach
+        && topics.clone().any(|it| it.is_tiered)
+    {
+        restore.warnings.push(format!(
+            "attached records may depend on the sources of earlier restores: {urls}"
+        ));
     }
     for (name, source_id) in selected {
         let topic = &catalog.topics[&source_id];
