@@ -47,7 +47,7 @@ static BUSY: LazyLock<Semaphore> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current;
     Semaphore::new(descriptors_max(limit.map_or(usize::MAX, |it| it as usize)))
 });
-/// The oldest is first. There are at most as many as [`BUSY`] has permits left.
+/// The oldest is first. Together with those in use, they stay within the permits of [`BUSY`].
 static IDLE: Mutex<Vec<Connection>> = Mutex::new(Vec::new());
 static SYSTEM_TRUST: LazyLock<Connector> = LazyLock::new(|| Connector::trusting(Trust::system()));
 
@@ -256,8 +256,9 @@ fn take_idle(origin: &str) -> Option<Connection> {
             return Some(connection);
         }
     }
-    let excess = idle.len().saturating_sub(BUSY.available_permits());
-    idle.drain(..excess);
+    if idle.len() > BUSY.available_permits() {
+        idle.remove(0);
+    }
     None
 }
 

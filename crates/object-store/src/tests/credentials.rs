@@ -9,7 +9,6 @@ use crate::{StoreError, connect};
 
 #[tokio::test]
 async fn credentials_files_are_read_as_their_tools_write_them() {
-    let mock = Mock::scripted(&[response(200, "", "")]).await;
     let s3 = [
         "[a]\naws_session_token=x\n[default] # main\naws_access_key_id = id ; new\naws_secret_access_key = s/+=",
         "[profile only]\naws_access_key_id=id\naws_secret_access_key=s",
@@ -32,6 +31,7 @@ async fn credentials_files_are_read_as_their_tools_write_them() {
             let windows = format!("\u{feff}{}", text.replace('\n', " \r\n"));
             let utf16: Vec<_> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
             for bytes in [text.as_bytes(), windows.as_bytes(), &utf16] {
+                let mock = Mock::scripted(&[response(200, "", "")]).await;
                 mock.open(scheme, bytes).unwrap().get("k", 0).await.unwrap();
                 let request = mock.server.requests.lock().pop().unwrap();
                 assert!(

@@ -173,6 +173,6 @@ async fn connections_are_limited_and_reused() {
     let (store, limit) = (mock.s3(), descriptors_max(usize::MAX));
     let outcomes = join_all((0..10 * limit).map(|_| store.get("k", 1))).await;
     assert!(outcomes.iter().all(Result::is_ok));
-    // The other tests of this process displace some idle connections.
-    assert!(mock.server.connections.load(Ordering::Relaxed) <= 3 * limit);
+    // Each connection of another test in this process can displace an idle one.
+    assert!(mock.server.connections.load(Ordering::Relaxed) <= 4 * limit);
 }
