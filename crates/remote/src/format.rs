@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drave_metadata::state::remote::CatalogId;
 use drave_partition::log::export::AbortedRange;
 use drave_partition::tiers::chain::{Node, ObjectId};
+use drave_protocol::batches::Batches;
 use drave_raft::codec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -98,8 +99,15 @@ impl Block {
     pub(crate) fn decode(node: &Node, mut batches: Bytes) -> Option<Block> {
         let length = usize::try_from(node.bytes).ok()?;
         let aborted = codec::decode(VERSION, batches.get(length..)?).ok()?;
-        batches.truncate(length);
-        Some(Block { batches, aborted })
+        let (mut parsed, mut used) = (0, 0);
+        for batch in Batches::of(&batches[..length]) {
+            parsed += batch.bytes.len();
+            if batch.base_offset() < node.offsets.end {
+                used = parsed;
+            }
+        }
+        batches.truncate(used);
+        (parsed == length).then_some(Block { batches, aborted })
     }
 }
 
@@ -107,12 +115,15 @@ pub(crate) fn encode_page(children: &[Node]) -> Bytes {
     codec::encode(VERSION, &children)
 }
 
-/// Returns `None` unless the children cover exactly the page's offsets.
+/// Returns `None` unless the children cover the page's offsets.
 pub(crate) fn decode_page(page: &Node, bytes: Bytes) -> Option<Vec<Node>> {
-    let children: Vec<Node> = codec::decode(VERSION, &bytes).ok()?;
+    let mut children: Vec<Node> = codec::decode(VERSION, &bytes).ok()?;
+    children.retain(|it| it.offsets.start < page.offsets.end);
+    let last = &mut children.last_mut()?.offsets;
+    last.end = last.end.min(page.offsets.end);
     let end = children.iter().try_fold(page.offsets.start, |next, it| {
         let follows = it.offsets.start == next && !it.offsets.is_empty();
-        (follows && it.level < page.level).then_some(it.offsets.end)
+        (follows && it.level < page.level && it.bytes <= page.bytes).then_some(it.offsets.end)
     });
     (end == Some(page.offsets.end)).then_some(children)
 }

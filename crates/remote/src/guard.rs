@@ -1,14 +1,15 @@
 //! Keeps local records while their remote copies are known to be unusable.
 //!
 //! A manifest can be wrong through no fault of the protocol: the bucket was emptied or adopted, a
-//! copy of the cluster uses it, or `drave recover` has brought back an old manifest. A store that
-//! does not respond proves none of this, and does not stop evictions.
+//! copy of the cluster uses it, or `drave recover` has brought back an old manifest. While the store
+//! does not respond, records are evicted only from a nearly full disk.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
+use drave_object_store::StoreError;
 use drave_partition::Partition;
 use drave_partition::tiers::chain::{Node, ObjectId};
 use drave_storage::Unpoisoned;
@@ -23,7 +24,7 @@ use crate::read::remote_tier;
 
 /// An object's size is requested again after this time.
 const SIZE_TIME: Duration = Duration::from_secs(10);
-/// An eviction does not wait longer for one response.
+/// An eviction from a nearly full disk does not wait longer for one response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Partitions that are checked at the same time.
 const LANES: usize = 8;
@@ -36,8 +37,8 @@ pub(crate) struct Guard {
     fault: Mutex<Option<RemoteError>>,
     /// Partitions share objects, and so they share these requests.
     sizes: Mutex<BTreeMap<ObjectId, (u64, Instant)>>,
-    /// A partition locks one during its check. Each has the time at which a request last failed.
-    lanes: [tokio::sync::Mutex<Option<Instant>>; LANES],
+    /// A partition locks one during its check. Each has its last failure.
+    lanes: [tokio::sync::Mutex<Option<(Instant, RemoteError)>>; LANES],
 }
 
 impl Guard {
@@ -92,42 +93,61 @@ impl Remote {
         &self,
         replica: &Partition,
         end: i64,
+        is_pressed: bool,
     ) -> Result<i64, RemoteError> {
-        let mut failed_at = self.guard.lanes[replica.group().0 as usize % LANES]
+        let mut failure = self.guard.lanes[replica.group().0 as usize % LANES]
             .lock()
             .await;
         self.guard.check()?;
-        if failed_at.is_some_and(|at| at.elapsed() < SIZE_TIME) {
-            return Ok(end);
+        let unchecked = |error: &RemoteError| match error {
+            RemoteError::Store(StoreError::TimedOut(_) | StoreError::Unavailable(_))
+                if is_pressed =>
+            {
+                Ok(end)
+            }
+            error => Err(error.clone()),
+        };
+        if let Some((_, error)) = failure
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < RESPONSE_TIMEOUT)
+        {
+            return unchecked(error);
         }
         let (manifest, local_start) = remote_tier(replica);
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
         let mut kept = Vec::new();
-        while let Some(node) = stack.pop().filter(|it| it.offsets.start < end) {
+        while let Some(mut node) = stack.pop().filter(|it| it.offsets.start < end) {
             if node.offsets.end <= local_start {
                 kept.push(node);
                 continue;
             } else if kept.len() >= CHECKED_MAX && node.offsets.start > local_start {
                 return Ok(node.offsets.start);
             }
-            match timeout(RESPONSE_TIMEOUT, self.expand(&node, &mut stack)).await {
-                Ok(Ok(())) => kept.extend((node.level == 0).then_some(node)),
-                Ok(Err(error)) if error.is_damage() => {
-                    drop(failed_at);
+            let wait = if is_pressed {
+                RESPONSE_TIMEOUT
+            } else {
+                Duration::MAX
+            };
+            let expanded = timeout(wait, self.expand(&node, &mut stack)).await;
+            match expanded.unwrap_or(Err(StoreError::TimedOut(wait).into())) {
+                Ok(()) => kept.extend((node.level == 0).then_some(node)),
+                Err(error) if error.is_damage() => {
+                    drop(failure);
                     self.probe_ownership().await?;
                     self.bucket
                         .problems
                         .report_partition(Activity::Read, replica, &error);
-                    if node.offsets.start.max(manifest.start_offset) >= local_start {
-                        // The next eviction repeats this if it fails.
-                        drop(replica.rewind_uploads(manifest.last_object, kept).await);
+                    let end = node.offsets.start;
+                    if end.max(manifest.start_offset) < local_start {
+                        // The evicted part is readable again if the object is put back.
+                        node.offsets.end = local_start;
+                        kept.push(node);
                     }
-                    return Ok(node.offsets.start);
+                    // The next eviction repeats this if it fails.
+                    drop(replica.rewind_uploads(manifest.last_object, kept).await);
+                    return Ok(end);
                 }
-                _ => {
-                    *failed_at = Some(Instant::now());
-                    break;
-                }
+                Err(error) => return unchecked(&failure.insert((Instant::now(), error)).1),
             }
         }
         Ok(end)

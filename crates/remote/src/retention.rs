@@ -28,6 +28,8 @@ use crate::read::remote_tier;
 
 /// The interval of the checks of active partitions.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+/// Postponed checks of idle partitions are repeated after this many rounds.
+const RETRY_ROUNDS: u64 = 8;
 /// Retention by time begins at most this long after the start.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The tolerated excess over `retention.bytes`.
@@ -60,10 +62,16 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let (mut timed_at, mut pause) = (Instant::now(), interval.min(TIME_CHECK_DELAY_MAX));
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let mut seen = Arc::<Image>::default();
-    loop {
+    let mut postponed = BTreeSet::<(drave_raft::GroupId, Kind)>::new();
+    for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
-            running.remove(&ended.expect("a retention check is never aborted and does not panic"));
+            let (key, is_done): (_, bool) =
+                ended.expect("a retention check is never aborted and does not panic");
+            running.remove(&key);
+            if !is_done {
+                postponed.insert(key);
+            }
         }
         let by_time = timed_at.elapsed() >= pause;
         if by_time {
@@ -85,6 +93,9 @@ pub(crate) async fn run(remote: Arc<Remote>) {
                     .map(|it| drave_raft::GroupId(it.group)),
             );
         }
+        if round.is_multiple_of(RETRY_ROUNDS) {
+            groups.add(std::mem::take(&mut postponed).into_iter().map(|it| it.0));
+        }
         seen = image.clone();
         let has_backup = remote.bucket.settings().remote_backup_enable;
         for (topic, replica) in registry.led(&groups) {
@@ -101,10 +112,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
                 let key = (check.replica.group(), kind);
                 if check.is_needed(kind, has_backup) && running.insert(key) {
                     let check = check.clone();
-                    tasks.spawn(async move {
-                        check.run(kind).await;
-                        key
-                    });
+                    tasks.spawn(async move { (key, check.run(kind).await) });
                 }
             }
         }
@@ -140,16 +148,17 @@ impl Check {
         }
     }
 
-    /// A failed proposal is repeated by a later check.
-    async fn run(&self, kind: Kind) {
+    /// Returns `false` if the check is postponed. A later check also repeats a failed proposal.
+    async fn run(&self, kind: Kind) -> bool {
         let outcome = match kind {
             Kind::Evict => self.evict().await,
             Kind::Expire => self.expire().await,
             Kind::DropCopies => self.drop_copies().await,
         };
-        if let Err(error) = outcome {
+        if let Err(error) = &outcome {
             debug!(group = %self.replica.group(), ?kind, %error, "retention is postponed");
         }
+        outcome.is_ok()
     }
 
     async fn evict(&self) -> Result<(), RemoteError> {
@@ -174,7 +183,10 @@ impl Check {
             );
         }
         if offset > replica.view.local_start_offset() {
-            offset = self.remote.end_of_present(replica, offset).await?;
+            offset = self
+                .remote
+                .end_of_present(replica, offset, self.is_pressed)
+                .await?;
         }
         if offset > replica.view.local_start_offset() {
             let evict = partitions

@@ -104,6 +104,7 @@ impl Shared {
         let ends = self.log.start_offset()..=next.end(ChainKind::Stable);
         next.stable.nodes.clear();
         next.unstable.nodes.clear();
+        next.rebuilt.nodes.clear();
         next.prepared.clear();
         next.last_object = None;
         nodes

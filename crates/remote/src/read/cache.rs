@@ -67,8 +67,8 @@ pub enum Miss {
     Failed(RemoteError),
 }
 
-/// An extent, and whether a restore has attached it.
-pub(super) type CacheKey = (Extent, bool);
+/// An extent, the end of its offsets, and whether a restore has attached it.
+pub(super) type CacheKey = (Extent, i64, bool);
 pub(super) type Load<T> = BoxFuture<'static, Result<T, RemoteError>>;
 
 pub(super) struct Entry<T> {
@@ -222,6 +222,6 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 }
 
-fn size_of_entry((extent, _): CacheKey) -> usize {
+fn size_of_entry((extent, ..): CacheKey) -> usize {
     extent.length as usize + ENTRY_BYTES
 }

@@ -216,7 +216,7 @@ impl Reader {
         node: &Node,
         is_early: bool,
     ) -> Result<Arc<Entry<Block>>, RemoteError> {
-        let key @ (_, is_attached) = key_of(manifest, node);
+        let key @ (.., is_attached) = key_of(manifest, node);
         self.blocks.get(key, is_early, || {
             let (reader, node) = (self.clone(), node.clone());
             Box::pin(async move {
@@ -238,13 +238,14 @@ impl Reader {
     }
 
     fn page_entry(self: &Arc<Self>, node: &Node) -> Result<Arc<Entry<Vec<Node>>>, RemoteError> {
-        self.pages.get((node.extent, false), false, || {
-            let (reader, node) = (self.clone(), node.clone());
-            Box::pin(async move {
-                let _download = reader.downloads.acquire().await;
-                reader.bucket.page(&node).await
+        self.pages
+            .get((node.extent, node.offsets.end, false), false, || {
+                let (reader, node) = (self.clone(), node.clone());
+                Box::pin(async move {
+                    let _download = reader.downloads.acquire().await;
+                    reader.bucket.page(&node).await
+                })
             })
-        })
     }
 
     /// The children of a page, through the cache.
@@ -263,7 +264,11 @@ pub(crate) fn remote_tier(replica: &Partition) -> (Arc<Manifest>, i64) {
 }
 
 fn key_of(manifest: &Manifest, block: &Node) -> CacheKey {
-    (block.extent, block.offsets.end <= manifest.attached_end)
+    (
+        block.extent,
+        block.offsets.end,
+        block.offsets.end <= manifest.attached_end,
+    )
 }
 
 /// Adds the wanted batches of a block. Breaks if they do not all fit.
