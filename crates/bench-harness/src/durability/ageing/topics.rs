@@ -61,7 +61,7 @@ impl Cleanup {
     }
 }
 
-/// The local retention of a tiered topic. The checker ignores it: it never excuses a missing record.
+/// The local retention of a tiered topic, which never excuses a missing record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalRetention {
     ms: u64,
