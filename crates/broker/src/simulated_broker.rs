@@ -13,19 +13,22 @@ use drave_kafka_server::{Connection, Dispatch, Dispatched};
 use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
 use drave_metadata::state::mirrors::Phase;
+use drave_metadata::state::remote::Step;
 use drave_partition::Partition;
 use drave_partition::disk::Disk;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
+use drave_partition::tiers::manifest::Manifest;
 use drave_protocol::header;
 use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId};
+use drave_remote::Connector;
 use drave_storage::SharedStore;
 use tokio::task::JoinHandle;
 
 use crate::broker::Broker;
 use crate::handlers::dispatch::Handlers;
 use crate::http_server::Readiness;
-use crate::startup::{health, start_parts};
+use crate::startup::{assemble, health};
 
 /// The state of a simulated broker that survives a restart.
 #[derive(Clone)]
@@ -64,12 +67,28 @@ pub struct ReplicaState {
     pub batches: Bytes,
 }
 
+/// The two tiers of a replica.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TierState {
+    /// The Raft group and its last applied index.
+    pub applied: (u64, u64),
+    /// The records in remote storage.
+    pub manifest: Arc<Manifest>,
+    /// Offset of the first local record.
+    pub local_start_offset: i64,
+    /// Offset below which every transaction has ended.
+    pub last_stable_offset: i64,
+    /// Offset after the last committed record.
+    pub high_watermark: i64,
+}
+
 impl SimulatedBroker {
     /// Starts a broker. Clients are told to connect to `config.advertise`.
     pub async fn start(
         config: Config,
         directory: SimulatedDirectory,
         listener: PeerListener,
+        connector: Connector,
     ) -> anyhow::Result<SimulatedBroker> {
         let SimulatedDirectory {
             id,
@@ -104,7 +123,15 @@ impl SimulatedBroker {
         // The disk is in memory: it never fills up.
         let disk = Disk::new(&std::env::temp_dir(), config.node_id, Some(0))?;
         let config = Arc::new(config);
-        let started = start_parts(config, raft, store, disk, endpoints, persist_cluster_id);
+        let started = assemble(
+            config,
+            raft,
+            store,
+            disk,
+            endpoints,
+            persist_cluster_id,
+            connector,
+        );
         let (broker, tasks) = started.await?;
         Ok(SimulatedBroker {
             handlers: Handlers(broker.clone()),
@@ -195,6 +222,33 @@ impl SimulatedBroker {
     pub fn import_end(&self, topic: &str, partition: i32) -> Option<i64> {
         let replica = self.open_replica(topic, partition).ok()?;
         Some(replica.view.read().import.as_ref()?.ended.as_ref()?.offset)
+    }
+
+    /// The tiers of a replica.
+    pub fn tiers(&self, topic: &str, partition: i32) -> Option<TierState> {
+        let replica = self.broker.partitions.partition(topic, partition)?;
+        let applied = self.broker.raft.group(replica.group())?.status().applied?;
+        let shared = replica.view.read();
+        Some(TierState {
+            applied: (replica.group().0, applied),
+            manifest: shared.current_manifest(),
+            local_start_offset: shared.log.start_offset(),
+            last_stable_offset: shared.offsets().last_stable_offset,
+            high_watermark: shared.offsets().high_watermark,
+        })
+    }
+
+    /// Whether this broker serves a partition as its leader.
+    pub fn leads(&self, topic: &str, partition: i32) -> bool {
+        let replica = self.broker.partitions.partition(topic, partition);
+        replica.is_some_and(|it| it.serving_epoch().is_some())
+    }
+
+    /// This broker's id and the step of the restore, if this broker is the controller.
+    pub fn controlled_restore(&self) -> Option<(u32, Step)> {
+        let (id, metadata) = (self.broker.config.node_id, &self.broker.metadata);
+        let step = metadata.image().remote.active_restore()?.step;
+        (metadata.controller() == Some(id)).then_some((id, step))
     }
 
     fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {

@@ -145,7 +145,7 @@ impl Faults {
             }
             12..27 => {
                 let end = now_ms + self.rng.random_range(20..=HELD_MS_MAX);
-                self.isolate(sim, node, |_| Cut::Held, end);
+                self.hold_messages(sim, node, end);
             }
             27..51 => {
                 let end = now_ms + self.rng.random_range(DROPPED_MS);
@@ -210,7 +210,12 @@ impl Faults {
         }
     }
 
-    fn pause(&mut self, node: usize, end: u64) {
+    /// Isolates a node until `end`. Its messages arrive afterwards.
+    pub(crate) fn hold_messages(&mut self, sim: &mut Sim<'_>, node: usize, end: u64) {
+        self.isolate(sim, node, |_| Cut::Held, end);
+    }
+
+    pub(crate) fn pause(&mut self, node: usize, end: u64) {
         if self.down.contains_key(&node) || self.paused.contains_key(&node) {
             return;
         }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use bytes::{BufMut, Bytes, BytesMut};
 use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker, SimulatedDirectory};
 use drave_config::{Config, HostPort, Peers};
+use drave_remote::Connector;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -59,6 +60,9 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> Shape {
     }
 }
 
+/// Adds the settings of remote storage for a node, and returns its access to the object store.
+type RemoteStorage = Box<dyn Fn(usize, &mut Config) -> Connector + Send + Sync>;
+
 /// State that outlives the processes of the brokers.
 pub(crate) struct Cluster {
     pub(crate) nodes: Arc<Nodes>,
@@ -78,6 +82,7 @@ pub(crate) struct Cluster {
     pub(crate) busy: AtomicUsize,
     /// Whether what is left in the end is to be read.
     pub(crate) is_settled: AtomicBool,
+    pub(crate) remote_storage: OnceLock<RemoteStorage>,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -105,6 +110,7 @@ impl Cluster {
             catching_up: Mutex::default(),
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
+            remote_storage: OnceLock::new(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -196,7 +202,12 @@ pub(crate) async fn run_node(
     };
     let peers = TcpListener::bind((Ipv4Addr::UNSPECIFIED, PEER_PORT)).await?;
     let clients = TcpListener::bind((Ipv4Addr::UNSPECIFIED, CLIENT_PORT)).await?;
-    let broker = SimulatedBroker::start(cluster.config(node), directory, peers).await?;
+    let mut config = cluster.config(node);
+    let connector: Connector = match cluster.remote_storage.get() {
+        Some(configure) => configure(node, &mut config),
+        None => Arc::new(|url, _| unreachable!("{url} is opened without remote storage")),
+    };
+    let broker = SimulatedBroker::start(config, directory, peers, connector).await?;
     let broker = Arc::new(broker);
     cluster.brokers.lock().unwrap().insert(node, broker.clone());
     tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));

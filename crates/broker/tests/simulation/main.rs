@@ -7,7 +7,7 @@
 //! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
 //! ```
 //!
-//! Seeds from 1,000,001 on run the [`mirror`] scenario.
+//! Seeds from 1,000,001 on run the [`mirror`] scenario, and those from 2,000,001 on the [`remote`] one.
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -34,6 +34,7 @@ mod mover;
 mod nodes;
 mod oracle;
 mod producer;
+mod remote;
 mod replicas;
 mod run;
 #[path = "../../../../raft/tests/simulation/seeds.rs"]
@@ -65,6 +66,9 @@ fn the_same_seed_twice_gives_the_same_trace() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > remote::SEED_BASE {
+            return remote::run(seed);
+        }
         if seed > mirror::SEED_BASE {
             return mirror::run(seed);
         }

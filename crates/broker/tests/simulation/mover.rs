@@ -72,7 +72,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
 }
 
 /// Without brokers it cancels.
-fn request((topic, index): Place, to: Option<Vec<BrokerId>>) -> AlterPartitionReassignmentsRequest {
+pub(crate) fn request(
+    (topic, index): Place,
+    to: Option<Vec<BrokerId>>,
+) -> AlterPartitionReassignmentsRequest {
     let partition = ReassignablePartition::default()
         .with_partition_index(index)
         .with_replicas(to);
@@ -84,7 +87,7 @@ fn request((topic, index): Place, to: Option<Vec<BrokerId>>) -> AlterPartitionRe
         .with_topics(vec![topic])
 }
 
-fn error_code(response: &AlterPartitionReassignmentsResponse) -> i16 {
+pub(crate) fn error_code(response: &AlterPartitionReassignmentsResponse) -> i16 {
     let partition = response
         .responses
         .iter()

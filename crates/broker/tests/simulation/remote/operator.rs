@@ -1,0 +1,251 @@
+//! The admin requests: topics, configs, DeleteRecords and reassignments.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use drave_client::str_bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
+use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    BrokerId, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest,
+};
+use tokio::time::sleep;
+use tracing::info;
+use uuid::Uuid;
+
+use super::model::{
+    BUSY, BY_SIZE, BY_TIME, COMPACTED, LEDGER, LOCAL_BYTES, Log, PLACES, PURGED, RETENTION_BYTES,
+    RETENTION_MS, Scenario, TEMPORARY, TOGGLED,
+};
+use crate::client::{Client, To, topic_name};
+use crate::mover;
+
+pub(super) const POLL: Duration = Duration::from_millis(200);
+const TIMEOUT_MS: i32 = 3_000;
+/// The type and name of a config resource.
+type Resource = (i8, &'static str);
+const ALL_BROKERS: Resource = (4, "");
+const TOGGLED_TOPIC: Resource = (2, TOGGLED.0);
+
+/// Splits configs of the form `a=1 b=2`.
+fn pairs(configs: &str) -> impl Iterator<Item = (&str, &str)> {
+    configs.split(' ').filter_map(|it| it.split_once('='))
+}
+
+fn tiered() -> String {
+    format!(
+        "remote.storage.enable=true remote.log.copy.disable=false local.retention.bytes={LOCAL_BYTES}"
+    )
+}
+
+pub(super) async fn create_topics(scenario: Arc<Scenario>) -> Result<()> {
+    let (client, tiered) = (&mut Client::new(&scenario.cluster), tiered());
+    let topics = [
+        (BUSY, tiered.clone()),
+        (LEDGER, tiered.clone()),
+        (TEMPORARY, tiered.clone()),
+        (
+            PURGED,
+            "remote.storage.enable=true local.retention.bytes=1".to_owned(),
+        ),
+        (
+            BY_SIZE,
+            format!("{tiered} retention.bytes={RETENTION_BYTES}"),
+        ),
+        (
+            BY_TIME,
+            format!(
+                "remote.storage.enable=true local.retention.ms=500 retention.ms={RETENTION_MS}"
+            ),
+        ),
+        (
+            COMPACTED,
+            "cleanup.policy=compact max.compaction.lag.ms=1000 delete.retention.ms=1000".to_owned(),
+        ),
+        (TOGGLED, String::new()),
+    ];
+    for (place, configs) in topics {
+        let configs = pairs(&configs).map(|(name, value)| {
+            CreatableTopicConfig::default()
+                .with_name(str_bytes(name))
+                .with_value(Some(str_bytes(value)))
+        });
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(place.0))
+            .with_num_partitions(if place == BUSY { 2 } else { 1 })
+            .with_replication_factor(3)
+            .with_configs(configs.collect());
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(TIMEOUT_MS);
+        let answer = client
+            .ask(To::Any, 5, &request, |it| it.topics[0].error_code)
+            .await;
+        ensure!(
+            matches!(answer.error, None | Some(ResponseError::TopicAlreadyExists)),
+            "{:?}",
+            answer.response
+        );
+    }
+    scenario.model().logs.insert(TEMPORARY, Log::default());
+    Ok(())
+}
+
+pub(super) async fn enable_tiering(scenario: Arc<Scenario>) -> Result<()> {
+    alter(
+        &mut Client::new(&scenario.cluster),
+        TOGGLED_TOPIC,
+        &tiered(),
+    )
+    .await
+}
+
+/// Deletes by id, so that a delayed request cannot delete a restored topic.
+pub(super) async fn delete_topic(client: &mut Client, id: Uuid) -> Result<()> {
+    let topic = DeleteTopicState::default()
+        .with_name(None)
+        .with_topic_id(id);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(TIMEOUT_MS);
+    let answer = client.ask(To::Any, 6, &request, |it| {
+        match it.responses[0].error_code {
+            code if code == ResponseError::UnknownTopicId.code() => 0,
+            code => code,
+        }
+    });
+    answer
+        .await
+        .error
+        .map_or(Ok(()), Err)
+        .context("DeleteTopics")
+}
+
+async fn alter(client: &mut Client, (kind, name): Resource, configs: &str) -> Result<()> {
+    info!(target: "simulation", name, configs, "alters configs");
+    let changes = pairs(configs).map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(str_bytes(name))
+            .with_value(Some(str_bytes(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(kind)
+        .with_resource_name(str_bytes(name))
+        .with_configs(changes.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let answer = client
+        .ask(To::Any, 1, &request, |it| {
+            match it.responses[0].error_message.as_deref() {
+                // The store has failed.
+                Some(text) if text.contains("Cannot enable remote storage") => {
+                    ResponseError::RequestTimedOut.code()
+                }
+                _ => it.responses[0].error_code,
+            }
+        })
+        .await;
+    ensure!(
+        answer.error.is_none(),
+        "{configs} was refused: {:?}",
+        answer.response
+    );
+    Ok(())
+}
+
+async fn delete_records(scenario: &Scenario, client: &mut Client) -> Result<()> {
+    let offset = {
+        let mut model = scenario.model();
+        let log = model.log(PURGED);
+        let some = scenario
+            .cluster
+            .random(log.deletable_end as u64..log.end() as u64 + 1) as i64;
+        log.deletable_end = scenario.choose(&[some, some, log.end()]);
+        log.deletable_end
+    };
+    let topic = DeleteRecordsTopic::default()
+        .with_name(topic_name(PURGED.0))
+        .with_partitions(vec![DeleteRecordsPartition::default().with_offset(offset)]);
+    let request = DeleteRecordsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(TIMEOUT_MS);
+    let answer = client.ask(To::Leader(PURGED), 2, &request, |it| {
+        it.topics[0].partitions[0].error_code
+    });
+    answer
+        .await
+        .error
+        .map_or(Ok(()), Err)
+        .context("DeleteRecords")
+}
+
+/// Turns tiering on, pauses it, turns it off and on again, and deletes records in between.
+pub(super) async fn reconfigure(scenario: &Scenario) -> Result<()> {
+    let (cluster, client) = (&scenario.cluster, &mut Client::new(&scenario.cluster));
+    let paused = "remote.log.copy.disable=true local.retention.bytes=-2";
+    let off = "remote.storage.enable=false remote.log.delete.on.disable=true";
+    for configs in [&tiered(), paused, &tiered(), off, &tiered()] {
+        if configs == off {
+            scenario.model().log(TOGGLED).retention_bytes = Some(0);
+        }
+        alter(client, TOGGLED_TOPIC, configs).await?;
+        sleep(cluster.random_ms(500, 4_000)).await;
+        delete_records(scenario, client).await?;
+    }
+    Ok(())
+}
+
+/// Removes replicas and adds them again while faults last. May also turn backup off.
+pub(super) async fn move_replicas(scenario: &Scenario) -> Result<()> {
+    let (cluster, client) = (&scenario.cluster, &mut Client::new(&scenario.cluster));
+    if cluster.random(0..4) == 0 {
+        scenario.model().has_backup_gap = true;
+        alter(client, ALL_BROKERS, "remote.backup.enable=false").await?;
+    }
+    while !cluster.is_mended.load(Ordering::Relaxed) {
+        let to = scenario.choose::<&[i32]>(&[&[1], &[2, 3], &[3, 1], &[2, 1, 3], &[3, 2, 1]]);
+        let place = scenario.choose(&PLACES[..4]);
+        info!(target: "simulation", ?place, ?to, "moves");
+        let request = mover::request(place, Some(to.iter().copied().map(BrokerId).collect()));
+        client.try_once(&To::Any, 0, &request).await;
+        sleep(cluster.random_ms(200, 2_000)).await;
+    }
+    Ok(())
+}
+
+/// Gives each partition three replicas, turns backup on, and lets deleted topics expire.
+pub(super) async fn reset(scenario: Arc<Scenario>) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    alter(
+        client,
+        ALL_BROKERS,
+        "remote.backup.enable=true remote.deleted.topic.retention.ms=0",
+    )
+    .await?;
+    let places: Vec<_> = scenario.model().logs.keys().copied().collect();
+    for (first, place) in (0..).zip(places) {
+        let request = mover::request(
+            place,
+            Some((first..first + 3).map(|it| BrokerId(it % 3 + 1)).collect()),
+        );
+        // A broker that is still fenced gets no replicas.
+        while client
+            .ask(To::Any, 0, &request, mover::error_code)
+            .await
+            .error
+            .is_some()
+        {
+            sleep(POLL).await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,277 @@
+//! Restores a deleted topic, and a whole cluster after the loss of all brokers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+use drave_metadata::remote_api::{Action, Query};
+use drave_metadata::restore_api::{self, Progress, Request};
+use drave_partition::tiers::manifest::ChainKind;
+use drave_protocol::extensions::{REMOTE, RESOURCE_MESSAGE};
+use drave_remote::catalog::Catalog;
+use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, Key, LATEST_KEY, MARKER_KEY};
+use futures_util::future::try_join_all;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use tokio::time::sleep;
+use tracing::{debug, info};
+
+use super::checker::{entry_of, newest_catalog, read_catalog};
+use super::clients::{GROUP, LATEST, list_offset, read_log};
+use super::driver::Driver;
+use super::model::{LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
+use super::operator::{POLL, delete_topic};
+use super::store::Method::{Get, List, Put};
+use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
+use super::store::{ORIGINAL, SEPARATE, Step};
+use crate::client::{Client, To};
+use crate::cluster::Place;
+use crate::consumer::committed_offset;
+use crate::trace::now_ms;
+
+const FAULTS_MS: u64 = 6_000;
+const READ_STEPS: [Step; 4] = [
+    (List, CATALOG_FOLDER, BeforeResponse),
+    (Get, CATALOG_FOLDER, AfterResponse),
+    (Get, DATA_FOLDER, BeforeResponse),
+    (Get, DATA_FOLDER, AfterResponse),
+];
+const ADOPTION_STEPS: [Step; 2] = [
+    (Put, MARKER_KEY, BeforeEffect),
+    (Put, MARKER_KEY, BeforeResponse),
+];
+
+/// Deletes a topic that is in the backup, lets the collector run, and restores the topic.
+pub(super) async fn undo_deletion(scenario: &Scenario) -> Result<()> {
+    let (client, end) = (
+        &mut Client::new(&scenario.cluster),
+        scenario.model().log(TEMPORARY).end(),
+    );
+    let has_all = |it: &Catalog| {
+        entry_of(it, TEMPORARY).is_some_and(|it| it.manifest.end(ChainKind::Stable) == end)
+    };
+    let catalog = loop {
+        match latest_catalog(scenario).filter(has_all) {
+            Some(catalog) => break catalog,
+            None => sleep(POLL).await,
+        }
+    };
+    let (id, _) = catalog
+        .topics
+        .iter()
+        .find(|it| it.1.name == TEMPORARY.0)
+        .unwrap();
+    let log = scenario.model().logs.remove(&TEMPORARY).unwrap();
+    delete_topic(client, *id).await?;
+    sleep(scenario.cluster.random_ms(0, 8_000)).await;
+    let request = Request {
+        topic: Some(TEMPORARY.0.to_owned()),
+        download: scenario.choose(&[false, false, true]),
+        ..Request::default()
+    };
+    restore(client, request).await?;
+    scenario.model().logs.insert(TEMPORARY, log);
+    scenario.model().reached.insert("undone-deletion");
+    Ok(())
+}
+
+/// The catalog to which the original's `latest.json` points. After a late write, it may be deleted.
+fn latest_catalog(scenario: &Scenario) -> Option<Catalog> {
+    let mut store = scenario.store();
+    let bucket = store.bucket(ORIGINAL);
+    let id = serde_json::from_slice(bucket.objects.get(LATEST_KEY)?).unwrap();
+    read_catalog(bucket, &Key::Catalog(id).to_string())
+}
+
+/// Repeats the command after every failure, as an operator would, until the restore is done.
+async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
+    let action = AlterConfigsResource::default()
+        .with_resource_type(REMOTE)
+        .with_unknown_tagged_field(
+            RESOURCE_MESSAGE,
+            serde_json::to_vec(&Action::Restore(request))?.into(),
+        );
+    let action = IncrementalAlterConfigsRequest::default().with_resources(vec![action]);
+    let query = DescribeConfigsResource::default()
+        .with_resource_type(REMOTE)
+        .with_unknown_tagged_field(
+            RESOURCE_MESSAGE,
+            serde_json::to_vec(&Query::Restore)?.into(),
+        );
+    let query = DescribeConfigsRequest::default().with_resources(vec![query]);
+    loop {
+        let answer = client
+            .ask(To::Any, 4, &query, |it| it.results[0].error_code)
+            .await;
+        ensure!(answer.error.is_none(), "{:?}", answer.response);
+        let progress: Option<Progress> = serde_json::from_slice(
+            &answer.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE],
+        )?;
+        debug!(target: "simulation::remote", ?progress, "described");
+        match progress {
+            Some(progress) if progress.step == restore_api::Step::Done => return Ok(progress),
+            Some(progress) if progress.step.is_active() => {}
+            _ => {
+                let answer = client
+                    .ask(To::Any, 1, &action, |it| it.responses[0].error_code)
+                    .await;
+                info!(target: "simulation", error = ?answer.response.responses[0].error_message, "restore requested");
+            }
+        }
+        sleep(POLL * 2).await;
+    }
+}
+
+/// Destroys the cluster under load, restores it under faults, and continues to use the new one.
+pub(super) fn recover_from_disaster(
+    driver: &mut Driver<'_>,
+    clients_host: &str,
+    seed: u64,
+) -> Result<()> {
+    use restore_api::Step::{Offsets, Records, Security, Topics, Waiting};
+    let scenario = driver.scenario.clone();
+    driver.run_for(2_000)?;
+    driver.inject(
+        scenario.choose(&[0, FAULTS_MS]),
+        scenario.choose(&[0, FAULTS_MS]),
+    );
+    driver.run_for(scenario.cluster.random(1_000..FAULTS_MS))?;
+    driver.run.sim.crash(clients_host);
+    // Varies independently of the other stages.
+    let adopt = (seed + seed / 4).is_multiple_of(2);
+    let (original, latest) = destroy(driver, adopt);
+    if let Some(latest) = latest.as_ref().filter(|_| seed % 2 == 1) {
+        let mut store = scenario.store();
+        let bucket = store.bucket(ORIGINAL);
+        bucket.listed_at_ms =
+            Some(bucket.lifetimes[&Key::Catalog(latest.id).to_string()].start - 1);
+    }
+    driver.await_in_sync()?;
+
+    driver.armed_restore_steps = vec![Security, Topics, Records, Offsets];
+    scenario.store().armed = READ_STEPS.into();
+    if adopt {
+        driver.armed_restore_steps.push(Waiting);
+        scenario.store().armed.extend(ADOPTION_STEPS);
+    }
+    driver.inject(scenario.choose(&[0, FAULTS_MS]), 2 * FAULTS_MS);
+    let request = Request {
+        from: Some(ORIGINAL.to_owned()),
+        download: scenario.choose(&[false, false, true]),
+        adopt,
+        ..Request::default()
+    };
+    let mut client = Client::new(&scenario.cluster);
+    let progress = driver.stage(
+        "restore",
+        async move { restore(&mut client, request).await },
+    )?;
+    ensure!(
+        progress.has_adopted == adopt,
+        "the adoption has failed: {:?}",
+        progress.problem
+    );
+    ensure!(
+        driver.armed_restore_steps.is_empty(),
+        "no controller reaches {:?}",
+        driver.armed_restore_steps
+    );
+    scenario.store().check_all_triggered()?;
+    scenario.store().bucket(ORIGINAL).listed_at_ms = None;
+    scenario
+        .model()
+        .reached
+        .insert(if adopt { "adopted" } else { "not-adopted" });
+
+    let logs = driver.stage(
+        "read after the restore",
+        check_restored(scenario.clone(), original, latest, progress),
+    )?;
+    scenario.model().logs = logs;
+    driver.start_clients("new clients");
+    driver.run_for(3_000)?;
+    driver.settle()
+}
+
+/// Replaces all brokers. Returns the model of the old cluster and its latest catalog.
+fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
+    let scenario = driver.scenario.clone();
+    driver.inject(0, 0);
+    for node in 0..scenario.cluster.shape.nodes {
+        driver.faults.crash(&mut driver.run.sim, node, 0);
+        scenario.cluster.replace_disk(node);
+    }
+    scenario.store().apply_delayed(u64::MAX);
+    scenario.store().bucket(ORIGINAL).is_read_only = !adopt;
+    let latest = latest_catalog(&scenario);
+    info!(target: "simulation", latest = ?latest.as_ref().map(|it| it.id), newest = ?newest_catalog(&scenario).map(|it| it.id), "all brokers are destroyed");
+    let mut model = scenario.model();
+    let original = model.clone();
+    model.logs.clear();
+    model.url = if adopt { ORIGINAL } else { SEPARATE };
+    (original, latest)
+}
+
+/// Compares the restored cluster with the original. Returns the logs that it continues.
+async fn check_restored(
+    scenario: Arc<Scenario>,
+    original: Model,
+    latest: Option<Catalog>,
+    progress: Progress,
+) -> Result<BTreeMap<Place, Log>> {
+    let complete_at_ms = |place: Place| {
+        let reported = progress
+            .partitions
+            .iter()
+            .find(|it| (&*it.topic, it.partition) == place);
+        let Some(ms) = reported.and_then(|it| it.complete_at_ms) else {
+            bail!("{place:?} is not restored")
+        };
+        let promised = latest
+            .as_ref()
+            .and_then(|it| entry_of(it, place))
+            .map_or(0, |it| it.complete_at_ms);
+        ensure!(
+            ms >= promised,
+            "{place:?} is restored from an outdated catalog: up to {ms} ms instead of {promised} ms"
+        );
+        Ok(ms as u64)
+    };
+    let logs = try_join_all(original.logs.keys().map(async |&place| {
+        let at_ms = complete_at_ms(place)?;
+        let (start, records) = read_log(&mut Client::new(&scenario.cluster), place).await?;
+        original
+            .check_backup(place, &records, start, at_ms)
+            .with_context(|| format!("complete at {at_ms} ms"))?;
+        let old = &original.logs[&place];
+        let restored = |id| Sent {
+            acknowledged_ms: Some(now_ms()),
+            ..old.sent[&id].clone()
+        };
+        let log = Log {
+            sent: records.iter().map(|it| (it.id, restored(it.id))).collect(),
+            offsets: records.iter().map(|it| (it.offset, it.id)).collect(),
+            retention_bytes: old.retention_bytes,
+            ..Log::default()
+        };
+        anyhow::Ok((place, log))
+    }))
+    .await?;
+    let client = &mut Client::new(&scenario.cluster);
+    let at_ms = latest.as_ref().map_or(0, Catalog::complete_at_ms) as u64;
+    let committed = original
+        .group_offsets
+        .iter()
+        .rfind(|it| it.0 < at_ms)
+        .map_or(-1, |it| it.1);
+    let (offset, end) = (
+        committed_offset(client, GROUP, 0).await,
+        list_offset(client, LEDGER, LATEST).await?,
+    );
+    ensure!(
+        (committed..=end).contains(&offset),
+        "the group resumes at {offset}, outside of {committed}..={end}"
+    );
+    Ok(logs.into_iter().collect())
+}
