@@ -1,7 +1,7 @@
 //! Verified reads from the cluster's bucket and from those of restored topics, and the check of
 //! who owns a bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -240,6 +240,28 @@ pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, R
         })
         .await?;
     Ok(newest)
+}
+
+/// Reads the newest intact catalog before a damaged one.
+pub(crate) async fn catalog_before(
+    store: &Store,
+    damaged: CatalogId,
+) -> Result<Option<Catalog>, RemoteError> {
+    let mut keys = BTreeSet::new();
+    store
+        .list(CATALOG_FOLDER, |it| keys.extend(Key::parse(&it.key)))
+        .await?;
+    for key in keys.into_iter().rev() {
+        if let Key::Catalog(id) = key
+            && id.sequence < damaged.sequence
+        {
+            match read_catalog(store, id).await {
+                Err(error) if error.is_damage() => {}
+                outcome => return outcome.map(Some),
+            }
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) async fn read_catalog(store: &Store, id: CatalogId) -> Result<Catalog, RemoteError> {

@@ -134,11 +134,16 @@ impl Catalog {
 
     /// The earliest [`PartitionBackup::complete_at_ms`] of the existing topics and their offsets.
     pub fn complete_at_ms(&self) -> i64 {
+        self.records_at_ms().min(self.offsets_at_ms())
+    }
+
+    /// The same without the offsets.
+    pub(crate) fn records_at_ms(&self) -> i64 {
         let existing = self.topics.values().filter(|it| it.deleted_at_ms.is_none());
         let times = existing
             .flat_map(|it| &it.partitions)
             .map(|it| it.complete_at_ms);
-        times.fold(self.offsets_at_ms(), i64::min)
+        times.fold(self.taken_at_ms, i64::min)
     }
 
     /// The manifests of all topics.
@@ -161,7 +166,9 @@ impl Catalog {
     pub fn decode(id: CatalogId, bytes: &[u8]) -> Result<Catalog, RemoteError> {
         let key = Key::Catalog(id).to_string();
         match decompress(bytes).map(|it| codec::decode::<Catalog>(VERSION, &it)) {
-            Some(Ok(catalog)) if catalog.id == id => Ok(catalog),
+            Some(Ok(catalog)) if catalog.id == id && catalog.manifests().all(is_plausible) => {
+                Ok(catalog)
+            }
             Some(Err(FormatError::Version(version))) => Err(RemoteError::NewerFormat {
                 key,
                 version: version.into(),
@@ -169,6 +176,17 @@ impl Catalog {
             _ => Err(RemoteError::Corrupt(key)),
         }
     }
+}
+
+/// Whether sums of the manifest's offsets and sizes are safe from overflow.
+fn is_plausible(manifest: &Manifest) -> bool {
+    let valid = 0..i64::MAX / 4 * 3;
+    let bytes: u128 = manifest.roots().map(|(it, _)| u128::from(it.bytes)).sum();
+    valid.contains(&manifest.start_offset)
+        && bytes < 1 << 56
+        && manifest.roots().all(|(it, _)| {
+            valid.contains(&it.offsets.end) && (0..it.offsets.end).contains(&it.offsets.start)
+        })
 }
 
 fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {

@@ -87,7 +87,24 @@ pub(super) fn readable_partition<'a>(
     topic: &str,
     index: i32,
 ) -> Result<&'a Arc<PartitionSlot>, ResponseError> {
-    let slot = by_name(registry, topic).and_then(|topic| topic.partition(index));
+    let unknown = || registry.missing(ResponseError::UnknownTopicOrPartition);
+    slot(
+        registry,
+        by_name(registry, topic).ok_or_else(unknown)?,
+        index,
+    )
+}
+
+/// Finds a topic's partition. Clients retry during a restore: a short log would reset consumers.
+pub(super) fn slot<'a>(
+    registry: &Registry,
+    topic: &'a TopicHandle,
+    index: i32,
+) -> Result<&'a Arc<PartitionSlot>, ResponseError> {
+    if topic.is_restoring {
+        return Err(ResponseError::NotLeaderOrFollower);
+    }
+    let slot = topic.partition(index);
     slot.ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))
 }
 

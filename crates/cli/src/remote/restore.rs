@@ -176,8 +176,13 @@ async fn describe(session: &Session) -> anyhow::Result<Progress> {
 /// Waits for the end of the restore. Fails if a problem stops all progress for the timeout.
 async fn follow(session: &Session) -> anyhow::Result<Progress> {
     let (bar, mut furthest, mut since) = (progress_bar(), (Step::Waiting, 0), Instant::now());
+    let mut note =
+        Some("waiting for up to one backup interval, to check that the original has stopped");
     loop {
         let progress = describe(session).await?;
+        if let Some(note) = note.take_if(|_| progress.step == Step::Waiting) {
+            print_message("note", note);
+        }
         let (mut done, mut total, mut reached) = (0, 0, 0);
         for partition in &progress.partitions {
             if let Some(it) = &partition.restored {

@@ -196,7 +196,9 @@ async fn create_topics(
                 let partitions_max = metadata.settings.partitions_max;
                 planning::check_total(load.partitions(), partitions, partitions_max)?;
                 let added = topic.placements.len();
-                planning::check_tenant(&image, &topic.name, added, &of_topics)?;
+                if !image.remote.is_restoring(&topic.name, topic.id) {
+                    planning::check_tenant(&image, &topic.name, added, &of_topics)?;
+                }
                 of_topics.push((topic.name.clone(), added));
             }
             Ok(topic)

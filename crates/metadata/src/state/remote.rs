@@ -7,6 +7,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::state::names::collision_key;
+
 /// The cluster's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RemoteState {
@@ -215,11 +217,14 @@ impl RemoteState {
 
     /// Refuses a name that a restore has reserved, and a delayed command of the restore itself.
     pub(crate) fn may_create(&self, name: &str, id: Uuid) -> bool {
-        let reserving = self
-            .restore
-            .as_ref()
-            .filter(|it| it.topics.contains_key(name));
-        reserving.is_none_or(|it| it.has(name, id) == (it.step <= Step::Topics))
+        let key = collision_key(name);
+        match &self.restore {
+            Some(it) if it.has(name, id) => it.step <= Step::Topics,
+            Some(it) if it.step <= Step::Topics => {
+                it.topics.keys().all(|it| collision_key(it) != key)
+            }
+            _ => true,
+        }
     }
 
     fn restore_mut(&mut self, id: Uuid) -> Option<&mut Restore> {
@@ -232,7 +237,7 @@ impl RemoteState {
     fn begin(
         &mut self,
         previous: Option<Uuid>,
-        restore: Arc<Restore>,
+        mut restore: Arc<Restore>,
     ) -> Result<(), RemoteRefusal> {
         if self.restore_id() != previous || self.active_restore().is_some() {
             return Err(RemoteRefusal::Restoring);
@@ -244,7 +249,10 @@ impl RemoteState {
         if restore.request.topic.is_none() {
             self.restored_from = None;
         }
-        self.sources.extend(restore.new_sources.clone());
+        // A cancellation must not remove an entry that was only replaced.
+        Arc::make_mut(&mut restore)
+            .new_sources
+            .retain(|origin, url| self.sources.insert(*origin, url.clone()).is_none());
         self.restore = Some(restore);
         Ok(())
     }

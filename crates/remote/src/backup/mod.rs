@@ -3,8 +3,9 @@
 //! A round takes these steps, twice per `remote.backup.interval.ms`:
 //!
 //! 1. It reads the metadata and the group offsets.
-//! 2. The [`leaders`] upload their newest records and report their manifests. The records are
-//!    therefore never older than the offsets.
+//! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for a
+//!    catalog with all records from before them, or a restored application would skip input whose
+//!    output is lost.
 //! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
 //!    points `latest.json` to it.
 //!
@@ -15,7 +16,7 @@ pub(crate) mod leaders;
 pub(crate) mod offsets;
 pub(crate) mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ use uuid::Uuid;
 
 use self::leaders::Report;
 use self::offsets::Offsets;
-use crate::bucket::{newest_catalog, read_catalog, read_latest, write_json};
+use crate::bucket::{catalog_before, newest_catalog, read_catalog, read_latest, write_json};
 use crate::catalog::{Catalog, PartitionBackup, TopicBackup};
 use crate::error::RemoteError;
 use crate::format::{Key, LATEST_KEY, origin_of};
@@ -58,6 +59,8 @@ pub(crate) struct Published {
 struct Previous {
     catalog: Option<Arc<Catalog>>,
     damaged_reads: u32,
+    /// Offsets that are newer than the records of some partition.
+    pending: Option<Offsets>,
 }
 
 /// Runs one round at a time, during one term of the controller.
@@ -166,9 +169,27 @@ impl Publisher {
             cluster: None,
         };
         catalog.origins.insert(origin_of(image.cluster_id));
+        let mut topics = Vec::from_iter(image.topics.values());
+        topics.retain(|it| !image.remote.is_restoring(&it.name, it.id));
+        let (previous, mut offsets) = (previous.as_deref(), None);
+        if has_backup {
+            offsets = Some(Offsets::read(remote, &image, &topics, now_ms).await);
+            let known_at_ms = previous.map_or(now_ms - 1, Catalog::offsets_at_ms);
+            catalog.cluster = Some(state::capture(&image, known_at_ms));
+        }
         let unreported = self
-            .add_topics(&mut catalog, &image, previous.as_deref(), has_backup)
+            .add_topics(&mut catalog, &image, topics, previous)
             .await;
+        for offsets in known.pending.take().into_iter().chain(offsets) {
+            if offsets.at_ms <= catalog.records_at_ms() {
+                offsets.store(&mut catalog, &remote.metadata.image());
+            } else {
+                known.pending.get_or_insert(offsets);
+            }
+        }
+        if let Some(previous) = previous {
+            self.keep_deleted(&mut catalog, &image, previous);
+        }
         let (id, catalog) = (catalog.id, Arc::new(catalog));
         let encoded = catalog.clone();
         let bytes = remote.compute(move || encoded.encode()).await?;
@@ -183,11 +204,8 @@ impl Publisher {
                 CatalogRef { id, complete_at_ms },
             ))
             .await?;
-        *known = Previous {
-            catalog: Some(catalog.clone()),
-            damaged_reads: 0,
-        };
-        write_json(&store, LATEST_KEY, &id).await?;
+        (known.catalog, known.damaged_reads) = (Some(catalog.clone()), 0);
+        write_json(&remote.bucket.owned().await?, LATEST_KEY, &id).await?;
         Ok(Published {
             catalog,
             unreported,
@@ -199,35 +217,25 @@ impl Publisher {
         &self,
         catalog: &mut Catalog,
         image: &Image,
+        topics: Vec<&Arc<Topic>>,
         previous: Option<&Catalog>,
-        has_backup: bool,
     ) -> usize {
-        let mut topics = Vec::from_iter(image.topics.values());
-        topics.retain(|it| !image.remote.is_restoring(&it.name, it.id));
+        let has_backup = catalog.cluster.is_some();
         let placements = topics.iter().flat_map(|topic| &topic.partitions);
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
-        let mut offsets = Offsets::default();
-        if has_backup {
-            offsets = Offsets::read(&self.remote, image, &topics).await;
-            let known_at_ms = previous.map_or(now_ms - 1, Catalog::offsets_at_ms);
-            let at_ms = if offsets.is_complete {
-                now_ms
-            } else {
-                known_at_ms
-            };
-            catalog.cluster = Some(state::capture(image, at_ms));
-        }
         let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
         let mut reports = leaders::gather(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
         reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
-        let (config, current) = (self.remote.bucket.settings(), self.remote.metadata.image());
+        let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
-            if let Some(known) = known.filter(|it| has_lost_records(topic, it, &reports)) {
+            if let Some(known) =
+                known.filter(|it| has_backup && has_lost_records(topic, it, &reports))
+            {
                 warn!(
                     topic = topic.name,
                     "the backup has records that the topic has lost: keeping them as a deleted topic"
@@ -249,10 +257,6 @@ impl Publisher {
                 is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
                 predecessor: None,
             };
-            // The coordinators drop the offsets of a topic that is deleted during the round.
-            if current.topic_names.contains_key(&topic.id) {
-                offsets.update(topic, &mut entry);
-            }
             let has_objects = |it: &PartitionBackup| {
                 it.manifest.roots().next().is_some() || !it.manifest.prepared.is_empty()
             };
@@ -260,23 +264,30 @@ impl Publisher {
                 catalog.topics.insert(topic.id, entry);
             }
         }
-        let retention_ms = self
-            .remote
-            .bucket
-            .settings()
-            .remote_deleted_topic_retention_ms;
-        for (id, topic) in previous.iter().flat_map(|it| &it.topics) {
-            let deleted_at_ms = topic.deleted_at_ms.unwrap_or(now_ms);
-            if !image.topic_names.contains_key(id)
-                && now_ms < deleted_at_ms.saturating_add_unsigned(retention_ms)
-            {
-                catalog.topics.insert(*id, topic.deleted_at(deleted_at_ms));
+        count - reports.len()
+    }
+
+    /// Adds the deleted topics that have not expired. A restore of one restarts its retention.
+    fn keep_deleted(&self, catalog: &mut Catalog, image: &Image, previous: &Catalog) {
+        let (now_ms, settings) = (catalog.taken_at_ms, self.remote.bucket.settings());
+        let state = self.remote.metadata.image().remote.clone();
+        let restored = state
+            .active_restore()
+            .into_iter()
+            .flat_map(|it| it.topics.values());
+        let restored: BTreeSet<Uuid> = restored.map(|it| it.source_id).collect();
+        for (id, topic) in &previous.topics {
+            let is_in_use = restored.contains(id);
+            let at_ms = topic.deleted_at_ms.filter(|_| !is_in_use).unwrap_or(now_ms);
+            let expires_at_ms =
+                at_ms.saturating_add_unsigned(settings.remote_deleted_topic_retention_ms);
+            if !image.topic_names.contains_key(id) && (is_in_use || now_ms < expires_at_ms) {
+                catalog.topics.insert(*id, topic.deleted_at(at_ms));
             }
         }
-        if let Some(previous) = previous.filter(|_| has_backup) {
+        if catalog.cluster.is_some() {
             keep_predecessors(catalog, previous);
         }
-        count - reports.len()
     }
 }
 
@@ -291,8 +302,8 @@ impl Previous {
             self.catalog = match read_catalog(store, id).await {
                 Ok(catalog) => Some(Arc::new(catalog)),
                 Err(error) if error.is_damage() && self.damaged_reads >= DAMAGED_READS_MAX => {
-                    warn!(%error, "the previous catalog is lost: deleted topics can no longer be restored");
-                    None
+                    warn!(%error, "the previous catalog is lost: deleted topics may no longer be restorable");
+                    catalog_before(store, id).await?.map(Arc::new)
                 }
                 Err(error) => {
                     self.damaged_reads += u32::from(error.is_damage());
@@ -343,7 +354,7 @@ fn has_lost_records(topic: &Topic, known: &TopicBackup, reports: &BTreeMap<u64, 
             let end = known.manifest.end(ChainKind::Unstable);
             reports.get(&placement.group).is_some_and(|it| {
                 it.manifest.end(ChainKind::Unstable) < end
-                    && it.high_watermark.is_some_and(|it| it < end)
+                    && it.high_watermark.is_none_or(|it| it < end)
             })
         })
 }
@@ -366,6 +377,19 @@ fn partition_entries(
                 ..PartitionBackup::default()
             });
             if let Some(report) = reports.get(&placement.group) {
+                // Uploads were rewound. Only the records' timestamps show how far.
+                if report.manifest.end(ChainKind::Unstable)
+                    < entry.manifest.end(ChainKind::Unstable)
+                {
+                    let last = report.manifest.stable.nodes.last().or(entry
+                        .manifest
+                        .stable
+                        .nodes
+                        .first());
+                    entry.complete_at_ms = entry
+                        .complete_at_ms
+                        .min(last.map_or(now_ms, |it| it.retained_since_ms));
+                }
                 entry.manifest = report.manifest.clone();
                 let targets = [
                     entry.awaited.take(),

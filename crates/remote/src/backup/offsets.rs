@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::Remote;
-use crate::catalog::{GroupOffset, TopicBackup};
+use crate::catalog::{Catalog, GroupOffset, TopicBackup};
 
 /// Offsets in one message. Each can have a long group id and metadata.
 pub(crate) const PAGE_OFFSETS: usize = scaled!(512, 8);
@@ -138,11 +138,18 @@ pub(super) struct Offsets {
     coordinators: usize,
     /// The positions of the coordinators that have not responded.
     unavailable: BTreeSet<usize>,
-    pub is_complete: bool,
+    is_complete: bool,
+    /// The beginning of the round, in ms since 1970.
+    pub at_ms: i64,
 }
 
 impl Offsets {
-    pub(super) async fn read(remote: &Remote, image: &Image, topics: &[&Arc<Topic>]) -> Offsets {
+    pub(super) async fn read(
+        remote: &Remote,
+        image: &Image,
+        topics: &[&Arc<Topic>],
+        at_ms: i64,
+    ) -> Offsets {
         let committed = join_all(
             image
                 .coordinators
@@ -155,6 +162,7 @@ impl Offsets {
         let mut all = Offsets {
             shares: shares.into_iter().flatten().collect(),
             coordinators: committed.len(),
+            at_ms,
             ..Offsets::default()
         };
         for (position, offsets) in committed.into_iter().enumerate() {
@@ -176,8 +184,20 @@ impl Offsets {
         all
     }
 
+    /// Updates the topics that still exist. The coordinators drop the offsets of a deleted topic.
+    pub(super) fn store(mut self, catalog: &mut Catalog, current: &Image) {
+        for topic in current.topics.values() {
+            if let Some(entry) = catalog.topics.get_mut(&topic.id) {
+                self.update(topic, entry);
+            }
+        }
+        if let Some(cluster) = catalog.cluster.as_mut().filter(|_| self.is_complete) {
+            cluster.offsets_at_ms = self.at_ms;
+        }
+    }
+
     /// Replaces the previous offsets of a topic, except those whose leader has not responded.
-    pub(super) fn update(&mut self, topic: &Topic, entry: &mut TopicBackup) {
+    fn update(&mut self, topic: &Topic, entry: &mut TopicBackup) {
         for ((index, placement), entry) in (0..).zip(&topic.partitions).zip(&mut entry.partitions) {
             entry.offsets.retain(|it| {
                 drave_groups::position(&it.group, self.coordinators)

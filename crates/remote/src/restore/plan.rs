@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use drave_config::AuthorizerMode;
+use drave_config::authorization::mode_of;
 use drave_config::remote::Location;
 use drave_metadata::audit_topic::{AUDIT_TOPIC, check_creation};
 use drave_metadata::restore_api::{Backup, BackupTopic};
@@ -26,9 +28,10 @@ use crate::format::origin_of;
 
 /// A plan is outdated if a catalog is published before it is committed.
 const ATTEMPTS_MAX: usize = 16;
-/// The bounds on the time without a catalog after which the original counts as stopped.
+/// The shortest time without a catalog after which the original counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
-const SILENCE_MS_MAX: u64 = 60_000;
+/// The original's clock can be this far behind.
+const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
 pub(super) async fn begin(remote: &Remote, mut request: Request) -> Result<(), RemoteError> {
     let url = source_url(remote, request.from.as_deref())?;
@@ -80,7 +83,7 @@ async fn attempt(
     {
         return Ok(());
     }
-    let (source, catalog) = locate(remote, image, url).await?;
+    let (source, mut catalog) = locate(remote, image, url).await?;
     if request.adopt && state.is_claimed && !source.is_own {
         return Err(refused(format!(
             "cannot adopt {url}: this cluster has already claimed a bucket"
@@ -101,6 +104,17 @@ async fn attempt(
         warnings: Vec::new(),
         objection: None,
     };
+    catalog.sources.retain(|_, url| {
+        let is_allowed = source_url(remote, Some(url)).is_ok();
+        let warning = "records that were attached from another kind of store are unreadable";
+        restore
+            .warnings
+            .extend((!is_allowed).then(|| warning.to_owned()));
+        is_allowed
+    });
+    restore
+        .warnings
+        .extend(exposure(remote, &restore, &catalog).map(str::to_owned));
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {
         Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
@@ -113,6 +127,23 @@ async fn attempt(
             restore.into(),
         ))
         .await
+}
+
+/// Explains why the original's ACLs will not protect the records.
+fn exposure(remote: &Remote, restore: &Restore, catalog: &Catalog) -> Option<&'static str> {
+    catalog.cluster.as_ref()?.acls.first()?;
+    let request = &restore.request;
+    if mode_of(&remote.bucket.settings()) != AuthorizerMode::On {
+        Some(
+            "the backup has ACLs, but this cluster does not enforce ACLs: see the authorizer setting",
+        )
+    } else if request.new_name.is_some() || (request.topic.is_some() && !restore.source.is_own) {
+        Some(
+            "the original topic's ACLs are not copied: check the permissions with `drave acl list`",
+        )
+    } else {
+        None
+    }
 }
 
 async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<(), RemoteError> {
@@ -171,7 +202,11 @@ async fn locate(
     };
     let id = id.ok_or_else(|| refused(format!("{url} has no backup: no catalog was found")))?;
     let catalog = read_catalog(&store, id).await?;
-    let silence_ms = catalog.interval_ms.clamp(SILENCE_MS_MIN, SILENCE_MS_MAX);
+    let silence_ms = catalog.interval_ms.max(SILENCE_MS_MIN);
+    let written_by_ms = catalog
+        .taken_at_ms
+        .saturating_add(CLOCK_SKEW_MS_MAX)
+        .min(remote.partitions.now_ms());
     let source = Source {
         url: source_url(remote, (!is_own).then_some(url))?,
         is_own,
@@ -181,8 +216,7 @@ async fn locate(
             complete_at_ms: catalog.cluster.is_some().then(|| catalog.complete_at_ms()),
         },
         origins: catalog.origins.clone(),
-        silent_at_ms: catalog.taken_at_ms.min(remote.partitions.now_ms())
-            + silence_ms.cast_signed(),
+        silent_at_ms: written_by_ms.saturating_add_unsigned(silence_ms),
     };
     Ok((source, catalog))
 }
@@ -361,7 +395,7 @@ pub(super) async fn list(remote: &Remote, from: Option<String>) -> Result<Backup
         name: it.name.clone(),
         id: kafka_uuid(*id),
         partitions: it.partitions.len(),
-        bytes: it.partitions.iter().map(bytes).sum(),
+        bytes: it.partitions.iter().map(bytes).fold(0, u64::saturating_add),
         is_tiered: it.is_tiered,
         deleted_at_ms: it.deleted_at_ms,
     });

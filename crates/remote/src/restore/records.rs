@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_base::limits::{MIRROR_GAP_MAX, REMOTE_BLOCK_BYTES_MAX};
 use drave_config::memory::Memory;
 use drave_metadata::state::remote::{Restore, Step};
 use drave_partition::Partition;
@@ -38,6 +38,8 @@ use crate::{Remote, TICK};
 const WINDOW_BLOCKS: usize = 4;
 /// Partitions that are copied at the same time, if the memory budget allows that many.
 const PARTITIONS_MAX: usize = 16;
+/// The offsets of one window. This bounds the memory of its gap batches.
+const SPAN_MAX: i64 = 64 * MIRROR_GAP_MAX;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs one task for each partition. Dropped when the step changes.
@@ -64,7 +66,7 @@ pub(super) async fn run(remote: &Arc<Remote>, restore: &Arc<Restore>) {
         }
         sleep(TICK).await;
         while let Some(ended) = tasks.try_join_next() {
-            if let Ok(Some(failed)) = ended {
+            if let Some(failed) = ended.expect("a task is never aborted and does not panic") {
                 started.remove(&failed.group());
             }
         }
@@ -168,10 +170,11 @@ impl Task {
         }
         // Begins the import of an empty partition, and covers final offsets without a batch.
         let mut rest = Vec::new();
-        gap::fill(
-            self.replica.view.log_end().max(start)..manifest.end(ChainKind::Unstable),
-            &mut rest,
-        );
+        let offsets = self.replica.view.log_end().max(start)..manifest.end(ChainKind::Unstable);
+        if offsets.end - offsets.start > SPAN_MAX {
+            return Err(RemoteError::Uncovered(offsets.start));
+        }
+        gap::fill(offsets, &mut rest);
         self.import(&[rest.into()], start).await.map(drop)
     }
 
@@ -236,18 +239,19 @@ fn select(
     mut next: i64,
     until_ms: Option<i64>,
 ) -> Result<(Vec<Batch<'_>>, bool), RemoteError> {
-    let mut batches = Vec::new();
+    let (mut batches, end_max) = (Vec::new(), next.max(start) + SPAN_MAX);
     for batch in blocks.iter().flat_map(|it| Batches::of(it)) {
         let (base, end) = (
             batch.base_offset(),
-            batch.base_offset() + batch.offset_count(),
+            batch.base_offset().saturating_add(batch.offset_count()),
         );
         if end <= next.max(start) || (base < next && batch.record_count() == 0) {
             continue;
         }
-        if base < next {
+        let has_valid_count = (0..=batch.offset_count()).contains(&batch.record_count().into());
+        if base < next || end > end_max || !has_valid_count || !batch.is_sound() {
             return Err(refused(format!(
-                "the backup has overlapping batches at offset {next}"
+                "the backup has an invalid batch at offset {next}"
             )));
         }
         if until_ms.is_some_and(|it| batch.timestamp_max() > it) {

@@ -174,6 +174,15 @@ async fn fetch(groups: &Groups, group: &str, wanted: Wanted) -> Result<Found, Re
     let coordinator = groups.coordinator(group)?;
     loop {
         let image = groups.image();
+        // A consumer that finds no offset resets its position, and does not fetch it again.
+        if let Some(restore) = image.remote.active_restore()
+            && (wanted.partitions.iter().flatten()).any(|(topic, _)| match topic {
+                TopicRef::Name(name) => restore.topics.contains_key(name.as_str()),
+                TopicRef::Id(id) => restore.topics.values().any(|it| it.id == *id),
+            })
+        {
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        }
         let missing = topic_ids::missing(groups, &TopicRef::Id(Uuid::nil()));
         let found = coordinator.read(group, |state| {
             let topics = state.into_iter().flat_map(GroupState::topics);

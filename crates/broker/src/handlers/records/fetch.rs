@@ -302,9 +302,7 @@ async fn read_one(
     let partition = &asked.partition;
     let topic = lookup::readable_topic(registry, &asked.topic);
     let topic = lookup::granted(&context.rights, Operation::Read, &asked.topic, topic)?;
-    let slot = topic
-        .partition(partition.index)
-        .ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))?;
+    let slot = lookup::slot(registry, topic, partition.index)?;
     let from = lookup::readable(partitions, slot, partition.current_leader_epoch);
     if let (Err(ResponseError::NotLeaderOrFollower), Some(rack)) = (&from, consumer.rack) {
         return read_follower(partitions, slot, rack, asked, isolation, limit).await;

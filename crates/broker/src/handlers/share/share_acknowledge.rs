@@ -238,6 +238,5 @@ pub(crate) fn find(
     (topic, index): TopicPartition,
 ) -> Result<&drave_partition::registry::PartitionSlot, ResponseError> {
     let topic = lookup::topic(registry, &TopicRef::Id(topic))?;
-    let slot = topic.partition(index).map(|slot| &**slot);
-    slot.ok_or_else(|| registry.missing(ResponseError::UnknownTopicOrPartition))
+    Ok(lookup::slot(registry, topic, index)?)
 }
