@@ -244,7 +244,7 @@ impl Publisher {
                     .topics
                     .insert(Uuid::new_v4(), known.deleted_at(now_ms));
             }
-            let mut entry = TopicBackup {
+            let entry = TopicBackup {
                 name: topic.name.clone(),
                 configs: topic.configs.clone(),
                 replication_factor: topic
