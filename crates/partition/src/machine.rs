@@ -207,6 +207,7 @@ impl PartitionMachine {
         let is_local = offsets.log_start_offset == shared.log.start_offset();
         let is_next = is_local && shared.rounds.order(&order, offsets.last_stable_offset);
         if is_next {
+            shared.note_round(&order);
             let round = Round {
                 order,
                 start_offset: offsets.log_start_offset,

@@ -6,6 +6,7 @@ use drave_base::planted_bugs;
 
 use super::chain::Node;
 use super::manifest::{ChainKind, Edit, Manifest, PREPARED_MAX, TierChange, Upload};
+use crate::compaction::round::Order;
 use crate::log::keys::Keys;
 use crate::view::Shared;
 
@@ -38,6 +39,18 @@ impl Shared {
         }
         self.shares.trim(self.log_start_offset());
         self.log_start_offset()
+    }
+
+    /// Called when a round of compaction begins.
+    pub(crate) fn note_round(&mut self, order: &Order) {
+        if let Some(manifest) = self.manifest.as_mut().map(Arc::make_mut) {
+            let is_behind = manifest.stable.synced.round + 1 < order.round
+                || !manifest.rebuilt.nodes.is_empty()
+                || !manifest.prepared.is_empty();
+            let earlier = manifest.tombstone_ms_min.filter(|_| is_behind);
+            let ms = order.delete_horizon.saturating_sub(order.now_ms);
+            manifest.tombstone_ms_min = Some(ms.min(earlier.unwrap_or(ms)));
+        }
     }
 
     pub(crate) fn abort_uploads(&mut self) {

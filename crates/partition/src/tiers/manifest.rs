@@ -20,6 +20,8 @@ pub struct Manifest {
     pub unstable: Chain,
     /// A new copy of a compacted log. It replaces the stable chain when it is as long.
     pub rebuilt: Chain,
+    /// The least `delete.retention.ms` of the compaction rounds that a chain has not caught up with.
+    pub tombstone_ms_min: Option<i64>,
     /// The objects that may be committed in this term.
     pub prepared: Vec<ObjectId>,
     /// The object of the last commit.

@@ -189,11 +189,8 @@ impl Job {
     /// That takes two rounds and `delete.retention.ms`, half of which is left as a margin.
     fn may_miss_tombstones(&self, kind: ChainKind) -> bool {
         let (chain, prefix) = (self.manifest.chain(kind), self.replica.log.prefix());
-        let retention_ms = self
-            .topic
-            .settings
-            .compaction
-            .map_or(0, |it| it.delete_retention_ms);
+        let current = self.replica.view.read().current_manifest();
+        let retention_ms = current.tombstone_ms_min.unwrap_or(0);
         !chain.nodes.is_empty()
             && self.manifest.end(kind) < prefix.end.base_offset.0
             && prefix.round >= chain.synced.round + 2
