@@ -16,6 +16,7 @@ pub mod batch;
 pub mod damage;
 pub mod filler;
 pub mod groups;
+pub mod isolation;
 pub mod kafka;
 pub mod keyed;
 pub mod keyed_writer;

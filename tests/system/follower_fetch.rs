@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, skipped};
 use crate::topics::configs::alter;
 
 const TOPIC: &str = "near";
-const SELECTOR: &str =
+pub(crate) const SELECTOR: &str =
     "--replica-selector-class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
 /// The preferred leader. Every check is retried, because another broker can lead for a while.
 const LEADER: i32 = 1;

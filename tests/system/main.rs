@@ -46,6 +46,7 @@ mod programs;
 mod quotas;
 mod reading;
 mod recover;
+mod remote;
 mod retention;
 mod revocation;
 mod rights;

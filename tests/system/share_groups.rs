@@ -29,9 +29,9 @@ const SHARE_SESSION_NOT_FOUND: i16 = 122;
 const INVALID_SHARE_SESSION_EPOCH: i16 = 123;
 
 /// Kafka's types of acknowledgements.
-const ACCEPT: i8 = 1;
+pub(crate) const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(crate) const REJECT: i8 = 3;
 
 fn unique(name: &str) -> String {
     format!("{name}-{}", batch::now_ms())

@@ -17,6 +17,7 @@ use crate::cluster::groups::{at_coordinator, commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::ledger::{Writers, check, wait_in_sync};
 use crate::cluster::{Cluster, Node, drave, skipped};
+use crate::remote::levels::{REMOTE_STORAGE, keep_bucket};
 use crate::share_groups::{self, dead_letters};
 
 const TOPIC: &str = "kept";
@@ -191,12 +192,25 @@ fn set_back(node: &mut Node) {
     node.set_clock_ahead(&format!("-{back_s}"));
 }
 
+/// Makes an archive the data directory of a broker that has none.
+pub(crate) fn unpack(archive: &Path, node: &mut Node) {
+    let data = node.data();
+    fs::create_dir_all(&data).expect("created");
+    let [extract, into, all] = ["-xzf", "-C", "."].map(OsStr::new);
+    tar([extract, archive.as_os_str(), into, data.as_os_str(), all]);
+    set_back(node);
+}
+
 /// Writes the directory of a program's newest level to `tests/levels/`.
 fn keep(program: &Path) {
     let mut cluster = Cluster::start_program(program, 1);
     fill(&cluster.kafka());
     if level(&cluster) >= MIRRORS {
         keep_mirror(&cluster);
+    }
+    let has_bucket = level(&cluster) >= REMOTE_STORAGE.into();
+    if has_bucket {
+        cluster = keep_bucket(cluster);
     }
     if level(&cluster) >= CONSUMER_PROTOCOL {
         assert_eq!(beat(&cluster.kafka(), 0), 1);
@@ -210,6 +224,9 @@ fn keep(program: &Path) {
     let archive = format!("tests/levels/{}.tar.gz", level(&cluster));
     assert!(cluster.node_mut(1).terminate().success());
     let data = cluster.node(1).data();
+    if has_bucket {
+        fs::rename(cluster.dir().join("bucket"), data.join("bucket")).expect("a bucket");
+    }
     let from = ["-czSf", &archive, "-C"].map(OsStr::new);
     tar([from[0], from[1], from[2], data.as_os_str(), OsStr::new(".")]);
 }
@@ -222,7 +239,7 @@ fn archives() -> Vec<PathBuf> {
     archives.filter(is_archive).collect()
 }
 
-fn newest_level() -> i64 {
+pub(crate) fn newest_level() -> i64 {
     archives().len() as i64
 }
 
@@ -246,16 +263,7 @@ fn directories_of_every_level_are_opened() {
         cluster.node_mut(1).kill();
         let data = cluster.node(1).data();
         fs::remove_dir_all(&data).expect("removed");
-        fs::create_dir(&data).expect("created");
-        let from = ["-xzf", "-C"].map(OsStr::new);
-        tar([
-            from[0],
-            archive.as_os_str(),
-            from[1],
-            data.as_os_str(),
-            OsStr::new("."),
-        ]);
-        set_back(cluster.node_mut(1));
+        unpack(archive, cluster.node_mut(1));
         cluster.node_mut(1).start();
         cluster.wait_ready();
         let name = archive.file_name().and_then(OsStr::to_str).expect("a name");

@@ -7,28 +7,21 @@ mod lifecycle;
 mod manual;
 mod mock;
 mod offsets;
-mod operator;
+pub(crate) mod operator;
 mod promotion;
 mod records;
 mod security;
 
-use std::collections::BTreeSet;
-
-use bytes::Buf;
-use kafka_protocol::messages::FetchRequest;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-
 use crate::cluster::Cluster;
 use crate::cluster::batch::{self, Batch};
-use crate::cluster::kafka::{Kafka, code, eventually, topic_name};
-use crate::cluster::keyed::{Left, decoded};
+use crate::cluster::isolation::read_committed;
+use crate::cluster::kafka::{Kafka, code, eventually};
+use crate::cluster::keyed::Left;
 
 const FLAGS: &[&str] = &[
     "--log-cleaner-backoff-ms=100",
     "--log-retention-check-interval-ms=200",
 ];
-/// Attribute of a control batch.
-const CONTROL: i16 = 0x20;
 /// Longer than any test.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
 
@@ -40,7 +33,7 @@ fn start(brokers: u16) -> (Cluster, Kafka) {
 
 /// Appends a batch to partition 0. Returns its base offset.
 #[track_caller]
-fn append(kafka: &Kafka, topic: &str, batch: Vec<u8>) -> i64 {
+pub(crate) fn append(kafka: &Kafka, topic: &str, batch: Vec<u8>) -> i64 {
     let response = kafka.produce(topic, 0, batch);
     assert_eq!(response.error_code, code::NONE, "{topic}: {response:?}");
     response.base_offset
@@ -57,13 +50,13 @@ fn write(kafka: &Kafka, topic: &str, count: usize) -> i64 {
 }
 
 /// The error code that a producer gets from partition 0.
-fn produce_error(kafka: &Kafka, topic: &str) -> i16 {
+pub(crate) fn produce_error(kafka: &Kafka, topic: &str) -> i16 {
     kafka
         .produce(topic, 0, Batch::of(&[("key", "local")]).encode())
         .error_code
 }
 
-fn exists(kafka: &Kafka, topic: &str) -> bool {
+pub(crate) fn exists(kafka: &Kafka, topic: &str) -> bool {
     kafka.metadata(&[topic]).unwrap().topics[0].error_code != code::UNKNOWN_TOPIC_OR_PARTITION
 }
 
@@ -103,47 +96,9 @@ fn assert_same(theirs: &Kafka, ours: &Kafka, topic: &str, partition: i32) {
     assert_eq!(found, expected, "{topic}-{partition}");
 }
 
-/// The values that a `read_committed` consumer gets from partition 0.
-fn read_committed(kafka: &Kafka, topic: &str) -> Vec<String> {
-    let (mut next, mut values) = (kafka.offset(topic, 0, -2).offset, Vec::new());
-    eventually("the last stable offset", || {
-        let partition = FetchPartition::default()
-            .with_fetch_offset(next)
-            .with_partition_max_bytes(1 << 20);
-        let wanted = FetchTopic::default()
-            .with_topic(topic_name(topic))
-            .with_partitions(vec![partition]);
-        let request = FetchRequest::default()
-            .with_isolation_level(1)
-            .with_topics(vec![wanted]);
-        let mut response = kafka.leader(topic, 0).ok()?.call(12, &request).ok()?;
-        let data = response
-            .responses
-            .pop()?
-            .partitions
-            .pop()
-            .filter(|it| it.error_code == code::NONE)?;
-        let mut aborted = data.aborted_transactions.unwrap_or_default();
-        let mut skipped = BTreeSet::new();
-        for (header, bytes) in batch::batches(&data.records.unwrap_or_default()) {
-            next = header.base_offset + i64::from(header.last_offset_delta) + 1;
-            let begun = aborted.extract_if(.., |it| it.first_offset < next);
-            skipped.extend(begun.map(|it| it.producer_id.0));
-            let producer_id = (&bytes[43..]).get_i64();
-            if header.attributes & CONTROL != 0 {
-                skipped.remove(&producer_id);
-            } else if !skipped.contains(&producer_id) {
-                values.extend(decoded(bytes).into_iter().filter_map(|it| it.pair.1));
-            }
-        }
-        (next >= data.last_stable_offset).then_some(())
-    });
-    values
-}
-
 /// Asserts that a text has each of the words. A number does not match a part of another number.
 #[track_caller]
-fn assert_mentions(text: &str, words: &[&str]) {
+pub(crate) fn assert_mentions(text: &str, words: &[&str]) {
     for word in words {
         let mut found = text.split(|it: char| !it.is_alphanumeric());
         assert!(

@@ -14,7 +14,7 @@ const NAME: &str = "old";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Starts `drave` with arguments that are separated by spaces.
-fn spawn(bootstrap: &str, arguments: &str) -> Child {
+pub(crate) fn spawn(bootstrap: &str, arguments: &str) -> Child {
     Command::new(cluster::drave())
         .args(arguments.split_whitespace())
         .env("DRAVE_BOOTSTRAP", bootstrap)
@@ -27,7 +27,7 @@ fn spawn(bootstrap: &str, arguments: &str) -> Child {
 
 /// Asserts a command's exit status. Returns its standard output and standard error.
 #[track_caller]
-pub(super) fn finish(command: Child, succeeds: bool) -> String {
+pub(crate) fn finish(command: Child, succeeds: bool) -> String {
     let output = command.wait_with_output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.success(), succeeds, "{text}");
@@ -41,31 +41,36 @@ pub(super) fn finish(command: Child, succeeds: bool) -> String {
 
 /// Runs a command that must succeed.
 #[track_caller]
-pub(super) fn drave(cluster: &Cluster, arguments: &str) -> String {
+pub(crate) fn drave(cluster: &Cluster, arguments: &str) -> String {
     finish(spawn(&cluster.bootstrap(), arguments), true)
 }
 
 /// Waits until a new cluster has finalized the feature level of mirrors.
 pub(super) fn wait_for_mirrors(cluster: &Cluster) {
-    eventually("feature level 9", || {
+    wait_for_level(cluster, 9);
+}
+
+/// Waits until a cluster has finalized at least this feature level.
+pub(crate) fn wait_for_level(cluster: &Cluster, level: i16) {
+    eventually(&format!("feature level {level}"), || {
         let request = ApiVersionsRequest::default()
             .with_client_software_name("test".into())
             .with_client_software_version("1".into());
         let features = cluster.kafka().any(3, &request).ok()?.finalized_features;
         features
             .into_iter()
-            .find(|it| it.name.as_str() == "drave.version" && it.max_version_level >= 9)
+            .find(|it| it.name.as_str() == "drave.version" && it.max_version_level >= level)
     });
 }
 
 /// The only mirror of a cluster.
-pub(super) struct Mirror {
+pub(crate) struct Mirror {
     bootstrap: String,
 }
 
 impl Mirror {
     #[track_caller]
-    pub(super) fn create(destination: &Cluster, from: &str, flags: &str) -> Mirror {
+    pub(crate) fn create(destination: &Cluster, from: &str, flags: &str) -> Mirror {
         wait_for_mirrors(destination);
         let mirror = Mirror {
             bootstrap: destination.bootstrap(),
@@ -80,7 +85,7 @@ impl Mirror {
     }
 
     #[track_caller]
-    pub(super) fn run(&self, command: &str) -> String {
+    pub(crate) fn run(&self, command: &str) -> String {
         finish(self.spawn(command), true)
     }
 
@@ -124,7 +129,7 @@ impl Mirror {
 
     /// Waits until partition 0 ends at `end`, without lag or problems.
     #[track_caller]
-    pub(super) fn wait_copied(&self, topic: &str, end: i64) {
+    pub(crate) fn wait_copied(&self, topic: &str, end: i64) {
         self.wait_status(topic, |it| {
             (it.end_offset, it.lag_records, &it.problem) == (end, Some(0), &None)
         });
@@ -153,7 +158,7 @@ impl Mirror {
 
     /// Waits until the controller next finishes copying topics, configs and group offsets.
     #[track_caller]
-    pub(super) fn wait_synced(&self) {
+    pub(crate) fn wait_synced(&self) {
         let started = Instant::now();
         eventually("the next synchronization", || {
             let elapsed = started.elapsed();

@@ -1,0 +1,295 @@
+//! Restores whole clusters from their buckets.
+
+use std::fs;
+
+use drave_metadata::remote_api::Status;
+use drave_metadata::restore_api::Progress;
+
+use super::TRANSACTION_TIMEOUT_MS;
+use super::bucket::Bucket;
+use super::site::{ACLS, Site};
+use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, LATEST};
+use crate::cluster::batch::{Batch, now_ms};
+use crate::cluster::damage::flip;
+use crate::cluster::groups::{commit, committed};
+use crate::cluster::isolation::read_committed;
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::keyed::{KeyedBatch, newest, pair, read};
+use crate::cluster::transactions::{Producer, Protocol};
+use crate::mirror::operator::{finish, spawn};
+use crate::mirror::{append, assert_mentions, exists, produce_error};
+
+/// Kills a cluster as soon as it reports a complete backup. Returns the command that restores it.
+fn lose(source: &mut Site) -> String {
+    source.wait_backup();
+    source.kill();
+    format!("remote restore --yes --from {}", source.bucket.url())
+}
+
+#[test]
+fn a_restore_recovers_records_configs_security_and_offsets_without_changing_the_source() {
+    let mut source = Site::start(ACLS);
+    let tiered = source.tiered("tiered", &[("retention.ms", "987654321")]);
+    source
+        .kafka
+        .create("plain", 3, &[("message.timestamp.type", "LogAppendTime")]);
+    source.create("emptied", &[]);
+    source.create("deleted", &[]).write(1);
+    let starts = [("tiered", 3), ("plain", 3), ("emptied", 6)];
+    for (name, start) in starts {
+        for value_bytes in [20, 20, LARGE_BYTES / 2] {
+            source.topic(name).write_with(2, value_bytes, now_ms());
+        }
+        assert_eq!(source.kafka.delete_before(name, start).0, code::NONE);
+    }
+    source
+        .kafka
+        .produce("plain", 2, Batch::of(&[("key", "third")]).encode());
+    tiered.evict();
+    source.kafka.delete("deleted");
+    source.add_alice();
+    source.set("log.retention.bytes", "123456789");
+    commit(&source.kafka, "tiered", "within", 4, "note");
+    commit(&source.kafka, "plain", "ahead", 99, "");
+    let lists = |site: &Site| ["user list", "acl list", "quota list"].map(|it| site.run(it));
+    let logs = |site: &Site| starts.map(|(name, _)| site.topic(name).log());
+    let expected = (lists(&source), logs(&source));
+    let restore = lose(&mut source);
+    source.bucket.add_orphan();
+    let before = source.bucket.fingerprint();
+
+    let mut site = Site::prepared(3, ACLS);
+    site.restart();
+    assert_mentions(&site.run(&restore), &["tiered", "plain", "emptied"]);
+    assert_eq!((lists(&site), logs(&site)), expected);
+    assert_eq!(site.kafka.read_all("plain", 2)[0].value, b"third");
+    assert_eq!(site.kafka.end("plain", 1), 0);
+    assert!(!exists(&site.kafka, "deleted"));
+    assert_mentions(&site.run("topic describe tiered"), &["987654321"]);
+    assert_mentions(&site.run("cluster config"), &["123456789"]);
+    assert_eq!(
+        committed(&site.kafka, "tiered", "within"),
+        (4, "note".into())
+    );
+    assert_eq!(committed(&site.kafka, "plain", "ahead").0, 6);
+    assert_eq!(
+        ["tiered", "plain"].map(|it| site.topic(it).offset(EARLIEST_LOCAL)),
+        [6, 3]
+    );
+    for (name, start) in starts {
+        assert_eq!(
+            [EARLIEST, LATEST].map(|it| site.topic(name).offset(it)),
+            [start, 6]
+        );
+        eventually("a writable topic", || {
+            (produce_error(&site.kafka, name) == code::NONE).then_some(())
+        });
+    }
+    site.kafka.delete_before("tiered", -1);
+    site.bucket.wait_collection();
+    assert_eq!(source.bucket.fingerprint(), before);
+}
+
+#[test]
+fn a_restore_aborts_open_transactions_and_keeps_the_outcomes_of_the_others() {
+    let mut source = Site::start(&[]);
+    let names = [
+        source.tiered("tiered", &[]).name,
+        source.create("plain", &[]).name,
+    ];
+    let send = |producer: &mut Producer<'_>, value: &str| {
+        assert_eq!(
+            names.map(|it| producer.produce(it, 0, value)),
+            [code::NONE; 2]
+        );
+    };
+    let [mut first, mut open] = ["first", "open"]
+        .map(|id| Producer::start(&source.kafka, Protocol::Two, id, TRANSACTION_TIMEOUT_MS));
+    // The attached part has an aborted transaction, whose producer id the new cluster can reuse.
+    send(&mut first, &"a".repeat(LARGE_BYTES));
+    assert_eq!(first.end(false), code::NONE);
+    source.topic("tiered").evict_to(2);
+    // This transaction begins before the last stable offset, and ends after it.
+    send(&mut first, &"b".repeat(LARGE_BYTES));
+    send(&mut open, "open");
+    assert_eq!(open.commit_offset("group", "plain", 1), code::NONE);
+    assert_eq!(first.end(false), code::NONE);
+    send(&mut first, "committed");
+    assert_eq!(first.end(true), code::NONE);
+    names
+        .iter()
+        .for_each(|it| source.topic(it).wait_offset(LATEST, 7));
+    let restore = lose(&mut source);
+
+    let site = Site::start(&[]);
+    let progress: Progress = site.json(&restore).unwrap();
+    assert_eq!(progress.partitions.len(), 2);
+    for partition in progress.partitions {
+        let restored = partition.restored.unwrap();
+        assert_eq!(
+            (restored.end_offset, restored.aborted_transactions.len()),
+            (8, 1)
+        );
+    }
+    assert_eq!(committed(&site.kafka, "plain", "group").0, -1);
+    for id in ["first", "open"] {
+        let mut producer = Producer::start(&site.kafka, Protocol::Two, id, TRANSACTION_TIMEOUT_MS);
+        send(&mut producer, "new");
+        assert_eq!(producer.end(true), code::NONE);
+    }
+    site.topic("tiered").evict_to(12);
+    for name in names {
+        site.topic(name).wait_offset(LATEST, 12);
+        assert_eq!(
+            read_committed(&site.kafka, name),
+            ["committed", "new", "new"]
+        );
+    }
+}
+
+#[test]
+fn deleted_keys_stay_deleted_even_if_their_tombstones_were_never_uploaded() {
+    let mut source = Site::start(&[]);
+    let table = source.create(
+        "table",
+        &[
+            ("cleanup.policy", "compact"),
+            ("max.compaction.lag.ms", "1"),
+            ("delete.retention.ms", "1"),
+        ],
+    );
+    let put = |pairs: &[_]| append(&source.kafka, table.name, KeyedBatch::of(pairs).encode());
+    put(&["a", "b", "c", "d"].map(|key| pair(key, "old")));
+    source.wait_backup();
+    source.change_bucket(Bucket::disconnect);
+    put(&[(Some("a".into()), None)]);
+    eventually("the removal of the tombstone", || {
+        put(&[pair("b", "new")]);
+        (!newest(&read(&source.kafka, table.name, 0)).contains_key("a")).then_some(())
+    });
+    table.set("delete.retention.ms", "86400000");
+    let last = put(&[(Some("c".into()), None)]);
+    source.change_bucket(Bucket::reconnect);
+    let expected = newest(&read(&source.kafka, table.name, 0));
+    let restore = lose(&mut source);
+
+    let site = Site::start(&[]);
+    site.run(&restore);
+    let records = read(&site.kafka, table.name, 0);
+    assert_eq!(newest(&records), expected);
+    assert_eq!(records.last().unwrap().offset, last);
+}
+
+#[test]
+fn an_adopted_bucket_belongs_to_the_restored_cluster() {
+    let mut source = Site::start(&[]);
+    let mut written = source.tiered("orders", &[]).write_large();
+    let restore = lose(&mut source);
+    let mut site = Site::start_on(&source.bucket);
+    site.run(&format!("{restore} --adopt"));
+    let topic = site.topic("orders");
+    written.extend(topic.write(1));
+    topic.evict();
+
+    site.set("remote.deleted.topic.retention.ms", "0");
+
+    // The original returns, and must not take the new objects for orphans.
+    source.restart();
+    let id = site.kafka.metadata(&[]).unwrap().cluster_id.unwrap();
+    source.wait_logged(&["belongs to cluster", &id]);
+    source.create("late", &[]).write(1);
+    site.bucket.wait_collection();
+    site.restart();
+    assert_eq!(topic.log(), written);
+    assert_eq!(site.bucket.find("<late@"), []);
+    site.kafka.delete_before(topic.name, 1);
+    site.bucket.wait_deleted(&topic.key(0));
+}
+
+#[test]
+fn a_restored_cluster_is_restored_again_and_a_download_ends_the_dependency() {
+    let mut sites = vec![Site::start(&[])];
+    let mut written = sites[0].tiered("orders", &[]).write_large();
+    for flags in ["", "", "--download"] {
+        let restore = lose(sites.last_mut().unwrap());
+        let site = Site::start(&[]);
+        site.run(&format!("{restore} {flags}"));
+        let attached = if flags.is_empty() {
+            written.len() as i64
+        } else {
+            0
+        };
+        assert_eq!(site.topic("orders").offset(EARLIEST_LOCAL), attached);
+        written.extend(site.topic("orders").write_large());
+        assert_eq!(site.topic("orders").log(), written);
+        sites.push(site);
+    }
+    let mut last = sites.pop().unwrap();
+    drop(sites);
+    last.topic("orders").evict();
+    last.restart();
+    assert_eq!(last.topic("orders").log(), written);
+    last.run("remote check");
+}
+
+#[test]
+fn a_restore_stalls_at_a_corrupt_object_and_can_be_cancelled_or_resumed_after_a_crash() {
+    let mut source = Site::start(&[]);
+    let original = source.tiered("orders", &[]);
+    let mut written = Vec::new();
+    for _ in 0..6 {
+        written.extend(original.write(1));
+        original.wait_uploaded();
+    }
+    commit(&source.kafka, original.name, "group", 6, "");
+    let object = source.bucket.object_with(&original.key(5));
+    let restore = lose(&mut source) + " --download";
+    flip(&object.path, object.position);
+
+    let mut site = Site::start(&[]);
+    let topic = site.topic(original.name);
+    let begin = |site: &Site| {
+        let command = spawn(&site.cluster.bootstrap(), &restore);
+        eventually("a part of the records", || {
+            let status: Status = site.json("remote status --partitions").ok()?;
+            status.topics.first()?.partitions[0].filter(|it| it.end_offset > 0)
+        });
+        assert_ne!(produce_error(&site.kafka, topic.name), code::NONE);
+        command
+    };
+    let command = begin(&site);
+    site.run("remote restore --cancel");
+    finish(command, false);
+    assert!(!exists(&site.kafka, topic.name));
+
+    let mut command = begin(&site);
+    command.kill().unwrap();
+    command.wait().unwrap();
+    site.kill();
+    object.repair();
+    site.restart();
+    site.run(&restore);
+    assert_eq!(topic.log(), written);
+    assert_eq!(committed(&site.kafka, topic.name, "group").0, 6);
+    topic.write(1);
+}
+
+#[test]
+fn a_restore_is_refused_for_a_used_cluster_an_empty_bucket_and_a_newer_format() {
+    let mut source = Site::start(&[]);
+    source.create("orders", &[]).write(1);
+    let restore = lose(&mut source);
+    let site = Site::start(&[]);
+    let used = site.create("used", &[]);
+    used.write(1);
+    assert_mentions(&site.fails(&restore), &["used"]);
+    site.kafka.delete(used.name);
+    let empty = Bucket::create(&site.cluster.dir().join("empty"));
+    assert!(
+        site.fails(&format!("remote restore --yes --from {}", empty.url()))
+            .contains(&empty.url())
+    );
+    fs::write(source.bucket.0.join("cluster.json"), r#"{"format":99}"#).unwrap();
+    assert_mentions(&site.fails(&restore), &["format", "99"]);
+    assert!(!exists(&site.kafka, "orders"));
+}

@@ -1,0 +1,131 @@
+//! Restores single topics from a cluster's own bucket.
+
+use drave_admin::inspect::times;
+use drave_metadata::restore_api::Backup;
+
+use super::TRANSACTION_TIMEOUT_MS;
+use super::site::Site;
+use super::topic::LATEST;
+use crate::cluster::batch::now_ms;
+use crate::cluster::isolation::read_committed;
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::transactions::{Producer, Protocol};
+use crate::mirror::assert_mentions;
+
+/// 2020-01-01T00:00:00Z
+const NEW_YEAR_MS: i64 = 1_577_836_800_000;
+const HOUR_MS: i64 = 3_600_000;
+
+#[test]
+fn a_topic_is_restored_under_another_name_up_to_a_time() {
+    let site = Site::start(&[]);
+    let topic = site.tiered("orders", &[("retention.ms", "-1")]);
+    let mut written = Vec::new();
+    for hours in [[1, 3], [5, 7]] {
+        for hour in hours {
+            written.extend(topic.write_with(2, 20, NEW_YEAR_MS + hour * HOUR_MS));
+        }
+        topic.wait_uploaded();
+    }
+    site.wait_backup();
+    assert_mentions(
+        &site.fails("remote restore --topic orders"),
+        &["orders", "exists"],
+    );
+    assert_mentions(&site.fails("remote restore --topic absent"), &["absent"]);
+    let copies = [("none", 0), ("most", 3), ("all", 4)].map(|(name, batches)| {
+        let hour = 2 * batches;
+        site.run(&format!(
+            "remote restore --topic orders --as {name} --until 2020-01-01T0{hour}:00:00Z"
+        ));
+        let copy = site.topic(name);
+        ([&written[..batches], &copy.write(1)].concat(), copy)
+    });
+    assert_eq!(topic.log(), written);
+
+    // The copies outlive the original's records.
+    site.kafka.delete_before(topic.name, -1);
+    site.bucket.wait_collection();
+    for (expected, copy) in copies {
+        assert_eq!(copy.log(), expected);
+    }
+}
+
+#[test]
+fn a_transaction_that_was_open_at_the_chosen_time_is_aborted() {
+    let site = Site::start(&[]);
+    let topic = site.tiered("orders", &[]);
+    let [mut early, mut late] = ["early", "late"]
+        .map(|id| Producer::start(&site.kafka, Protocol::Two, id, TRANSACTION_TIMEOUT_MS));
+    let errors = [
+        early.produce(topic.name, 0, "early"),
+        late.produce(topic.name, 0, "first half"),
+        early.end(true),
+    ];
+    assert_eq!(errors, [code::NONE; 3]);
+    topic.wait_offset(LATEST, 3);
+    let until = (now_ms() / 1000 + 1) * 1000;
+    eventually("a later time", || (now_ms() > until).then_some(()));
+    assert_eq!(
+        [late.produce(topic.name, 0, "second half"), late.end(true)],
+        [code::NONE; 2]
+    );
+    topic.evict_to(5);
+    site.wait_backup();
+    let until = times::utc(until).trim_end_matches(" UTC").replace(' ', "T");
+    site.run(&format!(
+        "remote restore --topic orders --as before --until {until}"
+    ));
+    assert_eq!(read_committed(&site.kafka, "before"), ["early"]);
+    assert_eq!(site.topic("before").offset(LATEST), 4);
+}
+
+#[test]
+fn a_deletion_is_undone_also_after_the_name_was_used_again() {
+    let mut site = Site::start(&[]);
+    let topic = site.tiered("orders", &[]);
+    let first = topic.write_large();
+    site.wait_backup();
+    let first_id = site
+        .json::<Backup>("remote list")
+        .unwrap()
+        .topics
+        .remove(0)
+        .id;
+    site.kafka.delete(topic.name);
+    let second = site.create(topic.name, &[]).write(3);
+    site.wait_backup();
+    site.kafka.delete(topic.name);
+    site.restart();
+    site.bucket.wait_collection();
+    let listed = site.json::<Backup>("remote list").unwrap().topics;
+    assert_eq!(
+        listed
+            .iter()
+            .filter(|it| it.deleted_at_ms.is_some())
+            .count(),
+        2
+    );
+
+    let second_id = &listed.iter().find(|it| it.id != first_id).unwrap().id;
+    site.run(&format!(
+        "remote restore --topic orders --topic-id={second_id}"
+    ));
+    site.run(&format!(
+        "remote restore --topic orders --topic-id={first_id} --as first"
+    ));
+    site.set("remote.deleted.topic.retention.ms", "0");
+    site.bucket.wait_collection();
+    assert_eq!(
+        (site.topic("first").log(), topic.log()),
+        (first, second.clone())
+    );
+
+    // A repeated command is not mistaken for the finished restore.
+    site.set("remote.deleted.topic.retention.ms", "3600000");
+    for _ in 0..2 {
+        site.run("remote restore --topic orders --as again");
+        assert_eq!(site.topic("again").log(), second);
+        site.kafka.delete("again");
+    }
+}

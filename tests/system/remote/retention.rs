@@ -1,0 +1,109 @@
+//! Retention in both tiers, and the collection of objects.
+
+use std::fs;
+
+use super::DAY_MS;
+use super::site::{NO_BACKUP, Site};
+use super::topic::{EARLIEST, EARLIEST_LOCAL, MAX_TIMESTAMP};
+use crate::cluster::batch::now_ms;
+use crate::cluster::kafka::code;
+
+#[test]
+fn retention_by_time_first_evicts_and_then_deletes() {
+    let site = Site::start(&[]);
+    let topic = site.tiered("orders", &[]);
+    let mut written = Vec::new();
+    for days in [6, 4, 2, 0] {
+        written.extend(topic.write_with(2, 20, now_ms() - days * DAY_MS));
+        topic.wait_uploaded();
+    }
+    topic.set("local.retention.ms", &(3 * DAY_MS).to_string());
+    topic.wait_offset(EARLIEST_LOCAL, 4);
+    assert_eq!(topic.log(), written);
+    topic.set("local.retention.ms", "-2");
+    for (days, start) in [(5, 2), (1, 6)] {
+        topic.set("retention.ms", &(days * DAY_MS).to_string());
+        topic.wait_offset(EARLIEST, start);
+        assert_eq!(topic.fetch(start - 1, 1), Err(code::OFFSET_OUT_OF_RANGE));
+        site.bucket.wait_deleted(&topic.key(start - 1));
+        assert_eq!(topic.log(), written[start as usize / 2..]);
+    }
+}
+
+#[test]
+fn retention_by_size_counts_each_offset_once() {
+    let site = Site::start(&[NO_BACKUP]);
+    let topic = site.tiered("orders", &[("local.retention.bytes", "25000")]);
+    let mut written = Vec::new();
+    for _ in 0..6 {
+        written.extend(topic.write_batches(1, 10_000));
+        topic.wait_uploaded();
+    }
+    topic.wait_offset(EARLIEST_LOCAL, 3);
+    topic.set("local.retention.bytes", "-2");
+    topic.set("remote.log.copy.disable", "true");
+    written.extend(topic.write_batches(2, 10_000));
+    // 30 kB are only remote, 30 kB are in both tiers, and 20 kB are only local.
+    for (bytes, start) in [("65000", 1), ("35000", 4), ("5000", 7)] {
+        topic.set("retention.bytes", bytes);
+        topic.wait_offset(EARLIEST, start);
+        site.wait_round();
+        assert_eq!(topic.log(), written[start as usize..]);
+    }
+}
+
+#[test]
+fn a_log_of_many_small_uploads_is_searched_trimmed_and_collected() {
+    let mut site = Site::start(&[]);
+    // Recent blocks are merged. Old ones stay separate, and are listed in an index page.
+    let (merged, paged) = (site.tiered("merged", &[]), site.tiered("paged", &[]));
+    let (mut recent, mut old, epoch) = (Vec::new(), Vec::new(), now_ms() - 6 * DAY_MS);
+    let time = |offset: i64| epoch + offset * DAY_MS / 10;
+    for offset in 0..50 {
+        recent.extend(merged.write(1));
+        old.extend(paged.write_with(1, 20, time(offset)));
+        paged.wait_uploaded();
+    }
+    merged.evict();
+    paged.evict();
+    site.bucket.wait_collection();
+    site.restart();
+    assert_eq!((merged.log(), paged.log()), (recent, old.clone()));
+    for offset in 0..50 {
+        assert_eq!(paged.offset(time(offset) - 1), offset);
+    }
+    assert_eq!(site.kafka.delete_before(merged.name, -1), (code::NONE, 50));
+    paged.set("retention.ms", &(5 * DAY_MS + DAY_MS / 20).to_string());
+    paged.wait_offset(EARLIEST, 10);
+    site.bucket.wait_deleted(&paged.key(9));
+    site.restart();
+    assert_eq!([0, MAX_TIMESTAMP].map(|it| paged.offset(it)), [10, 49]);
+    assert_eq!(paged.log(), old[10..]);
+}
+
+#[test]
+fn the_collector_keeps_shared_objects_recently_deleted_topics_and_unknown_files() {
+    let site = Site::start(&[NO_BACKUP]);
+    let (kept, deleted) = (site.tiered("kept", &[]), site.tiered("deleted", &[]));
+    deleted.write(1);
+    deleted.wait_uploaded();
+    // One upload then takes the records of both topics.
+    site.set("remote.log.manager.task.interval.ms", "3600000");
+    let written = kept.write(1);
+    deleted.write(1);
+    site.set("remote.log.manager.task.interval.ms", "50");
+    kept.evict();
+    let unknown = ["notes.txt", "data/notes.txt"].map(|it| site.bucket.0.join(it));
+    unknown.iter().for_each(|it| fs::write(it, "text").unwrap());
+    site.bucket.wait_collection();
+
+    site.kafka.delete(deleted.name);
+    site.bucket.wait_collection();
+    assert!(!site.bucket.find(&deleted.key(0)).is_empty());
+    site.set("remote.deleted.topic.retention.ms", "0");
+    site.bucket.wait_deleted(&deleted.key(0));
+    assert_eq!(kept.log(), written);
+    site.kafka.delete(kept.name);
+    site.bucket.wait_deleted("DRAVE");
+    assert!(unknown.iter().all(|it| it.exists()));
+}
