@@ -204,6 +204,32 @@ fn a_check_names_the_offsets_of_missing_and_corrupt_objects() {
 }
 
 #[test]
+fn the_objects_below_a_lost_index_are_not_orphans() {
+    let site = Site::start(&[]);
+    let topic = site.tiered("orders", &[]);
+    // Each batch is a block, and too large to be merged.
+    topic.write_batches(1, 530_000);
+    topic.wait_uploaded();
+    let first = site.bucket.object_with(&topic.key(0));
+    topic.write_batches(55, 530_000);
+    topic.wait_uploaded();
+    let report = check(&site, "", 0);
+    assert_eq!(
+        report.checked_bytes,
+        status(&site).topics[0].sizes.remote_bytes
+    );
+    for path in crate::cluster::damage::files(&site.bucket.0.join("data")) {
+        if path != first.path {
+            fs::remove_file(path).unwrap();
+        }
+    }
+    let report = check(&site, "--quick", 3);
+    let lost = report.missing[0].records.as_ref().unwrap();
+    assert!(lost.first_offset == 0 && lost.last_offset > 0, "{lost:?}");
+    assert!(report.orphaned.is_empty() && report.warnings[0].contains("orphaned"));
+}
+
+#[test]
 fn objects_that_are_collected_during_a_check_are_not_missing() {
     const RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
     let site = Site::start(&[]);
