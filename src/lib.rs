@@ -7,6 +7,7 @@ pub mod cli;
 mod client_listeners;
 mod copied_directory;
 mod data_directory;
+mod descriptors;
 mod lost_past;
 mod node;
 mod service_manager;

@@ -19,7 +19,6 @@ use drave_auth::peers::PeerTls;
 use drave_base::version;
 use drave_broker::audit_writer;
 use drave_broker::broker::Broker;
-use drave_broker::descriptors::{Shares, raise_limit};
 use drave_broker::disk_reports;
 use drave_broker::envelope;
 use drave_broker::http_server::{self};
@@ -46,6 +45,7 @@ use tracing::{info, warn};
 use crate::balancer;
 use crate::client_listeners::{ClientListeners, bind};
 use crate::data_directory;
+use crate::descriptors::{Shares, raise_limit};
 use crate::lost_past;
 use crate::service_manager;
 

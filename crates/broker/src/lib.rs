@@ -13,7 +13,6 @@ pub mod broker_records;
 #[path = "../../../tests/corpus/mod.rs"]
 mod corpus;
 pub mod dead_letters;
-pub mod descriptors;
 pub(crate) mod diagnostics;
 pub mod disk_reports;
 pub mod envelope;

@@ -28,11 +28,12 @@ use kafka_protocol::messages::{
     DescribeClusterResponse, DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use rustix::process::Resource::Nofile;
+use rustix::process::getrlimit;
 
 use super::metadata::{check_listener, controller, wait_caught_up};
 use super::topics::CLUSTER_OPERATIONS;
 use crate::broker::Broker;
-use crate::descriptors;
 use crate::disk_reports;
 use crate::handlers::context::Context;
 
@@ -103,7 +104,7 @@ pub(crate) async fn describe_cluster(
         }
         let machine = machine::Machine {
             now_ms: drave_base::utc::now_ms(),
-            open_files_max: descriptors::limit(),
+            open_files_max: getrlimit(Nofile).current.unwrap_or(u64::MAX),
         };
         fields.insert(machine::TAG, machine.encode());
         let placement = disk_reports::placement_state(&broker);

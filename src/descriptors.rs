@@ -20,7 +20,7 @@ const STORE_MAX: usize = 4_000_000;
 
 /// The file descriptor budget of each part of the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub(crate) struct Shares {
     /// The limit of the whole process.
     pub limit: usize,
     /// Connections of Kafka clients.
@@ -37,7 +37,7 @@ pub struct Shares {
 
 /// Why the broker cannot get enough file descriptors.
 #[derive(Debug, thiserror::Error)]
-pub enum DescriptorsError {
+pub(crate) enum DescriptorsError {
     /// Raising the soft limit failed.
     #[error("cannot raise the limit of open files: {0}")]
     Limit(#[from] io::Error),
@@ -50,7 +50,7 @@ pub enum DescriptorsError {
 }
 
 /// Raises the process's soft limit to its hard limit, and returns it.
-pub fn raise_limit() -> Result<usize, DescriptorsError> {
+pub(crate) fn raise_limit() -> Result<usize, DescriptorsError> {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         limit.current = limit.maximum;
@@ -60,15 +60,10 @@ pub fn raise_limit() -> Result<usize, DescriptorsError> {
     Ok(limit.unwrap_or(usize::MAX))
 }
 
-/// The process's limit, as it is now.
-pub(crate) fn limit() -> u64 {
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
-}
-
 impl Shares {
     /// Divides `limit`. Clients get up to `clients_max`, the store the rest, which is at least a
     /// quarter of `limit`.
-    pub fn of(
+    pub(crate) fn of(
         limit: usize,
         clients_max: usize,
         brokers: usize,
