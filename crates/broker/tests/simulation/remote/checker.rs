@@ -46,7 +46,12 @@ fn walk(
     for node in nodes.iter().filter(|it| it.offsets.end > start) {
         let bytes = read(store, node)?;
         if node.level > 0 {
-            let children: Vec<Node> = drave_raft::codec::decode(VERSION, &bytes)?;
+            let mut children: Vec<Node> = drave_raft::codec::decode(VERSION, &bytes)?;
+            // A rewind cuts off the end of a node.
+            children.retain_mut(|it| {
+                it.offsets.end = it.offsets.end.min(node.offsets.end);
+                !it.offsets.is_empty()
+            });
             walk(store, &children, start, visit)?;
         }
         visit(node, bytes);

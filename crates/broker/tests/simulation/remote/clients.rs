@@ -66,7 +66,7 @@ async fn write(
     let (cluster, timestamp) = (&scenario.cluster, now_ms());
     let value_bytes_max = match place {
         QUIET => 20,
-        COMPACTED | LEDGER => 400,
+        LEDGER => 400,
         _ => 1_200,
     };
     let record = |_| {
@@ -74,9 +74,15 @@ async fn write(
         model.next_id += 1;
         let (id, bytes) = (model.next_id, cluster.random(0..value_bytes_max));
         let log = model.log(place);
-        // Keys fall out of use, so that no later record hides a lost tombstone.
-        let key = format!("key{}", log.sent.len() as u64 / 16 + cluster.random(0..8));
-        let is_tombstone = place == COMPACTED && cluster.random(0..3) == 0;
+        // Most keys fall out of use, so that no later record hides a lost tombstone. Hot keys are
+        // never deleted, and compaction leaves them only at the end of the log.
+        let is_hot = cluster.random(0..4) == 0;
+        let key = if is_hot {
+            format!("hot{}", cluster.random(0..3))
+        } else {
+            format!("key{}", log.sent.len() as u64 / 2 + cluster.random(0..16))
+        };
+        let is_tombstone = place == COMPACTED && !is_hot && cluster.random(0..3) == 0;
         let sent = Sent {
             key: key.clone().into(),
             is_tombstone,
@@ -123,8 +129,8 @@ async fn produce(scenario: Arc<Scenario>, place: Place) -> Result<()> {
     let (cluster, client) = (&scenario.cluster, &mut Client::new(&scenario.cluster));
     let mut producer = Producer::init(client, None).await?;
     let pause_ms_max = match place {
-        BUSY => 400,
-        BY_SIZE | COMPACTED => 900,
+        BUSY | COMPACTED => 400,
+        BY_SIZE => 900,
         _ => 1_800,
     };
     while cluster.is_writing() {

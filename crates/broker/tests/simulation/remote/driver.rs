@@ -38,6 +38,7 @@ pub(super) struct Driver<'a> {
     /// When the last random or triggered fault can begin.
     faults_end_ms: u64,
     hosts: usize,
+    pub(super) clients_host: String,
 }
 
 impl<'a> Driver<'a> {
@@ -52,6 +53,7 @@ impl<'a> Driver<'a> {
             store_faults_end_ms: 0,
             faults_end_ms: 0,
             hosts: 0,
+            clients_host: String::new(),
         }
     }
 
@@ -70,13 +72,15 @@ impl<'a> Driver<'a> {
     }
 
     /// Starts the producers and consumers on a new host.
-    pub(super) fn start_clients(&mut self, host: &str) {
+    pub(super) fn start_clients(&mut self) {
+        self.hosts += 1;
+        self.clients_host = format!("clients{}", self.hosts);
         let scenario = self.scenario.clone();
         scenario.cluster.writing.store(true, Ordering::Relaxed);
         scenario.cluster.busy.store(0, Ordering::Relaxed);
         self.run
             .sim
-            .host(host, move || clients::run(scenario.clone()));
+            .host(&*self.clients_host, move || clients::run(scenario.clone()));
     }
 
     /// Runs `work` on a new host.

@@ -85,12 +85,20 @@ fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
         lose_objects(driver)?;
     }
     driver.stage("first writes", clients::fill(scenario.clone(), TEMPORARY))?;
-    driver.start_clients("clients");
+    driver.start_clients();
     driver.run_for(2_000)?;
+    // Varies independently of the other stages.
+    let adopt = (seed + seed / 4).is_multiple_of(2);
     match seed % 4 {
         1 => commit_late(driver)?,
         2 => fail_store_only(driver)?,
-        3 => return restore::recover_from_disaster(driver, "clients", seed),
+        3 if adopt => {
+            // The second restore has the objects of two clusters.
+            restore::recover_from_disaster(driver, adopt, false)?;
+            driver.start_clients();
+            return restore::recover_from_disaster(driver, scenario.choose(&[false, true]), true);
+        }
+        3 => return restore::recover_from_disaster(driver, adopt, true),
         _ => {}
     }
     scenario.model().has_short_timeouts = true;
@@ -105,8 +113,8 @@ fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
         fail_at_random(driver)?;
     }
     driver.settle()?;
-    driver.start_clients("last clients");
-    restore::recover_from_disaster(driver, "last clients", seed)
+    driver.start_clients();
+    restore::recover_from_disaster(driver, adopt, scenario.choose(&[false, true]))
 }
 
 /// Deletes objects whose records are still local. The leader must upload them again before it
@@ -161,9 +169,19 @@ fn commit_late(driver: &mut Driver<'_>) -> Result<()> {
 /// Checks that producers do not notice any fault of the store.
 fn fail_store_only(driver: &mut Driver<'_>) -> Result<()> {
     let begun_ms = now_ms();
+    // Compaction overtakes the backup, and catalogs are written while it catches up.
+    driver.scenario.store().health = Health::Congested(begun_ms + 3_000);
+    driver.run_for(18_000)?;
     for fault in FAULTS {
         driver.scenario.store().health = Health::Failing("", fault);
-        driver.run_for(1_000)?;
+        driver.until("store fault", |it| {
+            it.store()
+                .injected
+                .get(&fault)
+                .copied()
+                .context("no call has the fault")
+        })?;
+        driver.run_for(800)?;
     }
     driver.run_for(PRODUCE_MS_MAX + 1_000)?;
     driver.scenario.store().health = Health::Healthy;
@@ -203,7 +221,7 @@ fn fail_at_random(driver: &mut Driver<'_>) -> Result<()> {
         let changes = try_join3(
             operator::reconfigure(&scenario),
             operator::move_replicas(&scenario),
-            restore::undo_deletion(&scenario),
+            restore::restore_topics(&scenario),
         );
         changes.await.map(drop)
     })

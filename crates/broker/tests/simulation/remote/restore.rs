@@ -20,7 +20,7 @@ use tracing::{debug, info};
 use super::checker::{entry_of, newest_catalog, read_catalog};
 use super::clients::{GROUP, LATEST, list_offset, read_log};
 use super::driver::Driver;
-use super::model::{LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
+use super::model::{BY_SIZE, LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
 use super::operator::{POLL, delete_topic};
 use super::store::Method::{Get, List, Put};
 use super::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
@@ -30,6 +30,7 @@ use crate::cluster::Place;
 use crate::consumer::committed_offset;
 use crate::trace::now_ms;
 
+const COPY: Place = ("copy", 0);
 const FAULTS_MS: u64 = 6_000;
 const READ_STEPS: [Step; 4] = [
     (List, CATALOG_FOLDER, BeforeResponse),
@@ -42,8 +43,34 @@ const ADOPTION_STEPS: [Step; 2] = [
     (Put, MARKER_KEY, BeforeResponse),
 ];
 
+/// Restores single topics from the cluster's own bucket.
+pub(super) async fn restore_topics(scenario: &Scenario) -> Result<()> {
+    undo_deletion(scenario).await?;
+    // The copy shares objects with a topic whose records continue to be deleted.
+    let (client, place) = (
+        &mut Client::new(&scenario.cluster),
+        scenario.choose(&[BY_SIZE, LEDGER]),
+    );
+    let request = Request {
+        topic: Some(place.0.to_owned()),
+        new_name: Some(COPY.0.to_owned()),
+        ..Request::default()
+    };
+    if scenario.model().has_backup_gap {
+        return Ok(());
+    }
+    let at_ms = restore(client, request).await?.partitions[0]
+        .complete_at_ms
+        .context("backup is off")?;
+    let (start, records) = read_log(client, COPY).await?;
+    scenario
+        .model()
+        .check_backup(place, &records, start, at_ms as u64)
+        .context("the copy")
+}
+
 /// Deletes a topic that is in the backup, lets the collector run, and restores the topic.
-pub(super) async fn undo_deletion(scenario: &Scenario) -> Result<()> {
+async fn undo_deletion(scenario: &Scenario) -> Result<()> {
     let (client, end) = (
         &mut Client::new(&scenario.cluster),
         scenario.model().log(TEMPORARY).end(),
@@ -90,7 +117,7 @@ async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
         .with_resource_type(REMOTE)
         .with_unknown_tagged_field(
             RESOURCE_MESSAGE,
-            serde_json::to_vec(&Action::Restore(request))?.into(),
+            serde_json::to_vec(&Action::Restore(request.clone()))?.into(),
         );
     let action = IncrementalAlterConfigsRequest::default().with_resources(vec![action]);
     let query = DescribeConfigsResource::default()
@@ -109,7 +136,7 @@ async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
             &answer.response.results[0].unknown_tagged_fields[&RESOURCE_MESSAGE],
         )?;
         debug!(target: "simulation::remote", ?progress, "described");
-        match progress {
+        match progress.filter(|it| it.request.topic == request.topic) {
             Some(progress) if progress.step == restore_api::Step::Done => return Ok(progress),
             Some(progress) if progress.step.is_active() => {}
             _ => {
@@ -126,8 +153,8 @@ async fn restore(client: &mut Client, request: Request) -> Result<Progress> {
 /// Destroys the cluster under load, restores it under faults, and continues to use the new one.
 pub(super) fn recover_from_disaster(
     driver: &mut Driver<'_>,
-    clients_host: &str,
-    seed: u64,
+    adopt: bool,
+    has_stale_listing: bool,
 ) -> Result<()> {
     use restore_api::Step::{Offsets, Records, Security, Topics, Waiting};
     let scenario = driver.scenario.clone();
@@ -137,11 +164,9 @@ pub(super) fn recover_from_disaster(
         scenario.choose(&[0, FAULTS_MS]),
     );
     driver.run_for(scenario.cluster.random(1_000..FAULTS_MS))?;
-    driver.run.sim.crash(clients_host);
-    // Varies independently of the other stages.
-    let adopt = (seed + seed / 4).is_multiple_of(2);
+    driver.run.sim.crash(&*driver.clients_host);
     let (original, latest) = destroy(driver, adopt);
-    if let Some(latest) = latest.as_ref().filter(|_| seed % 2 == 1) {
+    if let Some(latest) = latest.as_ref().filter(|_| has_stale_listing) {
         let mut store = scenario.store();
         let bucket = store.bucket(ORIGINAL);
         bucket.listed_at_ms =
@@ -189,7 +214,7 @@ pub(super) fn recover_from_disaster(
         check_restored(scenario.clone(), original, latest, progress),
     )?;
     scenario.model().logs = logs;
-    driver.start_clients("new clients");
+    driver.start_clients();
     driver.run_for(3_000)?;
     driver.settle()
 }
@@ -209,6 +234,7 @@ fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
     let mut model = scenario.model();
     let original = model.clone();
     model.logs.clear();
+    model.group_offsets.clear();
     model.url = if adopt { ORIGINAL } else { SEPARATE };
     (original, latest)
 }

@@ -24,6 +24,8 @@ pub(super) const SEPARATE: &str = "file:///simulated/separate";
 /// The driver injects the fault of a trigger within this time.
 pub(super) const STEP_MS: u64 = 10;
 const SLOW_MS: u64 = 30_000;
+/// The upload of an object on a congested link: longer than a round of the backup.
+const CONGESTED_MS: u64 = 1_200;
 const STALE_MS_MAX: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +85,8 @@ pub(super) enum Health {
     Healthy,
     /// One in so many calls has a random fault.
     Flaky(u64),
+    /// Data objects are uploaded one by one, from this time on.
+    Congested(u64),
     /// Every call whose key has this prefix has the fault.
     Failing(&'static str, Fault),
 }
@@ -226,6 +230,15 @@ impl Connection {
         })
     }
 
+    /// Returns the time for which an upload waits for the link.
+    fn queue_upload(&self) -> Duration {
+        let Health::Congested(free_ms) = &mut self.state().health else {
+            return Duration::ZERO;
+        };
+        *free_ms = now_ms().max(*free_ms) + CONGESTED_MS;
+        Duration::from_millis(*free_ms - now_ms())
+    }
+
     /// Returns whether the driver is about to inject a fault.
     fn trigger(&self, method: Method, key: &str, moment: Moment) -> bool {
         let mut state = self.state();
@@ -258,6 +271,9 @@ impl Connection {
                     .random_ms(ms_min, ms_min + self.nodes.shape.latency_ms),
             )
         };
+        if method == Method::Put && key.starts_with(DATA_FOLDER) {
+            sleep(self.queue_upload()).await;
+        }
         latency(Moment::BeforeEffect).await;
         if fault == Some(Fault::Unavailable) {
             return Err(StoreError::Unavailable("503 Slow Down".to_owned()));
