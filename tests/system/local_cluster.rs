@@ -427,3 +427,35 @@ fn a_detached_cluster_starts_in_a_pid_namespace() {
     let output = in_namespace(script, &arguments.each_ref().map(String::as_str)).unwrap();
     assert!(succeeds(&output).contains("drave is up"));
 }
+
+#[test]
+fn up_checks_its_remote_storage_and_keeps_it_for_later_starts() {
+    let local = Local::new();
+    let (data, port) = (local.data(), local.base_port.to_string());
+    let up = |more: &[&str]| {
+        let arguments = ["up", "--detach", "--data", &data, "--base-port", &port];
+        drave(&[&arguments[..], more].concat(), "")
+    };
+    let refused = |url: &str, reason: &str| {
+        let output = up(&["--remote", url]);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains(reason),
+            "{error}"
+        );
+    };
+    let parent = format!("file://{}", local.folder.path().display());
+    refused("file://bucket", "absolute path");
+    refused("file:///dev/null/bucket", "cannot create");
+    succeeds(&up(&["--remote", &format!("{parent}/new/bucket")]));
+    local.down();
+    refused(&parent, "copy all objects");
+    succeeds(&up(&[]));
+    let create = [
+        "topic",
+        "create",
+        "t",
+        "--config=remote.storage.enable=true",
+    ];
+    succeeds(&local.client(&create, ""));
+}
