@@ -66,11 +66,9 @@ impl Draft {
     }
 
     fn check_tiering_plugins(&mut self, entries: &[Entry]) {
-        let has_url = self.config.remote_log_storage_url.is_some();
-        let is_enabled = self
-            .config
-            .remote_log_storage_system_enable
-            .unwrap_or(has_url);
+        let config = &self.config;
+        let has_url = config.remote_log_storage_url.is_some();
+        let is_enabled = config.remote_log_storage_system_enable.unwrap_or(has_url);
         for entry in entries {
             if is_enabled {
                 let text = "is not supported: tiered storage is built in. Remove the setting, and \

@@ -320,6 +320,7 @@ mod tests {
             roles: Default::default(),
             secret: None,
             mirrors: Default::default(),
+            remote: Default::default(),
             cluster_id: Uuid::from_u128(3),
             brokers: [broker(1, 9), broker(2, 8)].into_iter().collect(),
             topics: OrdMap::unit("t".into(), Arc::new(topic)),
