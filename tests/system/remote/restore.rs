@@ -13,7 +13,7 @@ use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::damage::flip;
 use crate::cluster::groups::{commit, committed};
 use crate::cluster::isolation::read_committed;
-use crate::cluster::kafka::{code, eventually};
+use crate::cluster::kafka::{code, eventually, fetch};
 use crate::cluster::keyed::{KeyedBatch, newest, pair, read};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::operator::{finish, spawn};
@@ -254,7 +254,12 @@ fn a_restore_stalls_at_a_corrupt_object_and_can_be_cancelled_or_resumed_after_a_
             let status: Status = site.json("remote status --partitions").ok()?;
             status.topics.first()?.partitions[0].filter(|it| it.end_offset > 0)
         });
-        assert_ne!(produce_error(&site.kafka, topic.name), code::NONE);
+        // Consumers wait too, because their offsets are not restored yet.
+        let mut leader = eventually("a leader", || site.kafka.leader(topic.name, 0).ok());
+        let fetched = fetch(&mut leader, topic.name, 0, 0, 1).unwrap();
+        for error in [fetched.error_code, produce_error(&site.kafka, topic.name)] {
+            assert!(code::RETRIABLE.contains(&error), "error {error}");
+        }
         command
     };
     let command = begin(&site);
