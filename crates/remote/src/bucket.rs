@@ -212,6 +212,33 @@ pub(crate) async fn read_marker(store: &Store) -> Result<Option<Marker>, RemoteE
     }
 }
 
+/// As [`read_marker`], for a decision that is not repeated.
+pub(crate) async fn confirm_owner(store: &Store) -> Result<Option<String>, RemoteError> {
+    read_marker(store).await?;
+    let marker: Option<Marker> = parse_json(
+        MARKER_KEY,
+        get_confirmed(store, MARKER_KEY, REMOTE_TEXT_BYTES_MAX).await,
+    )?;
+    Ok(marker.map(|it| it.cluster_id))
+}
+
+/// Reads an object until consecutive responses agree. That tells a corrupt response from the
+/// object's content, also without a checksum.
+async fn get_confirmed(store: &Store, key: &str, bytes_max: usize) -> Result<Bytes, StoreError> {
+    const EQUAL_READS: usize = 3;
+    let (mut last, mut equal) = (Bytes::new(), 0);
+    for _ in 0..2 * EQUAL_READS {
+        let bytes = store.get(key, bytes_max).await?;
+        (equal, last) = (if bytes == last { equal + 1 } else { 1 }, bytes);
+        if equal == EQUAL_READS {
+            return Ok(last);
+        }
+    }
+    Err(StoreError::Unavailable(format!(
+        "the responses for {key} differ"
+    )))
+}
+
 /// Reads the pointer to the newest catalog. A pointer that stays corrupt counts as missing.
 pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
     for _ in 0..LATEST_READS_MAX {
@@ -226,7 +253,11 @@ pub(crate) async fn read_latest(store: &Store) -> Result<Option<CatalogId>, Remo
 /// Finds the newest catalog from the bucket alone. The listing can be stale, and a delayed write
 /// can set the pointer back, so the later of the two counts.
 pub(crate) async fn newest_catalog(store: &Store) -> Result<Option<CatalogId>, RemoteError> {
-    let mut newest = read_latest(store).await?;
+    let pointer = get_confirmed(store, LATEST_KEY, REMOTE_TEXT_BYTES_MAX).await;
+    let mut newest: Option<CatalogId> = match parse_json(LATEST_KEY, pointer) {
+        Err(error) if error.is_damage() => None,
+        outcome => outcome?,
+    };
     if planted_bugs::TRUST_LISTING.is_planted() {
         newest = None;
     }
@@ -265,9 +296,21 @@ pub(crate) async fn catalog_before(
 }
 
 pub(crate) async fn read_catalog(store: &Store, id: CatalogId) -> Result<Catalog, RemoteError> {
-    let bytes = store
-        .get(&Key::Catalog(id).to_string(), REMOTE_CATALOG_BYTES_MAX)
-        .await?;
+    let key = Key::Catalog(id).to_string();
+    match decode_catalog(id, store.get(&key, REMOTE_CATALOG_BYTES_MAX).await?).await {
+        // Callers give up on a corrupt catalog.
+        Err(RemoteError::Corrupt(_)) => {
+            decode_catalog(
+                id,
+                get_confirmed(store, &key, REMOTE_CATALOG_BYTES_MAX).await?,
+            )
+            .await
+        }
+        outcome => outcome,
+    }
+}
+
+async fn decode_catalog(id: CatalogId, bytes: Bytes) -> Result<Catalog, RemoteError> {
     let decoded = blocking::run(IS_SIMULATED, move || Catalog::decode(id, &bytes)).await;
     decoded.map_err(|_| ReadError::Stopping)?
 }
@@ -276,7 +319,14 @@ pub(crate) async fn read_json<T: DeserializeOwned>(
     store: &Store,
     key: &str,
 ) -> Result<Option<T>, RemoteError> {
-    match store.get(key, REMOTE_TEXT_BYTES_MAX).await {
+    parse_json(key, store.get(key, REMOTE_TEXT_BYTES_MAX).await)
+}
+
+fn parse_json<T: DeserializeOwned>(
+    key: &str,
+    response: Result<Bytes, StoreError>,
+) -> Result<Option<T>, RemoteError> {
+    match response {
         Err(StoreError::NotFound(_)) => Ok(None),
         bytes => serde_json::from_slice(&bytes?)
             .map(Some)

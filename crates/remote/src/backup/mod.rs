@@ -381,14 +381,10 @@ fn partition_entries(
                 if report.manifest.end(ChainKind::Unstable)
                     < entry.manifest.end(ChainKind::Unstable)
                 {
-                    let last = report.manifest.stable.nodes.last().or(entry
-                        .manifest
-                        .stable
-                        .nodes
-                        .first());
-                    entry.complete_at_ms = entry
-                        .complete_at_ms
-                        .min(last.map_or(now_ms, |it| it.retained_since_ms));
+                    // The last node may be cut, and then has the time of records that it has lost.
+                    let whole = report.manifest.stable.nodes.iter().nth_back(1);
+                    let at_ms = whole.map_or(0, |it| it.retained_since_ms);
+                    entry.complete_at_ms = entry.complete_at_ms.min(at_ms);
                 }
                 entry.manifest = report.manifest.clone();
                 let targets = [

@@ -10,7 +10,7 @@ use drave_metadata::state::remote::{RemoteChange, Source};
 use drave_object_store::StoreError;
 
 use crate::Remote;
-use crate::bucket::{newest_catalog, read_marker};
+use crate::bucket::{confirm_owner, newest_catalog};
 use crate::error::RemoteError;
 use crate::format::Key;
 
@@ -29,7 +29,7 @@ pub(super) async fn objection(
 ) -> Result<Option<String>, RemoteError> {
     let url = &source.url;
     let store = remote.bucket.open(url).await?;
-    let owner = read_marker(&store).await?.map(|it| it.cluster_id);
+    let owner = confirm_owner(&store).await?;
     if owner == Some(kafka_uuid(remote.metadata.image().cluster_id)) {
         return Ok(None);
     }

@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::{adoption, current_image, refused, unavailable};
 use crate::Remote;
-use crate::bucket::{newest_catalog, read_catalog, read_marker};
+use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
 use crate::catalog::{Catalog, PartitionBackup};
 use crate::error::RemoteError;
 use crate::format::origin_of;
@@ -193,7 +193,7 @@ async fn locate(
     url: &str,
 ) -> Result<(Source, Catalog), RemoteError> {
     let store = remote.bucket.open(url).await?;
-    let owner = read_marker(&store).await?.map(|it| it.cluster_id);
+    let owner = confirm_owner(&store).await?;
     let is_own = owner == Some(kafka_uuid(image.cluster_id));
     let id = if is_own {
         image.remote.catalog_id()

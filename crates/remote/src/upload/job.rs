@@ -139,6 +139,14 @@ impl Job {
             if object.is_full() || object.bytes.len() >= position_max {
                 return Ok(Turn::More);
             }
+            if kind == Rebuilt
+                && self.manifest.end(Stable) < self.consistent_from()
+                && self.manifest.rebuilt.nodes.is_empty()
+                && !self.may_miss_tombstones(Stable)
+                && !self.is_superseded(round)?
+            {
+                self.fork();
+            }
             if self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind) {
                 let begin = Edit::Begin(
                     kind,
@@ -161,28 +169,54 @@ impl Job {
                 let page = Edit::Put(kind, object.add_page(children));
                 assert!(self.edit(page), "a page covers exactly its children");
             }
-            if kind == Rebuilt {
+            if kind == Rebuilt && self.manifest.end(Rebuilt) >= self.consistent_from() {
                 // Has no effect until the chain is long enough.
                 self.edit(Edit::Replace);
             }
         }
     }
 
+    /// A copy that ends within the compacted prefix lacks the keys that were overwritten after its
+    /// end. The prefix is therefore copied into the rebuilt chain, which a restore does not read.
+    fn consistent_from(&self) -> i64 {
+        let compaction = self.topic.settings.compaction;
+        compaction.map_or(0, |_| self.replica.log.prefix().end.base_offset.0)
+    }
+
+    /// Begins the rebuilt chain with the nodes of the stable chain.
+    fn fork(&mut self) {
+        let stable = self.manifest.stable.clone();
+        self.edit(Edit::Begin(
+            Rebuilt,
+            Synced {
+                round: stable.first_round,
+                ..stable.synced
+            },
+        ));
+        for node in stable.nodes {
+            self.edit(Edit::Put(Rebuilt, node));
+        }
+        self.edit(Edit::Sync(Rebuilt, stable.synced));
+    }
+
     /// The chain to extend next, and up to which offset.
     fn next_range(&self, round: u64) -> Result<Option<(ChainKind, i64)>, ReadError> {
         let manifest = &self.manifest;
-        let rebuild = Some((Rebuilt, manifest.end(Stable)));
-        Ok(if self.may_miss_tombstones(Stable) {
-            rebuild
-        } else if manifest.end(Stable) < self.stable_end {
-            Some((Stable, self.stable_end))
-        } else if self.scope == Scope::All && manifest.end(Unstable) < self.high_watermark {
-            Some((Unstable, self.high_watermark))
-        } else if !manifest.rebuilt.nodes.is_empty() || self.is_superseded(round)? {
-            rebuild
-        } else {
-            None
-        })
+        let end = manifest.end(Stable).max(self.consistent_from());
+        let rebuild = Some((Rebuilt, end));
+        Ok(
+            if manifest.end(Stable) < end || self.may_miss_tombstones(Stable) {
+                rebuild
+            } else if manifest.end(Stable) < self.stable_end {
+                Some((Stable, self.stable_end))
+            } else if self.scope == Scope::All && manifest.end(Unstable) < self.high_watermark {
+                Some((Unstable, self.high_watermark))
+            } else if !manifest.rebuilt.nodes.is_empty() || self.is_superseded(round)? {
+                rebuild
+            } else {
+                None
+            },
+        )
     }
 
     /// Whether compaction may have removed a tombstone or marker that the chain has not reached.
