@@ -46,7 +46,7 @@ fn assert_absent(folder: &str, only: impl Fn(&Path) -> bool, words: &[&str]) {
 const FOLDERS: [&str; 6] = ["src", "crates", "raft", "storage", "tests", "benches"];
 
 /// The source folders of the binary and of the crates between it and `raft/`.
-const BROKER: [&str; 13] = [
+const BROKER: [&str; 15] = [
     "src",
     "crates/admin/src",
     "crates/auth/src",
@@ -59,7 +59,9 @@ const BROKER: [&str; 13] = [
     "crates/kafka-server/src",
     "crates/metadata/src",
     "crates/mirror/src",
+    "crates/object-store/src",
     "crates/partition/src",
+    "crates/remote/src",
 ];
 
 /// The source folders of the other crates.
@@ -346,6 +348,10 @@ fn every_setting_is_read_by_some_code() {
         .filter(|(path, _)| !path.ends_with("crates/config/src/lib.rs"))
         .map(|(_, text)| text)
         .collect();
+    // Remote storage calls the configuration with its dynamic values `settings`.
+    let code = (code.split_whitespace().collect::<String>())
+        .replace("settings().remote_", "config.remote_")
+        .replace("settings.remote_", "config.remote_");
     for setting in drave::config::SETTINGS {
         let read = match setting.key {
             "peers" => "config.brokers()".to_owned(),
