@@ -481,7 +481,7 @@ settings! {
     "remote.log.storage.url" remote_log_storage_url: Option<String> = None;
     /// Whether the broker uses remote storage; default: true if remote.log.storage.url is set.
     "remote.log.storage.system.enable" remote_log_storage_system_enable: Option<bool> = None;
-    /// URL of the object store's server, such as https://minio.example.com:9000; default: the cloud
+    /// URL of the object store's server, such as `https://minio.example.com:9000`; default: the cloud
     /// provider's.
     "remote.log.storage.endpoint" remote_log_storage_endpoint: Option<String> = None;
     /// Region of an S3 bucket; default: AWS_REGION, or us-east-1.

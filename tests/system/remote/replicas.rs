@@ -25,11 +25,12 @@ fn a_new_replica_copies_only_the_local_tail_and_serves_both_tiers() {
     // A log is purged up to a checkpoint, and there is one every 16 MiB.
     let mut written = topic.write_batches(22, 900_000);
     topic.evict();
+    // A log without local records reports the size 0 before it is purged.
+    written.extend(topic.write(1));
     let is_small = |broker| held_bytes(&site.cluster.address(broker), topic.name)[&0] < 8 << 20;
     eventually("the evicted records to leave the disk", || {
         is_small(1).then_some(())
     });
-    written.extend(topic.write(1));
     move_to(&[1, 3]);
     assert!(is_small(3));
 
