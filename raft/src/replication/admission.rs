@@ -53,10 +53,11 @@ pub(super) fn admits(
 ///
 /// An append that is still not committed after [`AWAITED_AFTER`] may use more of the reserve. The
 /// group has no majority without this replica, and no deletion can be committed behind that append.
+/// Until then, uncommitted entries leave the most space, so that all appends in flight still fit.
 fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
     let entries = || append.entries.iter().map(LogEntry::stored);
     let all_bytes = entries().map(|entry| entry.payload.len() as u64).sum();
-    if take_space(node, all_bytes, false) {
+    if take_space(node, all_bytes, Priority::Uncommitted) {
         return true;
     }
     let log = group.log.state();
@@ -65,12 +66,15 @@ fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append
     });
     let new_bytes = new.clone().map(|entry| entry.payload.len() as u64).sum();
     let first_new = new.map(|entry| entry.index).next();
-    let is_awaited = first_new.is_some_and(|index| {
-        index <= log.next_index()
-            && (append.leader_commit.as_ref()).is_none_or(|commit| commit.index < index)
-            && refused_for(group, index) >= AWAITED_AFTER
-    });
-    take_space(node, new_bytes, is_awaited)
+    let commit = append.leader_commit.as_ref().map(|it| it.index);
+    let priority = match first_new {
+        index if index <= commit => Priority::Replication,
+        Some(index) if index <= log.next_index() && refused_for(group, index) >= AWAITED_AFTER => {
+            Priority::Cleaning
+        }
+        _ => Priority::Uncommitted,
+    };
+    take_space(node, new_bytes, priority)
 }
 
 /// Notes that the entry at `index` is refused, and returns the time since its first refusal.
@@ -82,12 +86,11 @@ fn refused_for(group: &ReplicaInner, index: u64) -> Duration {
 
 /// Takes the disk space for new entries with so many payload bytes. Smaller appends may use more
 /// of the reserve, since the command that frees space may be among them.
-fn take_space(node: &NodeInner, bytes: u64, is_awaited: bool) -> bool {
+fn take_space(node: &NodeInner, bytes: u64, bulk: Priority) -> bool {
     let priority = match bytes {
         ..RECORDS_APPEND_BYTES_MIN => return true,
         RECORDS_APPEND_BYTES_MIN..BULK_APPEND_BYTES_MIN => Priority::Control,
-        _ if is_awaited => Priority::Cleaning,
-        _ => Priority::Replication,
+        _ => bulk,
     };
     // Small entries are written to the journal and to a table, each time with a key.
     let cost = bytes + bytes.min(SMALL_ENTRIES_EXTRA_BYTES);

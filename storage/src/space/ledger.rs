@@ -27,7 +27,9 @@ const MARGIN_FRACTION: u64 = 4;
 /// highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Priority {
-    /// Records from another broker. Leaves a quarter of the reserve.
+    /// Records from another broker that no majority has yet. Leaves half of the reserve.
+    Uncommitted,
+    /// Committed records from another broker. Leaves a quarter of the reserve.
     Replication,
     /// Writes that let space be freed, such as those of the log cleaner. Leaves an eighth.
     Cleaning,
@@ -185,6 +187,7 @@ impl Ledger {
 
     fn claim(&self, account: &AtomicU64, priority: Priority, bytes: u64) -> bool {
         let (floor, extra) = match priority {
+            Priority::Uncommitted => (self.reserve() / 2, 0),
             Priority::Replication => (self.reserve() / 4, 0),
             Priority::Cleaning => (self.reserve() / 8, 0),
             Priority::Control => (

@@ -1,5 +1,7 @@
 //! Followers with full disks do not block the deletion that frees them, and catch up afterwards.
 
+use std::iter::repeat_with;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use crate::cluster::Cluster;
@@ -175,20 +177,36 @@ fn a_full_follower_trims_the_result_of_a_round_before_the_confirmation_reaches_i
 
 #[test]
 fn records_can_be_deleted_when_both_followers_are_full() {
-    let Some((cluster, _second)) = small_disk::prepare(3, 2, DISK, &[]) else {
+    let Some((cluster, second)) = small_disk::prepare(3, 2, DISK, &[]) else {
         return;
     };
-    let _third = SmallDisk::under(cluster.node(3), DISK).expect("a second small disk");
+    let third = SmallDisk::under(cluster.node(3), DISK).expect("a second small disk");
     let cluster = cluster.start_all();
     let kafka = cluster.kafka();
     kafka.create(TOPIC, 1, &[]);
     make_broker_1_the_leader(&kafka);
     let batch = Batch::of(&[("k", &noise(1, VALUE_BYTES))]).encode();
     let produce = || kafka.produce(TOPIC, 0, batch.clone());
-    let mut answers = (0..128 * MIB / VALUE_BYTES as u64).map(|_| produce());
-    let refused = answers
-        .find(|it| it.error_code != code::NONE)
-        .expect("a refusal");
+    let refused = std::thread::scope(|scope| {
+        let (progress, produced) = mpsc::channel();
+        // The free space can shrink while a batch waits for the followers, as when the journal has
+        // allocated ahead. That batch must still fit, or no deletion can be committed.
+        let disks = [&second, &third];
+        scope.spawn(move || {
+            let wait = || produced.recv_timeout(Duration::from_secs(1));
+            if repeat_with(wait).find_map(Result::err) == Some(RecvTimeoutError::Timeout) {
+                for disk in disks {
+                    disk.leave_free(disk.free_bytes().saturating_sub(MIB * 3 / 4));
+                }
+            }
+        });
+        let mut responses = (0..128 * MIB / VALUE_BYTES as u64).map(|_| {
+            progress.send(()).ok();
+            produce()
+        });
+        responses.find(|it| it.error_code != code::NONE)
+    });
+    let refused = refused.expect("a refusal");
     assert_eq!(refused.error_code, code::KAFKA_STORAGE_ERROR);
     let reason = refused.error_message.expect("a reason");
     assert!(reason.contains("no majority"), "{reason}");
