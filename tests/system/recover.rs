@@ -12,7 +12,7 @@ use crate::cluster::{self, Cluster, Node};
 const PARTITIONS: i32 = 6;
 
 /// Runs `drave recover` on a broker's directory.
-fn recover(node: &Node, more: &[&str]) -> Output {
+pub(crate) fn recover(node: &Node, more: &[&str]) -> Output {
     let mut command = Command::new(cluster::drave());
     command.arg("recover").args(node.flags()).args(more);
     command.output().expect("drave runs")

@@ -84,7 +84,7 @@ pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
 /// An object in remote storage, if the memory budget allows that size.
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
 /// Remote blocks that are read ahead of one consumer.
-pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 32 * REMOTE_BLOCK_BYTES_MAX;
+pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
 /// A catalog of the bucket, compressed or not.
 pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
 /// The JSON objects of a bucket, a credentials file, or a request about remote storage.

@@ -81,6 +81,23 @@ pub trait Backend: Send + Sync {
     fn get<'a>(&'a self, key: &'a str, bytes_max: usize) -> Call<'a, Bytes>;
     /// Reads a part of an object.
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> Call<'a, Bytes>;
+    /// Reads adjacent ranges from `start` on, each into its own buffer.
+    fn get_parts<'a>(
+        &'a self,
+        key: &'a str,
+        mut start: u64,
+        lengths: &'a [usize],
+    ) -> Call<'a, Vec<Bytes>> {
+        Box::pin(async move {
+            let mut parts = Vec::new();
+            for length in lengths {
+                let end = start + *length as u64;
+                parts.push(self.get_range(key, start..end).await?);
+                start = end;
+            }
+            Ok(parts)
+        })
+    }
     /// Returns the size of an object.
     fn size<'a>(&'a self, key: &'a str) -> Call<'a, u64>;
     /// Deletes an object.
@@ -161,6 +178,22 @@ impl Store {
     /// Reads a part of an object.
     pub async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, StoreError> {
         self.download(self.backend.get_range(key, range)).await
+    }
+
+    /// Reads adjacent ranges from `start` on, each into its own buffer.
+    pub async fn get_parts(
+        &self,
+        key: &str,
+        start: u64,
+        lengths: &[usize],
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let counters = &self.statistics.get;
+        let parts = self
+            .call(counters, self.backend.get_parts(key, start, lengths))
+            .await?;
+        let bytes = parts.iter().map(|part| part.len() as u64).sum();
+        counters.bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(parts)
     }
 
     /// Returns the size of an object.

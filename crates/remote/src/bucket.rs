@@ -165,6 +165,31 @@ impl Bucket {
         self.read(node, Block::decode).await
     }
 
+    /// Reads adjacent blocks of one object with one request. A block that seems damaged is read
+    /// again alone, so that the error covers only its offsets.
+    pub(crate) async fn blocks(&self, run: &[Node]) -> Vec<Result<Block, RemoteError>> {
+        let (first, mut blocks) = (run[0].extent, Vec::new());
+        let lengths = Vec::from_iter(run.iter().map(|it| it.extent.length as usize));
+        let parts = async {
+            let (store, key) = (self.store_of(first.object).await?, Key::Data(first.object));
+            Ok(store
+                .get_parts(&key.to_string(), first.position.into(), &lengths)
+                .await?)
+        };
+        let parts: Result<Vec<Bytes>, RemoteError> = parts.await;
+        for (place, node) in run.iter().enumerate() {
+            let part = parts.as_ref().map(|parts| parts.get(place).cloned());
+            blocks.push(
+                match part.map(|part| Block::decode(node, verified(node, part?)?)) {
+                    Ok(Some(block)) => Ok(block),
+                    Err(error) if !error.is_damage() => Err(unreadable(node, error.clone())),
+                    _ => self.block(node).await,
+                },
+            );
+        }
+        blocks
+    }
+
     /// Reads the children of a node.
     pub async fn page(&self, node: &Node) -> Result<Vec<Node>, RemoteError> {
         self.read(node, format::decode_page).await
@@ -182,9 +207,8 @@ impl Bucket {
             let bytes = store
                 .get_range(&key, start..start + u64::from(extent.length))
                 .await?;
-            let is_intact =
-                bytes.len() == extent.length as usize && crc32c::crc32c(&bytes) == extent.crc;
-            (is_intact.then(|| decode(node, bytes)).flatten())
+            verified(node, bytes)
+                .and_then(|it| decode(node, it))
                 .ok_or_else(|| RemoteError::Corrupt(key.clone()))
         };
         let outcome = match attempt().await {
@@ -192,10 +216,18 @@ impl Bucket {
             Err(RemoteError::Corrupt(_)) => attempt().await,
             outcome => outcome,
         };
-        outcome.map_err(|cause| RemoteError::Unreadable {
-            offsets: node.offsets.clone(),
-            cause: Box::new(cause),
-        })
+        outcome.map_err(|cause| unreadable(node, cause))
+    }
+}
+
+fn verified(Node { extent, .. }: &Node, bytes: Bytes) -> Option<Bytes> {
+    (bytes.len() == extent.length as usize && crc32c::crc32c(&bytes) == extent.crc).then_some(bytes)
+}
+
+fn unreadable(node: &Node, cause: RemoteError) -> RemoteError {
+    RemoteError::Unreadable {
+        offsets: node.offsets.clone(),
+        cause: Box::new(cause),
     }
 }
 

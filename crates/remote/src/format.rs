@@ -82,7 +82,7 @@ pub fn origin_of(cluster_id: Uuid) -> u64 {
 }
 
 /// The content of a node of level 0.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Block {
     /// Record batches, as a Fetch response has them.
     pub batches: Bytes,
@@ -123,7 +123,8 @@ pub(crate) fn decode_page(page: &Node, bytes: Bytes) -> Option<Vec<Node>> {
     last.end = last.end.min(page.offsets.end);
     let end = children.iter().try_fold(page.offsets.start, |next, it| {
         let follows = it.offsets.start == next && !it.offsets.is_empty();
-        (follows && it.level < page.level && it.bytes <= page.bytes).then_some(it.offsets.end)
+        let fits = it.bytes <= page.bytes || page.bytes == 0;
+        (follows && fits && it.level < page.level).then_some(it.offsets.end)
     });
     (end == Some(page.offsets.end)).then_some(children)
 }

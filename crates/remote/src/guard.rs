@@ -29,7 +29,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Partitions that are checked at the same time.
 const LANES: usize = 8;
 /// Nodes that are checked for one eviction.
-const CHECKED_MAX: usize = 1024;
+const CHECKED_MAX: usize = drave_base::scaled!(1024, 16);
 
 #[derive(Default)]
 pub(crate) struct Guard {
@@ -115,6 +115,8 @@ impl Remote {
         }
         let (manifest, local_start) = remote_tier(replica);
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
+        // Later records may be committed meanwhile, and are not checked.
+        let end = end.min(manifest.stable.end(manifest.start_offset));
         let mut kept = Vec::new();
         while let Some(mut node) = stack.pop().filter(|it| it.offsets.start < end) {
             if node.offsets.end <= local_start {
@@ -141,6 +143,10 @@ impl Remote {
                     if end.max(manifest.start_offset) < local_start {
                         // The evicted part is readable again if the object is put back.
                         node.offsets.end = local_start;
+                        if node.level > 0 {
+                            // Retention by size must not count the rest twice.
+                            node.bytes = 0;
+                        }
                         kept.push(node);
                     }
                     // The next eviction repeats this if it fails.

@@ -1,8 +1,7 @@
 //! Applies retention to the two tiers, on a partition's leader.
 //!
-//! Local retention needs no request to the store. Total retention is decided here while a partition
-//! has records that are only remote, and deletes whole blocks. Their objects are left to the
-//! collector.
+//! Total retention is decided here while a partition has records that are only remote, and deletes
+//! whole blocks. Their objects are left to the collector.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use drave_partition::irreversible::{DropCopies, Evict, Trim};
 use drave_partition::registry::TopicHandle;
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
-use drave_raft::Selection;
+use drave_raft::{GroupId, Selection};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
@@ -27,14 +26,28 @@ use crate::problems::Activity;
 use crate::read::remote_tier;
 
 /// The interval of the checks of active partitions.
-const ROUND_INTERVAL: Duration = Duration::from_millis(500);
-/// Postponed checks of idle partitions are repeated after this many rounds.
-const RETRY_ROUNDS: u64 = 8;
+const ROUND_INTERVAL: Duration = Duration::from_millis(250);
+/// Postponed checks are repeated after this many rounds, and then include retention by time.
+const RETRY_ROUNDS: u64 = 16;
 /// Retention by time begins at most this long after the start.
 const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The tolerated excess over `retention.bytes`.
 const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most space that eviction leaves below `local.retention.bytes`.
+const HEADROOM_BYTES_MAX: i64 = 512 << 20;
+/// A log is purged in steps of this size, so headroom cannot keep it within a smaller limit.
+const PURGE_STEP_BYTES: i64 = 16 << 20;
+
+/// The bytes that an eviction keeps. The rest of `limit` is for the records that arrive until the
+/// next eviction, and for evicted ones that are not purged yet.
+fn kept_bytes(limit: i64, retention_bytes: Option<i64>) -> i64 {
+    if retention_bytes == Some(limit) {
+        // The default, with which the whole log stays local.
+        return limit;
+    }
+    (limit - HEADROOM_BYTES_MAX.min(limit / 2)).max(limit.min(PURGE_STEP_BYTES))
+}
 
 /// A partition runs at most one check of each kind, so a slow store does not delay evictions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,15 +75,15 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     let (mut timed_at, mut pause) = (Instant::now(), interval.min(TIME_CHECK_DELAY_MAX));
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
     let mut seen = Arc::<Image>::default();
-    let mut postponed = BTreeSet::<(drave_raft::GroupId, Kind)>::new();
+    let mut postponed = BTreeSet::new();
     for round in 1u64.. {
         sleep(ROUND_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
-            let (key, is_done): (_, bool) =
+            let (key, is_done): ((GroupId, Kind), bool) =
                 ended.expect("a retention check is never aborted and does not panic");
             running.remove(&key);
             if !is_done {
-                postponed.insert(key);
+                postponed.insert(key.0);
             }
         }
         let by_time = timed_at.elapsed() >= pause;
@@ -86,20 +99,19 @@ pub(crate) async fn run(remote: Arc<Remote>) {
             remote.raft.active_groups()
         };
         for topic in image.topics_since(&seen).filter_map(|change| change.now) {
-            groups.add(
-                topic
-                    .partitions
-                    .iter()
-                    .map(|it| drave_raft::GroupId(it.group)),
-            );
+            groups.add(topic.partitions.iter().map(|it| GroupId(it.group)));
         }
-        if round.is_multiple_of(RETRY_ROUNDS) {
-            groups.add(std::mem::take(&mut postponed).into_iter().map(|it| it.0));
-        }
+        let retried = if round.is_multiple_of(RETRY_ROUNDS) {
+            std::mem::take(&mut postponed)
+        } else {
+            BTreeSet::new()
+        };
+        groups.add(retried.iter().copied());
         seen = image.clone();
         let has_backup = remote.bucket.settings().remote_backup_enable;
         for (topic, replica) in registry.led(&groups) {
             let placement = &topic.topic.partitions[replica.index as usize];
+            let by_time = by_time || retried.contains(&replica.group());
             let check = Check {
                 is_pressed: pressed.iter().any(|broker| placement.is_on(*broker)),
                 now_ms: by_time.then(|| remote.partitions.now_ms()),
@@ -110,9 +122,14 @@ pub(crate) async fn run(remote: Arc<Remote>) {
             };
             for kind in [Kind::Evict, Kind::Expire, Kind::DropCopies] {
                 let key = (check.replica.group(), kind);
-                if check.is_needed(kind, has_backup) && running.insert(key) {
+                if !check.is_needed(kind, has_backup) {
+                    continue;
+                }
+                if running.insert(key) {
                     let check = check.clone();
                     tasks.spawn(async move { (key, check.run(kind).await) });
+                } else if by_time {
+                    postponed.insert(key.0);
                 }
             }
         }
@@ -173,6 +190,9 @@ impl Check {
         {
             let tiering = Tiering {
                 local_retention_ms: self.now_ms.and(tiering.local_retention_ms),
+                local_retention_bytes: tiering
+                    .local_retention_bytes
+                    .map(|it| kept_bytes(it, self.topic.settings.retention_bytes)),
                 ..tiering
             };
             let (replica, now_ms) = (replica.clone(), partitions.now_ms());
@@ -182,17 +202,21 @@ impl Check {
                     .await?,
             );
         }
-        if offset > replica.view.local_start_offset() {
-            offset = self
+        // Each step checks a limited number of objects.
+        let mut start = replica.view.local_start_offset();
+        while start < offset {
+            let offset = self
                 .remote
                 .end_of_present(replica, offset, self.is_pressed)
                 .await?;
-        }
-        if offset > replica.view.local_start_offset() {
-            let evict = partitions
-                .confirm(replica.decide(Evict { offset }, &self.image))
-                .await?;
-            drop(replica.evict(evict).await);
+            if offset > start {
+                let evict = replica.decide(Evict { offset }, &self.image);
+                drop(replica.evict(partitions.confirm(evict).await?).await);
+            }
+            let before = std::mem::replace(&mut start, replica.view.local_start_offset());
+            if start == before {
+                break;
+            }
         }
         Ok(())
     }
@@ -298,5 +322,25 @@ impl Check {
             }
         }
         Ok(end)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_limit_above_a_purge_step_has_headroom() {
+        for (limit, kept) in [
+            (0, 0),
+            (16, 16),
+            (17, 16),
+            (34, 17),
+            (1024, 512),
+            (9000, 8488),
+        ] {
+            assert_eq!(kept_bytes(limit << 20, None), kept << 20);
+            assert_eq!(kept_bytes(limit << 20, Some(limit << 20)), limit << 20);
+        }
     }
 }

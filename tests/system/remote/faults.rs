@@ -6,9 +6,11 @@ use std::fs;
 use drave_metadata::remote_api::{CheckReport, Finding};
 use kafka_protocol::messages::FetchRequest;
 
+use super::DAY_MS;
 use super::bucket::Bucket;
 use super::site::{NO_BACKUP, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, Log, Topic, log_of};
+use crate::cluster::batch::now_ms;
 use crate::cluster::damage::{cut, flip};
 use crate::cluster::filler::{Filler, Shape};
 use crate::cluster::kafka::{code, eventually};
@@ -121,6 +123,54 @@ fn a_changed_or_deleted_object_fails_only_its_own_offsets() {
     objects.iter().for_each(|it| it.repair());
     site.run("remote check");
     (1..5).for_each(|offset| wait_readable(&topic, offset));
+    assert_eq!(topic.log(), written);
+}
+
+#[test]
+fn damage_among_blocks_that_share_a_request_fails_only_its_own_offsets() {
+    let mut site = Site::start(&[NO_BACKUP, "--memory-max-bytes=1073741824"]);
+    let topic = site.create("orders", &[]);
+    let written = topic.write_batches(40, 530_000);
+    topic.set("remote.storage.enable", "true");
+    topic.evict();
+    assert_eq!(topic.log(), written);
+    let object = site.bucket.object_with(&topic.key(0));
+    let middle_of = |block: u64| object.content.len() as u64 * (2 * block + 1) / 80;
+    flip(&object.path, middle_of(30));
+    cut(&object.path, middle_of(39));
+    site.restart();
+    for offset in 0..40 {
+        let expected = match offset {
+            30 | 39 => Err(code::KAFKA_STORAGE_ERROR),
+            _ => Ok(written[offset..=offset].to_vec()),
+        };
+        assert_eq!(
+            topic.fetch(offset as i64, 1).map(|it| log_of(&it)),
+            expected
+        );
+    }
+}
+
+#[test]
+fn retention_by_size_does_not_count_the_records_of_a_lost_index_page_twice() {
+    let site = Site::start(&[NO_BACKUP]);
+    let topic = site.tiered("orders", &[]);
+    let mut written = Vec::new();
+    // Old blocks are not merged. The 48th object has the page of the first 32.
+    for offset in 0..48 {
+        written.extend(topic.write_with(1, 10_000, now_ms() - DAY_MS));
+        topic.wait_uploaded();
+        if offset == 1 {
+            topic.evict();
+        }
+    }
+    let page = site.bucket.object_with(&topic.key(47));
+    fs::remove_file(&page.path).unwrap();
+    topic.evict();
+    page.repair();
+    (0..2).for_each(|offset| wait_readable(&topic, offset));
+    topic.set("retention.bytes", "600000");
+    site.wait_round();
     assert_eq!(topic.log(), written);
 }
 

@@ -4,13 +4,15 @@ use drave_admin::inspect::times;
 use drave_metadata::restore_api::Backup;
 
 use super::TRANSACTION_TIMEOUT_MS;
-use super::site::Site;
+use super::site::{NO_BACKUP, Site};
 use super::topic::LATEST;
 use crate::cluster::batch::now_ms;
 use crate::cluster::isolation::read_committed;
 use crate::cluster::kafka::{code, eventually};
+use crate::cluster::moves::{start_move, wait_moved};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::assert_mentions;
+use crate::recover::recover;
 
 /// 2020-01-01T00:00:00Z
 const NEW_YEAR_MS: i64 = 1_577_836_800_000;
@@ -128,4 +130,41 @@ fn a_deletion_is_undone_also_after_the_name_was_used_again() {
         assert_eq!(site.topic("again").log(), second);
         site.kafka.delete("again");
     }
+}
+
+#[test]
+fn the_remote_tier_outlives_the_loss_of_all_replicas_also_without_a_backup() {
+    let mut site = Site::prepared(3, &[NO_BACKUP]);
+    site.restart();
+    let topic = site.tiered("orders", &[("min.insync.replicas", "1")]);
+    start_move(&site.kafka, topic.name, 1, &[3]);
+    wait_moved(&site.kafka, topic.name);
+    let written = topic.write_large();
+    site.bucket.wait_collection();
+
+    site.cluster.node_mut(3).kill();
+    std::fs::remove_dir_all(site.cluster.node(3).data()).unwrap();
+    site.cluster.node_mut(3).start();
+    eventually("broker 3 to report the loss", || {
+        let log = std::fs::read_to_string(site.cluster.node(3).log()).ok()?;
+        log.contains("orders-0").then_some(())
+    });
+    assert!(site.cluster.node_mut(3).terminate().success());
+    assert!(
+        recover(site.cluster.node(3), &["--lost=3", "--yes"])
+            .status
+            .success()
+    );
+    site.cluster.node_mut(3).start();
+    assert_eq!(topic.offset(LATEST), 0);
+    site.bucket.wait_collection();
+    let lost = eventually("the lost records to be listed", || {
+        let topics = site.json::<Backup>("remote list").ok()?.topics;
+        topics.into_iter().find(|it| it.deleted_at_ms.is_some())
+    });
+    site.run(&format!(
+        "remote restore --topic orders --topic-id={} --as rescued",
+        lost.id
+    ));
+    assert_eq!(site.topic("rescued").log(), written);
 }

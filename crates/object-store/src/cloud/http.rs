@@ -67,12 +67,17 @@ struct Connection {
 pub(super) struct Response {
     pub status: StatusCode,
     pub headers: HeaderMap,
-    /// `None` if the body exceeds the limit.
-    pub body: Option<Bytes>,
+    /// The body. Empty if it exceeds the limit.
+    pub parts: Vec<Bytes>,
     host: String,
 }
 
 impl Response {
+    /// A body of one part. `None` if it exceeds the limit.
+    pub(super) fn body(&self) -> Option<&Bytes> {
+        self.parts.first()
+    }
+
     pub(super) fn header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -80,7 +85,7 @@ impl Response {
     /// The provider's error code. The rest of the body can repeat the request's secrets.
     pub(super) fn code(&self) -> Option<&str> {
         let in_body = || {
-            let text = str::from_utf8(self.body.as_ref()?).ok()?;
+            let text = str::from_utf8(self.body()?).ok()?;
             let (_, rest) = text
                 .split_once("<Code>")
                 .or(text.split_once("\"error\":\""))?;
@@ -128,11 +133,11 @@ impl Http {
         })
     }
 
-    /// Sends a request once, without a deadline.
+    /// Sends a request once, without a deadline. The body is split into parts of `lengths_max`.
     pub(super) async fn send(
         &self,
         mut request: HttpRequest,
-        bytes_max: usize,
+        lengths_max: &[usize],
     ) -> Result<Response, Failure> {
         let uri = request.uri().clone();
         let host = uri.authority().map_or("", |it| it.as_str());
@@ -159,15 +164,15 @@ impl Http {
         let pending = connection.sender.send_request(request);
         let mut response = pin!(async {
             let (head, body) = pending.await?.into_parts();
-            let bytes_max = if head.status.is_success() {
-                bytes_max
+            let lengths_max = if head.status.is_success() {
+                lengths_max
             } else {
-                REMOTE_TEXT_BYTES_MAX
+                &[REMOTE_TEXT_BYTES_MAX]
             };
             hyper::Result::Ok(Response {
                 status: head.status,
                 headers: head.headers,
-                body: collect(body, bytes_max).await?,
+                parts: collect(body, lengths_max).await?,
                 host: host.to_owned(),
             })
         });
@@ -225,11 +230,11 @@ impl Http {
                 .headers_mut()
                 .insert("content-length", length.into());
         }
-        let response = self.send(request, PAGE_BYTES_MAX).await?;
+        let response = self.send(request, &[PAGE_BYTES_MAX]).await?;
         if !response.status.is_success() {
             return Err(response.failure());
         }
-        let body = response.body.map(|it| it.slice_ref(it.trim_ascii()));
+        let body = response.body().map(|it| it.slice_ref(it.trim_ascii()));
         let is_letter = |it: &u8| it.is_ascii_alphanumeric() || b"+=,.@_-/".contains(it);
         let body = body.filter(|it| !is_word || (it.len() <= 4096 && it.iter().all(is_letter)));
         body.ok_or_else(|| {
@@ -274,21 +279,27 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     Err(last)
 }
 
-/// Returns `None` as soon as the body is known to exceed `bytes_max`.
-async fn collect(mut body: Incoming, bytes_max: usize) -> hyper::Result<Option<Bytes>> {
+/// Fills one part after the other. Returns none as soon as the body is known to exceed them.
+async fn collect(mut body: Incoming, lengths_max: &[usize]) -> hyper::Result<Vec<Bytes>> {
     let announced = body.size_hint().lower();
-    if announced > bytes_max as u64 {
-        return Ok(None);
+    if announced > lengths_max.iter().sum::<usize>() as u64 {
+        return Ok(Vec::new());
     }
-    let mut bytes = Vec::with_capacity(announced as usize);
+    let buffer = |length: &usize| Vec::with_capacity((announced as usize).min(*length));
+    let mut parts: Vec<Vec<u8>> = lengths_max.iter().map(buffer).collect();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let data = frame?.into_data().unwrap_or_default();
-        if bytes.len() + data.len() > bytes_max {
-            return Ok(None);
+        let mut rest = &data[..];
+        for (part, length_max) in parts.iter_mut().zip(lengths_max) {
+            let taken;
+            (taken, rest) = rest.split_at(rest.len().min(length_max - part.len()));
+            part.extend_from_slice(taken);
         }
-        bytes.extend_from_slice(&data);
+        if !rest.is_empty() {
+            return Ok(Vec::new());
+        }
     }
-    Ok(Some(bytes.into()))
+    Ok(parts.into_iter().map(Bytes::from).collect())
 }
 
 impl std::fmt::Debug for Http {

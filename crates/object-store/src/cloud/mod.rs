@@ -163,7 +163,20 @@ impl Backend for Cloud {
     }
 
     fn get_range<'a>(&'a self, key: &'a str, range: Range<u64>) -> Call<'a, Bytes> {
-        Box::pin(async move { self.session().get_range(key, range).await })
+        Box::pin(async move {
+            let length = range.end.saturating_sub(range.start) as usize;
+            let mut parts = self.get_parts(key, range.start, &[length]).await?;
+            Ok(parts.pop().unwrap_or_default())
+        })
+    }
+
+    fn get_parts<'a>(
+        &'a self,
+        key: &'a str,
+        start: u64,
+        lengths: &'a [usize],
+    ) -> Call<'a, Vec<Bytes>> {
+        Box::pin(async move { self.session().get_parts(key, start, lengths).await })
     }
 
     fn size<'a>(&'a self, key: &'a str) -> Call<'a, u64> {

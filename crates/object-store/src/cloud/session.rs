@@ -67,42 +67,40 @@ impl Session {
             .threads
             .run(move || account.upload(&name, parts))
             .await?;
-        self.call(key, request, REMOTE_TEXT_BYTES_MAX, None)
+        self.call(key, request, &[REMOTE_TEXT_BYTES_MAX], None)
             .await
             .map(drop)
     }
 
     pub(super) async fn get(&self, key: &str, bytes_max: usize) -> Result<Bytes, StoreError> {
         let response = self
-            .call(key, self.request(Method::GET, key), bytes_max, None)
+            .call(key, self.request(Method::GET, key), &[bytes_max], None)
             .await?;
         response
-            .body
+            .body()
+            .cloned()
             .ok_or_else(|| StoreError::WrongSize(key.to_owned()))
     }
 
-    pub(super) async fn get_range(
+    pub(super) async fn get_parts(
         &self,
         key: &str,
-        range: Range<u64>,
-    ) -> Result<Bytes, StoreError> {
+        start: u64,
+        lengths: &[usize],
+    ) -> Result<Vec<Bytes>, StoreError> {
+        let range = start..start + lengths.iter().sum::<usize>() as u64;
         if range.is_empty() {
-            return Ok(Bytes::new());
+            return Ok(vec![Bytes::new(); lengths.len()]);
         }
         let request = (self.account.request(Method::GET, &self.name(key)))
             .header("range", format!("bytes={}-{}", range.start, range.end - 1))
             .body(HttpRequestBody::empty());
-        let length = (range.end - range.start) as usize;
-        Ok(self
-            .call(key, request, length, Some(&range))
-            .await?
-            .body
-            .unwrap_or_default())
+        Ok(self.call(key, request, lengths, Some(&range)).await?.parts)
     }
 
     pub(super) async fn size(&self, key: &str) -> Result<u64, StoreError> {
         let response = self
-            .call(key, self.request(Method::HEAD, key), 0, None)
+            .call(key, self.request(Method::HEAD, key), &[0], None)
             .await?;
         let size = response
             .header("content-length")
@@ -114,7 +112,7 @@ impl Session {
         self.call(
             key,
             self.request(Method::DELETE, key),
-            REMOTE_TEXT_BYTES_MAX,
+            &[REMOTE_TEXT_BYTES_MAX],
             None,
         )
         .await
@@ -205,14 +203,14 @@ impl Session {
         &self,
         key: &str,
         request: hyper::http::Result<HttpRequest>,
-        bytes_max: usize,
+        lengths_max: &[usize],
         range: Option<&Range<u64>>,
     ) -> Result<Response, StoreError> {
         let request =
             request.map_err(|error| StoreError::Invalid(format!("object {key}: {error}")))?;
         let mut attempts = self.attempts();
         loop {
-            let outcome = match (self.attempt(key, request.clone(), bytes_max).await, range) {
+            let outcome = match (self.attempt(key, request.clone(), lengths_max).await, range) {
                 (Ok(response), Some(range)) => {
                     check_range(key, range, &response).map(|()| response)
                 }
@@ -229,11 +227,11 @@ impl Session {
         &self,
         key: &str,
         mut request: HttpRequest,
-        bytes_max: usize,
+        lengths_max: &[usize],
     ) -> Result<Response, Failure> {
         let is_upload = [Method::PUT, Method::POST].contains(request.method());
         self.account.authorize(&mut request).await?;
-        let response = self.http.send(request, bytes_max).await?;
+        let response = self.http.send(request, lengths_max).await?;
         if response.status.is_success() {
             return Ok(response);
         }
@@ -264,10 +262,10 @@ fn check_range(key: &str, range: &Range<u64>, response: &Response) -> Result<(),
             .split_once('-')?;
         Some((start.parse().ok()?, rest.split_once('/')?.1.parse().ok()?))
     };
-    let length = response.body.as_ref().map(|it| it.len() as u64);
+    let length: u64 = response.parts.iter().map(|it| it.len() as u64).sum();
     match start_and_size() {
         Some((_, size)) if size < range.end => Err(StoreError::WrongSize(key.to_owned()).into()),
-        Some((start, _)) if start == range.start && length == Some(range.end - start) => Ok(()),
+        Some((start, _)) if start == range.start && length == range.end - start => Ok(()),
         _ => Err(Failure::transient(format!(
             "the response for {key} is not the requested range"
         ))),

@@ -40,6 +40,18 @@ async fn a_transient_fault_is_retried_a_bounded_number_of_times() {
 }
 
 #[tokio::test]
+async fn adjacent_ranges_share_a_request_whatever_the_chunks_of_the_response() {
+    let chunked = "HTTP/1.1 206 Partial Content\r\ncontent-range: bytes 2-7/10\r\n\
+        transfer-encoding: chunked\r\n\r\n2\r\ncd\r\n4\r\nefgh\r\n0\r\n\r\n";
+    for good in [partial("2-7/10", "cdefgh"), chunked.to_owned()] {
+        let mock = Mock::scripted(&[partial("2-7/10", "cdef"), good]).await;
+        let parts = mock.s3().get_parts("k", 2, &[1, 3, 2]).await;
+        assert_eq!(parts.unwrap(), ["c", "def", "gh"]);
+        assert_eq!(mock.count("range: bytes=2-7"), 2);
+    }
+}
+
+#[tokio::test]
 async fn a_stalled_response_ends_at_the_deadline() {
     for stalled in [String::new(), response(200, "", "abcd").replace("cd", "")] {
         let mut mock = Mock::scripted(&[stalled]).await;

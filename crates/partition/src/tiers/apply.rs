@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drave_base::planted_bugs;
 
-use super::chain::Node;
+use super::chain::{Chain, Node};
 use super::manifest::{ChainKind, Edit, Manifest, PREPARED_MAX, TierChange, Upload};
 use crate::compaction::round::Order;
 use crate::log::keys::Keys;
@@ -86,7 +86,15 @@ impl Shared {
                 true
             }
             TierChange::Evict { offset } => {
-                self.log.trim(offset.min(self.evictable_end()));
+                let before = self.log.start_offset();
+                let has_moved = self.log.trim(offset.min(self.evictable_end())) > before;
+                // The stable chain is exact, and a new copy would need the evicted records.
+                if has_moved && !next.rebuilt.nodes.is_empty() {
+                    next.rebuilt = Chain {
+                        nodes: Vec::new(),
+                        ..next.stable
+                    };
+                }
                 true
             }
             TierChange::Clear => {

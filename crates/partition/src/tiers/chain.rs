@@ -54,7 +54,7 @@ pub struct Node {
     pub level: u8,
     /// Never empty. The first batch can begin earlier or later.
     pub offsets: Range<i64>,
-    /// The size of all its batches.
+    /// The size of all its batches. 0 for a page that was cut while it was unreadable.
     pub bytes: u64,
     /// The greatest timestamp of its records, or -1.
     pub timestamp_max: i64,

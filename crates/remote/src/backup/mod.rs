@@ -233,12 +233,13 @@ impl Publisher {
         let defaults = Arc::new(state::topic_defaults(image, &config));
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
-            if let Some(known) =
-                known.filter(|it| has_backup && has_lost_records(topic, it, &reports))
+            let is_tiered = TopicSettings::of(topic, image, &config).remote.is_enabled();
+            if let Some(known) = known
+                .filter(|it| (has_backup || is_tiered) && has_lost_records(topic, it, &reports))
             {
                 warn!(
                     topic = topic.name,
-                    "the backup has records that the topic has lost: keeping them as a deleted topic"
+                    "remote storage has records that the topic has lost: keeping them as a deleted topic"
                 );
                 catalog
                     .topics
@@ -254,7 +255,7 @@ impl Publisher {
                 deleted_at_ms: None,
                 partitions: partition_entries(topic, &reports, previous, now_ms),
                 defaults: defaults.clone(),
-                is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
+                is_tiered,
                 predecessor: None,
             };
             let has_objects = |it: &PartitionBackup| {

@@ -137,24 +137,28 @@ impl<T: Send + Sync + 'static> Cache<T> {
         pinned + self.entries.lock().unpoisoned().unpinned_bytes
     }
 
-    pub(super) fn contains(&self, key: CacheKey) -> bool {
-        self.entries.lock().unpoisoned().by_key.contains_key(&key)
+    /// The memory for loads that no reader waits for. They leave a quarter free.
+    pub(super) fn spare_bytes(&self) -> usize {
+        self.memory
+            .available_permits()
+            .saturating_sub(self.pinned_bytes_max / 4)
     }
 
-    /// Returns the entry, and starts its load if it is new. A read ahead (`is_early`) is refused
-    /// unless half of the memory is free.
+    pub(super) fn find(&self, key: CacheKey) -> Option<Arc<Entry<T>>> {
+        self.entries.lock().unpoisoned().by_key.get(&key).cloned()
+    }
+
+    /// Returns the entry, and starts its load if it is new.
     pub(super) fn get(
         self: &Arc<Self>,
         key: CacheKey,
-        is_early: bool,
         load: impl FnOnce() -> Load<T>,
     ) -> Result<Arc<Entry<T>>, RemoteError> {
         let mut entries = self.entries.lock().unpoisoned();
         if let Some(entry) = entries.by_key.get(&key) {
             return Ok(entry.clone());
         }
-        let is_tight = self.memory.available_permits() < self.pinned_bytes_max / 2;
-        if (is_early && is_tight) || entries.by_key.len() - entries.unpinned.len() >= WAITING_MAX {
+        if entries.by_key.len() - entries.unpinned.len() >= WAITING_MAX {
             return Err(RemoteError::Busy);
         }
         let permit = self

@@ -1,31 +1,29 @@
 //! Serves records from remote storage.
 //!
-//! A read only takes what the [`cache`] has, and starts loads for the rest. The number of blocks
-//! that are read ahead doubles whenever a reader has to wait, so it follows the store's latency.
+//! A read only takes what the [`cache`] has, and starts [`downloads`] for the rest.
 
 mod cache;
+mod downloads;
 mod search;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_base::limits::REMOTE_READ_AHEAD_BYTES_MAX;
 use drave_config::memory::Memory;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::Manifest;
-use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::batches::Batches;
 use drave_protocol::fetch::AbortedTransaction;
 use tokio::sync::Semaphore;
 
 use self::cache::{Cache, CacheKey, Entry};
 pub use self::cache::{Loading, Miss};
+use self::downloads::WINDOW_MAX;
 pub use self::search::SEARCH_TIMEOUT;
 use crate::bucket::Bucket;
 use crate::error::RemoteError;
@@ -33,8 +31,6 @@ use crate::format::Block;
 use crate::problems::Activity;
 use crate::rate::RateLimit;
 
-/// Blocks that are read ahead of one consumer.
-const WINDOW_MAX: usize = 32;
 /// Requests for consumers that are in flight.
 pub const DOWNLOADS_MAX: usize = 64;
 /// Pages get this fraction of the cache.
@@ -128,13 +124,12 @@ impl Reader {
         else {
             return listed.and(Err(Miss::Failed(RemoteError::Uncovered(wanted.offset))));
         };
-        if !may_load && !self.blocks.contains(key_of(manifest, first)) {
+        if !may_load && self.blocks.find(key_of(manifest, first)).is_none() {
             return Ok(records);
         }
-        let entry = self
-            .block_entry(manifest, first, false)
+        let entries = self
+            .request_blocks(manifest, &nodes)
             .map_err(Miss::Failed)?;
-        let entries = self.read_ahead(manifest, entry, &nodes[1..]);
         for (node, entry) in nodes.iter().zip(entries) {
             let block = match entry.content() {
                 Ok(block) => block,
@@ -185,67 +180,24 @@ impl Reader {
         Ok(())
     }
 
-    /// Returns `first` and the entries of the following blocks that are read ahead.
-    fn read_ahead(
-        self: &Arc<Self>,
-        manifest: &Manifest,
-        first: Arc<Entry<Block>>,
-        next: &[Node],
-    ) -> Vec<Arc<Entry<Block>>> {
-        let is_late = first.content().is_err();
-        let was_late = first.was_late.fetch_or(is_late, Relaxed) || is_late;
-        let window = (first.window.load(Relaxed) << usize::from(was_late)).clamp(1, WINDOW_MAX);
-        let (mut entries, mut bytes) = (vec![first], 0);
-        for node in next.iter().take(window) {
-            let Ok(entry) = self.block_entry(manifest, node, true) else {
-                break;
-            };
-            entry.window.fetch_max(window, Relaxed);
-            entries.push(entry);
-            bytes += node.extent.length as usize;
-            if bytes >= REMOTE_READ_AHEAD_BYTES_MAX {
-                break;
-            }
-        }
-        entries
-    }
-
-    fn block_entry(
-        self: &Arc<Self>,
-        manifest: &Manifest,
-        node: &Node,
-        is_early: bool,
-    ) -> Result<Arc<Entry<Block>>, RemoteError> {
-        let key @ (.., is_attached) = key_of(manifest, node);
-        self.blocks.get(key, is_early, || {
+    fn page_entry(self: &Arc<Self>, node: &Node) -> Result<Arc<Entry<Vec<Node>>>, RemoteError> {
+        self.pages.get(page_key(node), || {
             let (reader, node) = (self.clone(), node.clone());
             Box::pin(async move {
-                let rate = || {
-                    reader
-                        .bucket
-                        .settings()
-                        .remote_log_manager_fetch_max_bytes_per_second
-                };
-                reader.rate.take(node.extent.length as usize, rate).await;
                 let _download = reader.downloads.acquire().await;
-                let mut block = reader.bucket.block(&node).await?;
-                if is_attached {
-                    block.batches = without_epochs(&block.batches);
-                }
-                Ok(block)
+                reader.bucket.page(&node).await
             })
         })
     }
 
-    fn page_entry(self: &Arc<Self>, node: &Node) -> Result<Arc<Entry<Vec<Node>>>, RemoteError> {
-        self.pages
-            .get((node.extent, node.offsets.end, false), false, || {
-                let (reader, node) = (self.clone(), node.clone());
-                Box::pin(async move {
-                    let _download = reader.downloads.acquire().await;
-                    reader.bucket.page(&node).await
-                })
-            })
+    /// Caches a page that this broker uploads, because retention reads it soon.
+    pub(crate) fn cache_page(&self, page: &Node, children: Vec<Node>) {
+        let load = || Box::pin(std::future::ready(Ok(children))) as _;
+        if self.pages.spare_bytes() > 0
+            && let Ok(entry) = self.pages.get(page_key(page), load)
+        {
+            entry.unpin();
+        }
     }
 
     /// The children of a page, through the cache.
@@ -261,6 +213,10 @@ impl Reader {
 pub(crate) fn remote_tier(replica: &Partition) -> (Arc<Manifest>, i64) {
     let shared = replica.view.read();
     (shared.current_manifest(), shared.log.start_offset())
+}
+
+fn page_key(page: &Node) -> CacheKey {
+    (page.extent, page.offsets.end, false)
 }
 
 fn key_of(manifest: &Manifest, block: &Node) -> CacheKey {
@@ -310,14 +266,4 @@ fn take_batches(block: &Block, wanted: ReadRange, records: &mut Records) -> Cont
             }));
     }
     flow
-}
-
-/// Clients would take the leader epochs of another partition for a truncation of this one.
-fn without_epochs(batches: &[u8]) -> Bytes {
-    let mut patched = Vec::with_capacity(batches.len());
-    for batch in Batches::of(batches) {
-        patched.extend(batch.patched_head(batch.base_offset(), -1));
-        patched.extend_from_slice(&batch.bytes[PATCHED_BYTES..]);
-    }
-    patched.into()
 }

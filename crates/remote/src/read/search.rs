@@ -84,7 +84,7 @@ impl Reader {
                 stack.extend(self.children(&node).await?.iter().rev().cloned());
                 continue;
             }
-            let block = self.block_entry(manifest, &node, false)?.take().await?;
+            let block = self.block_entry(manifest, &node)?.take().await?;
             let found = partitions
                 .run_cpu_bound(move || first_record(&block.batches, timestamp, offsets.start));
             if let Some(found) = found.await.ok_or(ReadError::Stopping)? {
@@ -110,7 +110,7 @@ impl Reader {
             } else if node.level > 0 {
                 stack.extend_from_slice(&self.children(&node).await?);
             } else {
-                let block = self.block_entry(manifest, &node, false)?.take().await?;
+                let block = self.block_entry(manifest, &node)?.take().await?;
                 let retained =
                     Batches::of(&block.batches).filter(|it| has_records_from(it, offsets.start));
                 greatest = retained

@@ -21,6 +21,8 @@ pub(super) struct Object {
     pub bytes: Vec<u8>,
     /// The commits that follow the upload.
     pub uploads: Uploads,
+    /// Its pages with their children.
+    pub pages: Vec<(Node, Vec<Node>)>,
     /// The object is full at this size. Its last block and pages can exceed it.
     bytes_max: usize,
 }
@@ -35,6 +37,7 @@ impl Object {
             id,
             bytes,
             uploads: Uploads::new(),
+            pages: Vec::new(),
             bytes_max,
         }
     }
@@ -80,7 +83,7 @@ impl Object {
         let (first, last) = (&children[0], &children[children.len() - 1]);
         let stamp = self.id.stamp();
         let greatest = |time: fn(&Node) -> i64| children.iter().map(time).fold(-1, i64::max);
-        Node {
+        let page = Node {
             level: first.level + 1,
             stamps: children.iter().fold((stamp, stamp), |(min, max), it| {
                 (min.min(it.stamps.0), max.max(it.stamps.1))
@@ -90,7 +93,9 @@ impl Object {
             timestamp_max: greatest(|it| it.timestamp_max),
             retained_since_ms: greatest(|it| it.retained_since_ms),
             extent: self.end_extent(self.bytes.len(), &encode_page(children)),
-        }
+        };
+        self.pages.push((page.clone(), children.to_vec()));
+        page
     }
 
     fn end_extent(&mut self, position: usize, rest: &Bytes) -> Extent {

@@ -186,6 +186,7 @@ impl Pipeline {
             id,
             bytes,
             mut uploads,
+            pages,
             ..
         } = object;
         self.rate
@@ -200,6 +201,9 @@ impl Pipeline {
         uploads.retain(|group, _| !self.failed.contains(group));
         if uploads.is_empty() {
             return None;
+        }
+        for (page, children) in pages {
+            self.remote.reader.cache_page(&page, children);
         }
         let (store, content, mut put) = (store.clone(), Bytes::from(bytes), JoinSet::new());
         let parts = vec![content.clone()];

@@ -187,3 +187,20 @@ fn a_rewind_forgets_only_blocks_whose_records_are_local() {
         assert_eq!(apply(&mut replica, commit(2, vec![put(6..8)])), !is_rewound);
     }
 }
+
+#[test]
+fn an_eviction_discards_an_unfinished_copy() {
+    for (offset, nodes) in [(0, 1), (1, 0)] {
+        let mut replica = uploaded();
+        assert!(apply(
+            &mut replica,
+            commit(2, vec![Edit::Put(Rebuilt, node(0..2))])
+        ));
+        assert!(apply(&mut replica, TierChange::Evict { offset }));
+        let manifest = replica.view.read().current_manifest();
+        assert_eq!(
+            (manifest.end(Stable), manifest.rebuilt.nodes.len()),
+            (6, nodes)
+        );
+    }
+}
