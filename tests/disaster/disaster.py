@@ -76,7 +76,7 @@ def advance_groups(cluster: Cluster, commits: dict[str, list[Commit]]) -> None:
 def destroy_under_load(cluster: Cluster, interval: int) -> Disaster:
     commits: dict[str, list[Commit]] = {}
     state = cluster.directory / "state"
-    count = [*JAVA, "Count", cluster.bootstrap, state, STREAMS_INPUT]
+    count = [*JAVA, "-Dpurge.ms=1000", "Count", cluster.bootstrap, state, STREAMS_INPUT]
     with load.producing(cluster), running(cluster.directory / "streams.log", *count):
         wait_for("Streams", lambda: all(len(read(cluster, [it])) > 300 for it in STREAMS_OUTPUTS))
         advance_groups(cluster, commits)

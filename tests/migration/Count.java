@@ -23,8 +23,8 @@ class Count {
             config.put("statestore.cache.max.bytes", 0);
             config.put("commit.interval.ms", 1000);
             config.put("producer.transaction.timeout.ms", 60_000);
-            // Otherwise Streams can delete repartition records before the mirror has copied them.
-            config.put("repartition.purge.interval.ms", Long.MAX_VALUE);
+            // Off by default: Streams can delete repartition records before a mirror has copied them.
+            config.put("repartition.purge.interval.ms", Long.getLong("purge.ms", Long.MAX_VALUE));
 
             var builder = new StreamsBuilder();
             builder.<String, String>stream(arguments[2])

@@ -5,6 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use drave_remote::catalog::Catalog;
+use drave_remote::format::{CATALOG_FOLDER, Key};
+
 use crate::cluster::damage::files;
 use crate::cluster::kafka::eventually;
 
@@ -48,6 +51,19 @@ impl Bucket {
                 Some((path, position as u64))
             })
             .collect()
+    }
+
+    /// The catalogs that the collector has not deleted yet.
+    pub(super) fn catalogs(&self) -> Vec<Catalog> {
+        let read = |file: fs::DirEntry| match Key::parse(&format!(
+            "{CATALOG_FOLDER}/{}",
+            file.file_name().display()
+        ))? {
+            Key::Catalog(id) => Some(Catalog::decode(id, &fs::read(file.path()).ok()?).unwrap()),
+            Key::Data(_) => None,
+        };
+        let files = fs::read_dir(self.0.join(CATALOG_FOLDER)).unwrap();
+        files.flatten().filter_map(read).collect()
     }
 
     /// Waits until exactly one object contains `text`. A repeated upload leaves two for a while.

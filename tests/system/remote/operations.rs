@@ -27,7 +27,16 @@ pub(super) fn metric(site: &Site, series: &str) -> Option<f64> {
 }
 
 fn status(site: &Site) -> Status {
-    serde_json::from_str(&site.run("remote status --partitions --output json")).unwrap()
+    eventually("the status of all partitions", || {
+        let status: Status =
+            serde_json::from_str(&site.run("remote status --partitions --output json")).unwrap();
+        let is_complete = status
+            .topics
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .all(Option::is_some);
+        is_complete.then_some(status)
+    })
 }
 
 #[track_caller]

@@ -1,5 +1,6 @@
 //! Restores whole clusters from their buckets.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use drave_metadata::remote_api::Status;
@@ -50,6 +51,7 @@ fn a_restore_recovers_records_configs_security_and_offsets_without_changing_the_
     source.add_alice();
     source.set("log.retention.bytes", "123456789");
     commit(&source.kafka, "tiered", "within", 4, "note");
+    commit(&source.kafka, "plain", "behind", 1, "");
     commit(&source.kafka, "plain", "ahead", 99, "");
     let lists = |site: &Site| ["user list", "acl list", "quota list"].map(|it| site.run(it));
     let logs = |site: &Site| starts.map(|(name, _)| site.topic(name).log());
@@ -72,6 +74,7 @@ fn a_restore_recovers_records_configs_security_and_offsets_without_changing_the_
         (4, "note".into())
     );
     assert_eq!(committed(&site.kafka, "plain", "ahead").0, 6);
+    assert_eq!(committed(&site.kafka, "plain", "behind").0, 3);
     assert_eq!(
         ["tiered", "plain"].map(|it| site.topic(it).offset(EARLIEST_LOCAL)),
         [6, 3]
@@ -178,6 +181,65 @@ fn deleted_keys_stay_deleted_even_if_their_tombstones_were_never_uploaded() {
     let records = read(&site.kafka, table.name, 0);
     assert_eq!(newest(&records), expected);
     assert_eq!(records.last().unwrap().offset, last);
+}
+
+#[test]
+fn a_complete_catalog_has_the_output_of_all_input_that_was_deleted() {
+    let site = Site::start(&["--remote-backup-interval-ms=8000"]);
+    let (input, output) = (site.create("input", &[]), site.create("output", &[]));
+    commit(&site.kafka, input.name, "application", 0, "");
+    site.wait_backup();
+    let mut checked = BTreeSet::new();
+    eventually("4 complete catalogs", || {
+        for _ in 0..20 {
+            let end = input.write(1)[0].0.end;
+            output.write(1);
+            commit(&site.kafka, input.name, "application", end, "");
+            assert_eq!(site.kafka.delete_before(input.name, end).0, code::NONE);
+        }
+        for catalog in site.bucket.catalogs() {
+            let partition = |name| {
+                Some(
+                    &catalog
+                        .topics
+                        .values()
+                        .find(|it| it.name == name)?
+                        .partitions[0],
+                )
+            };
+            if let Some((input, output)) = partition(input.name).zip(partition(output.name))
+                && input.complete_at_ms.min(output.complete_at_ms) == catalog.taken_at_ms
+                && catalog.cluster.as_ref()?.offsets_at_ms == catalog.taken_at_ms
+                && input.manifest.start_offset > 0
+            {
+                assert!(input.manifest.start_offset <= output.manifest.stable.end(0));
+                checked.insert(catalog.id.sequence);
+            }
+        }
+        (checked.len() >= 4).then_some(())
+    });
+}
+
+#[test]
+fn a_bucket_is_adopted_after_the_restore_unless_the_original_has_continued() {
+    for has_continued in [false, true] {
+        let mut source = Site::start(&[]);
+        let written = source.tiered("orders", &[]).write_large();
+        let restore = lose(&mut source);
+        let site = Site::start_on(&source.bucket);
+        site.run(&restore);
+        let adopt = format!("{restore} --adopt");
+        if has_continued {
+            source.restart();
+            source.wait_backup();
+            assert_mentions(&site.fails(&adopt), &["may still be running"]);
+            source.wait_backup();
+        } else {
+            site.run(&adopt);
+            site.wait_backup();
+        }
+        assert_eq!(site.topic("orders").log(), written);
+    }
 }
 
 #[test]

@@ -125,6 +125,7 @@ fn a_deletion_is_undone_also_after_the_name_was_used_again() {
 
     // A repeated command is not mistaken for the finished restore.
     site.set("remote.deleted.topic.retention.ms", "3600000");
+    site.wait_backup();
     for _ in 0..2 {
         site.run("remote restore --topic orders --as again");
         assert_eq!(site.topic("again").log(), second);

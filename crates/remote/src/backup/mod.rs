@@ -5,7 +5,7 @@
 //! 1. It reads the metadata and the group offsets.
 //! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for a
 //!    catalog with all records from before them, or a restored application would skip input whose
-//!    output is lost.
+//!    output is lost. Deleted input can make the leaders upload again: see [`purges`].
 //! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
 //!    points `latest.json` to it.
 //!
@@ -14,6 +14,7 @@
 
 pub(crate) mod leaders;
 pub(crate) mod offsets;
+mod purges;
 pub(crate) mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -178,7 +179,7 @@ impl Publisher {
             catalog.cluster = Some(state::capture(&image, known_at_ms));
         }
         let unreported = self
-            .add_topics(&mut catalog, &image, topics, previous)
+            .add_topics(&mut catalog, &image, topics, previous, offsets.as_ref())
             .await;
         for offsets in known.pending.take().into_iter().chain(offsets) {
             if offsets.at_ms <= catalog.records_at_ms() {
@@ -219,6 +220,7 @@ impl Publisher {
         image: &Image,
         topics: Vec<&Arc<Topic>>,
         previous: Option<&Catalog>,
+        offsets: Option<&Offsets>,
     ) -> usize {
         let has_backup = catalog.cluster.is_some();
         let placements = topics.iter().flat_map(|topic| &topic.partitions);
@@ -229,6 +231,10 @@ impl Publisher {
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
         reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
+        if let Some((offsets, wait)) = offsets.zip(flush) {
+            let unprocessed = offsets.unprocessed(&topics, previous);
+            purges::flush_output(&self.remote, &mut reports, &unprocessed, wait).await;
+        }
         let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
         for topic in topics {

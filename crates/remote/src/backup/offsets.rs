@@ -184,6 +184,30 @@ impl Offsets {
         all
     }
 
+    /// Each partition's least committed offset, by Raft group. Ignores the groups that were already
+    /// out of range in the `previous` catalog.
+    pub(super) fn unprocessed(
+        &self,
+        topics: &[&Arc<Topic>],
+        previous: Option<&Catalog>,
+    ) -> BTreeMap<u64, i64> {
+        let mut least = BTreeMap::new();
+        for topic in topics {
+            let known = previous.and_then(|it| it.topics.get(&topic.id));
+            for (index, placement) in (0..).zip(&topic.partitions) {
+                let known = known.and_then(|it| it.partitions.get(index as usize));
+                let start = known.map_or(0, |it| it.manifest.start_offset);
+                let committed = self.committed.get(&(topic.id, index)).into_iter().flatten();
+                let offset = committed
+                    .map(|it| it.offset)
+                    .filter(|it| *it >= start)
+                    .min();
+                least.extend(offset.map(|it| (placement.group, it)));
+            }
+        }
+        least
+    }
+
     /// Updates the topics that still exist. The coordinators drop the offsets of a deleted topic.
     pub(super) fn store(mut self, catalog: &mut Catalog, current: &Image) {
         for topic in current.topics.values() {

@@ -229,3 +229,41 @@ impl<T: Send + Sync + 'static> Cache<T> {
 fn size_of_entry((extent, ..): CacheKey) -> usize {
     extent.length as usize + ENTRY_BYTES
 }
+
+#[cfg(test)]
+mod tests {
+    use drave_partition::tiers::chain::ObjectId;
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn many_readers_all_get_their_entries_within_the_memory_limit() {
+        let (object, length) = (ObjectId::random(1, 0), 100_000);
+        let cache = Cache::<Arc<()>>::new(10 * length as usize);
+        // Each content in memory is one more reference.
+        let contents = Arc::new(());
+        join_all((0..50).map(async |position| {
+            let key = (
+                Extent {
+                    object,
+                    position,
+                    length,
+                    crc: 0,
+                },
+                0,
+                false,
+            );
+            let weak = Arc::downgrade(&contents);
+            let load = async move { Ok(weak.upgrade().unwrap()) };
+            cache
+                .get(key, || Box::pin(load))
+                .unwrap()
+                .take()
+                .await
+                .unwrap();
+            assert!(Arc::strong_count(&contents) - 1 <= 10);
+        }))
+        .await;
+    }
+}

@@ -166,7 +166,8 @@ impl Reader {
             .iter()
             .filter(|it| it.offsets.end > from && it.offsets.start < end)
         {
-            if blocks.len() > WINDOW_MAX {
+            // Pages are loaded a window before their blocks are requested.
+            if blocks.len() > 2 * WINDOW_MAX {
                 break;
             } else if node.level == 0 {
                 blocks.push(node.clone());

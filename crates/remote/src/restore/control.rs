@@ -168,13 +168,17 @@ async fn restore_offsets(
         let mut by_group: BTreeMap<&String, Vec<PartitionCommit>> = BTreeMap::new();
         for ((partition, placement), backup) in (0..).zip(&topic.partitions).zip(backups) {
             share_groups.extend(backup.share_offsets.iter().map(|it| &it.0));
+            let log = &reports[&placement.group];
             for it in &backup.offsets {
                 by_group
                     .entry(&it.group)
                     .or_default()
                     .push(PartitionCommit {
                         partition,
-                        offset: it.offset.min(reports[&placement.group].end_offset),
+                        offset: match it.offset {
+                            ..0 => it.offset,
+                            offset => offset.max(log.start_offset).min(log.end_offset),
+                        },
                         leader_epoch: CommittedOffset::IMPORTED_EPOCH,
                         metadata: it.metadata.clone(),
                     });

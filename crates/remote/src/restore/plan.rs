@@ -287,7 +287,7 @@ fn select_topic(
     };
     if named.count() > 1 {
         restore.warnings.push(format!(
-            "the backup has several topics named {name}, and the newest one ({}) was chosen: select another with --topic-id",
+            "the backup has several topics named {name}, and {} was chosen: select another with --topic-id",
             kafka_uuid(id)
         ));
     }
@@ -358,6 +358,29 @@ fn add_topics(
         .filter(|it| it.partitions.iter().any(|it| it.awaited.is_some()));
     if let (1.., names) = summarize(lagging.map(|it| it.name.clone())) {
         restore.warnings.push(format!("the upload of these topics had not caught up, so their newest records are missing: {names}"));
+    }
+    let ids: BTreeSet<Uuid> = selected.iter().map(|(_, id)| *id).collect();
+    let successors = (catalog.topics.iter())
+        .filter(|(_, it)| it.predecessor.is_some_and(|(id, _)| ids.contains(&id)));
+    if let (1.., names) =
+        summarize(successors.map(|(id, it)| format!("{} ({})", it.name, kafka_uuid(*id))))
+    {
+        restore.warnings.push(format!(
+            "the backup was incomplete since its adoption, so these topics have only the records \
+             from before it; restore the later ones with --topic-id: {names}"
+        ));
+    }
+    let compacted = topics.clone().filter(|it| {
+        it.partitions
+            .iter()
+            .any(|it| it.manifest.stable.synced.round > 0)
+    });
+    if let (1.., names) = summarize(compacted.map(|it| it.name.clone()))
+        && restore.request.until_ms.is_some()
+    {
+        restore.warnings.push(format!(
+            "compaction may have removed values that were overwritten after the chosen time: {names}"
+        ));
     }
     let urls: BTreeSet<String> = catalog.sources.values().cloned().collect();
     if let (1.., urls) = summarize(urls)
