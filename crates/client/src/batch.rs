@@ -165,7 +165,7 @@ impl BatchBuilder {
         header.put_i16(producer_epoch);
         header.put_i32(base_sequence);
         header.put_i32(self.records);
-        let checksum = crc32c::crc32c(&self.buffer[CHECKED_FROM..]);
+        let checksum = crc_fast::crc32_iscsi(&self.buffer[CHECKED_FROM..]);
         self.buffer[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
         Ok(self.buffer.freeze())
     }
@@ -264,7 +264,7 @@ pub fn batches(mut bytes: Bytes) -> anyhow::Result<Vec<Batch>> {
             "the record batch has unsupported magic {}",
             batch[16]
         );
-        let checksum = crc32c::crc32c(&batch[CHECKED_FROM..]);
+        let checksum = crc_fast::crc32_iscsi(&batch[CHECKED_FROM..]);
         let base_offset = batch.get_i64();
         batch.advance(9);
         anyhow::ensure!(

@@ -49,7 +49,7 @@ impl Directory {
 }
 
 impl Backend for Directory {
-    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Call<'a, ()> {
+    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>, _: Option<u32>) -> Call<'a, ()> {
         self.run(key, move |root, key| upload(root, key, &parts))
     }
 

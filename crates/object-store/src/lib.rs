@@ -75,8 +75,8 @@ pub type Call<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
 /// A real or simulated object store.
 pub trait Backend: Send + Sync {
-    /// Stores the concatenated `parts` durably and atomically.
-    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Call<'a, ()>;
+    /// Stores the concatenated `parts` durably and atomically. `crc` is their CRC-32C.
+    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>, crc: Option<u32>) -> Call<'a, ()>;
     /// Reads a whole object of at most `bytes_max`.
     fn get<'a>(&'a self, key: &'a str, bytes_max: usize) -> Call<'a, Bytes>;
     /// Reads a part of an object.
@@ -157,8 +157,18 @@ impl Store {
 
     /// Stores an object, and checks that the store then has it with the right size.
     pub async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        self.put_with_crc(key, parts, None).await
+    }
+
+    /// As [`Store::put`]. A known CRC-32C saves a pass over the content.
+    pub async fn put_with_crc(
+        &self,
+        key: &str,
+        parts: Vec<Bytes>,
+        crc: Option<u32>,
+    ) -> Result<(), StoreError> {
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
-        self.call(&self.statistics.put, self.backend.put(key, parts))
+        self.call(&self.statistics.put, self.backend.put(key, parts, crc))
             .await?;
         self.statistics
             .put

@@ -27,7 +27,7 @@ impl Batch<'_> {
 
     /// Whether its records are as their writer left them.
     pub fn is_sound(&self) -> bool {
-        crc32c::crc32c(&self.bytes[CHECKED_FROM..]) == CRC.of(self.bytes)
+        crc_fast::crc32_iscsi(&self.bytes[CHECKED_FROM..]) == CRC.of(self.bytes)
     }
 
     /// The leader epoch in its header, which only compacted batches have.

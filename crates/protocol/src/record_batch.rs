@@ -262,7 +262,7 @@ pub fn validate(
             BatchError::Corrupt("trailing bytes after the record batch")
         });
     }
-    if crc32c::crc32c(&records[CHECKED_FROM..]) != header.crc {
+    if crc_fast::crc32_iscsi(&records[CHECKED_FROM..]) != header.crc {
         return Err(BatchError::Corrupt("wrong CRC"));
     }
     check_header(&header, produce_version)?;
@@ -328,7 +328,7 @@ fn with_times(batch: &[u8], attributes: i16, timestamp_ms: i64) -> Bytes {
     let mut patched = BytesMut::from(batch);
     ATTRIBUTES.put(&mut patched, attributes);
     MAX_TIMESTAMP.put(&mut patched, timestamp_ms);
-    let crc = crc32c::crc32c(&patched[CHECKED_FROM..]);
+    let crc = crc_fast::crc32_iscsi(&patched[CHECKED_FROM..]);
     CRC.put(&mut patched, crc);
     patched.freeze()
 }

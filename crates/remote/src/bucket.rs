@@ -221,7 +221,8 @@ impl Bucket {
 }
 
 fn verified(Node { extent, .. }: &Node, bytes: Bytes) -> Option<Bytes> {
-    (bytes.len() == extent.length as usize && crc32c::crc32c(&bytes) == extent.crc).then_some(bytes)
+    (bytes.len() == extent.length as usize && crc_fast::crc32_iscsi(&bytes) == extent.crc)
+        .then_some(bytes)
 }
 
 fn unreadable(node: &Node, cause: RemoteError) -> RemoteError {

@@ -158,7 +158,7 @@ impl Catalog {
         let mut bytes = MAGIC.to_vec();
         zstd::stream::copy_encode(&*codec::encode(VERSION, self), &mut bytes, 1)
             .expect("compressing in memory cannot fail");
-        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
         bytes.into()
     }
 
@@ -193,7 +193,7 @@ fn decompress(bytes: &[u8]) -> Option<Vec<u8>> {
     let (checked, crc) = bytes.split_last_chunk()?;
     let frame = checked
         .strip_prefix(MAGIC)
-        .filter(|_| crc32c::crc32c(checked).to_be_bytes() == *crc)?;
+        .filter(|_| crc_fast::crc32_iscsi(checked).to_be_bytes() == *crc)?;
     let mut record = Vec::new();
     zstd::Decoder::with_buffer(frame)
         .ok()?

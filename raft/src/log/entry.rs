@@ -118,7 +118,7 @@ impl RaftEntry for LogEntry {
             term: id.committed_leader_id().term,
             tag,
             stamp,
-            checksum: crc32c::crc32c(&payload),
+            checksum: crc_fast::crc32_iscsi(&payload),
             payload,
         })
     }
@@ -159,7 +159,7 @@ pub(crate) fn membership_entry(
         term,
         tag: TAG_MEMBERSHIP,
         stamp: 0,
-        checksum: crc32c::crc32c(&payload),
+        checksum: crc_fast::crc32_iscsi(&payload),
         payload,
     })
 }

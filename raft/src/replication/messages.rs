@@ -186,7 +186,7 @@ fn join_entries(
             return Err(format!("entry {} is truncated", head.index));
         }
         let payload = rest.split_to(length);
-        if crc32c::crc32c(&payload) != head.checksum {
+        if crc_fast::crc32_iscsi(&payload) != head.checksum {
             return Err(format!(
                 "entry {} arrived with a wrong checksum",
                 head.index

@@ -281,7 +281,8 @@ impl Reader<'_> {
             return Ok(());
         };
         let span = first.offset..last.offset + last.bytes;
-        let is_verified = (extent.as_ref()).is_some_and(|it| crc32c::crc32c(it) == pack.checksum);
+        let is_verified =
+            (extent.as_ref()).is_some_and(|it| crc_fast::crc32_iscsi(it) == pack.checksum);
         let payloads = match extent {
             Some(extent) => Some(extent.slice(span.start as usize..span.end as usize)),
             None => self.part_of(pack, span.clone()).ok(),
@@ -295,7 +296,7 @@ impl Reader<'_> {
                 None => self.payload_of(pack, row)?,
             };
             if !is_verified {
-                let found = crc32c::crc32c(&payload);
+                let found = crc_fast::crc32_iscsi(&payload);
                 if found != row.checksum {
                     return Err(wrong_checksum(found, row.checksum));
                 }

@@ -449,7 +449,7 @@ impl<'a> Reader<'a> {
 
 /// Returns how long a payload is, or why it is not the one that was written.
 pub(crate) fn check(header: &EntryKey, payload: &[u8]) -> Result<u64, String> {
-    match crc32c::crc32c(payload) {
+    match crc_fast::crc32_iscsi(payload) {
         sum if sum == header.checksum => Ok(payload.len() as u64),
         sum => Err(wrong_checksum(sum, header.checksum)),
     }

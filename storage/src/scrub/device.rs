@@ -77,7 +77,7 @@ impl<'a> DeviceReader<'a> {
         extent: Option<Bytes>,
         first: u64,
     ) -> Result<Option<Fault>, StorageError> {
-        if (extent.as_ref()).is_some_and(|extent| crc32c::crc32c(extent) == pack.checksum) {
+        if (extent.as_ref()).is_some_and(|extent| crc_fast::crc32_iscsi(extent) == pack.checksum) {
             return Ok(None);
         }
         let mut part = |offset: u32, bytes: u32| match &extent {
@@ -98,7 +98,7 @@ impl<'a> DeviceReader<'a> {
             }
         };
         for (index, row) in (first..).zip(table.rows_from(first)) {
-            let reason = match part(row.offset, row.bytes)?.map(|it| crc32c::crc32c(&it)) {
+            let reason = match part(row.offset, row.bytes)?.map(|it| crc_fast::crc32_iscsi(&it)) {
                 Ok(found) if found == row.checksum => continue,
                 Ok(found) => wrong_checksum(found, row.checksum),
                 Err(reason) => reason,

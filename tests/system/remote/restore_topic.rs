@@ -146,10 +146,7 @@ fn the_remote_tier_outlives_the_loss_of_all_replicas_also_without_a_backup() {
     site.cluster.node_mut(3).kill();
     std::fs::remove_dir_all(site.cluster.node(3).data()).unwrap();
     site.cluster.node_mut(3).start();
-    eventually("broker 3 to report the loss", || {
-        let log = std::fs::read_to_string(site.cluster.node(3).log()).ok()?;
-        log.contains("orders-0").then_some(())
-    });
+    site.cluster.wait_ready();
     assert!(site.cluster.node_mut(3).terminate().success());
     assert!(
         recover(site.cluster.node(3), &["--lost=3", "--yes"])

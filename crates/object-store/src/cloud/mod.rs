@@ -150,9 +150,9 @@ impl Shared {
 }
 
 impl Backend for Cloud {
-    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>) -> Call<'a, ()> {
+    fn put<'a>(&'a self, key: &'a str, parts: Vec<Bytes>, crc: Option<u32>) -> Call<'a, ()> {
         Box::pin(async move {
-            self.session().put(key, parts).await?;
+            self.session().put(key, parts, crc).await?;
             self.0.has_written.store(true, Ordering::Relaxed);
             Ok(())
         })

@@ -343,16 +343,16 @@ impl Account {
         Request::builder().method(method).uri(url)
     }
 
-    /// Builds an upload with a CRC that the server verifies. Reads all of `parts`, so it blocks.
+    /// Builds an upload with a CRC that the server verifies. May read all `parts`, so it blocks.
     pub(super) fn upload(
         &self,
         name: &str,
         mut parts: Vec<Bytes>,
+        known_crc: Option<u32>,
     ) -> hyper::http::Result<HttpRequest> {
         let crc32c = || {
-            let crc = parts
-                .iter()
-                .fold(0, |crc, it| crc32c::crc32c_append(crc, it));
+            let append = |crc, part: &Bytes| crc32c::crc32c_append(crc, part);
+            let crc = known_crc.unwrap_or_else(|| parts.iter().fold(0, append));
             BASE64_STANDARD.encode(crc.to_be_bytes())
         };
         let put = self

@@ -60,12 +60,17 @@ impl Session {
         })
     }
 
-    pub(super) async fn put(&self, key: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+    pub(super) async fn put(
+        &self,
+        key: &str,
+        parts: Vec<Bytes>,
+        crc: Option<u32>,
+    ) -> Result<(), StoreError> {
         let (account, name) = (self.account.clone(), self.name(key));
         let request = self
             .http
             .threads
-            .run(move || account.upload(&name, parts))
+            .run(move || account.upload(&name, parts, crc))
             .await?;
         self.call(key, request, &[REMOTE_TEXT_BYTES_MAX], None)
             .await
@@ -173,7 +178,7 @@ impl Session {
         let calls = async {
             self.page(PROBE_KEY, None).await?;
             if writes {
-                self.put(PROBE_KEY, Vec::new()).await?;
+                self.put(PROBE_KEY, Vec::new(), None).await?;
                 allowed(self.delete(PROBE_KEY).await)?;
             }
             allowed(self.size(PROBE_KEY).await.map(drop))

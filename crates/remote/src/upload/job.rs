@@ -165,6 +165,7 @@ impl Job {
                 object.bytes.truncate(position);
                 return added.map(|_| Turn::Outdated);
             }
+            object.seal();
             while let Some(children) = shape::next_page(&self.manifest.chain(kind).nodes) {
                 let page = Edit::Put(kind, object.add_page(children));
                 assert!(self.edit(page), "a page covers exactly its children");

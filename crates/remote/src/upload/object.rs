@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
 use drave_partition::Partition;
 use drave_partition::log::export::AbortedRange;
 use drave_partition::tiers::chain::{Extent, Node, ObjectId};
@@ -23,6 +24,8 @@ pub(super) struct Object {
     pub uploads: Uploads,
     /// Its pages with their children.
     pub pages: Vec<(Node, Vec<Node>)>,
+    /// The CRC-32C of the sealed content.
+    digest: Digest,
     /// The object is full at this size. Its last block and pages can exceed it.
     bytes_max: usize,
 }
@@ -38,8 +41,17 @@ impl Object {
             bytes,
             uploads: Uploads::new(),
             pages: Vec::new(),
+            digest: Digest::new(CrcAlgorithm::Crc32Iscsi),
             bytes_max,
         }
+    }
+
+    /// Returns the CRC-32C of the content so far, which must no longer be truncated. A call after
+    /// each block finds that block in the processor's cache.
+    pub(super) fn seal(&mut self) -> u32 {
+        let sealed = self.digest.get_amount() as usize;
+        self.digest.update(&self.bytes[sealed..]);
+        self.digest.finalize() as u32
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -105,7 +117,7 @@ impl Object {
             object: self.id,
             position: narrow(position),
             length: narrow(self.bytes.len() - position),
-            crc: crc32c::crc32c(&self.bytes[position..]),
+            crc: crc_fast::crc32_iscsi(&self.bytes[position..]),
         }
     }
 }

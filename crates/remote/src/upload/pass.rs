@@ -181,7 +181,8 @@ impl Pipeline {
         Ok(object)
     }
 
-    async fn begin(&mut self, store: &Store, object: Object) -> Option<InFlight> {
+    async fn begin(&mut self, store: &Store, mut object: Object) -> Option<InFlight> {
+        let crc = Some(object.seal());
         let Object {
             id,
             bytes,
@@ -207,7 +208,11 @@ impl Pipeline {
         }
         let (store, content, mut put) = (store.clone(), Bytes::from(bytes), JoinSet::new());
         let parts = vec![content.clone()];
-        put.spawn(async move { store.put(&Key::Data(id).to_string(), parts).await });
+        put.spawn(async move {
+            store
+                .put_with_crc(&Key::Data(id).to_string(), parts, crc)
+                .await
+        });
         Some(InFlight {
             put,
             content,
