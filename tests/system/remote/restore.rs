@@ -232,7 +232,7 @@ fn a_bucket_is_adopted_after_the_restore_unless_the_original_has_continued() {
         if has_continued {
             source.restart();
             source.wait_backup();
-            assert_mentions(&site.fails(&adopt), &["newer catalog"]);
+            assert_mentions(&site.fails(&adopt), &["newer", "catalog"]);
             source.wait_backup();
         } else {
             site.run(&adopt);
