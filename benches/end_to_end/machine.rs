@@ -14,6 +14,10 @@ const PAGE_BYTES: usize = 4096;
 const SMALL_WRITES: usize = 1_000;
 const BLOCK_BYTES: usize = 1 << 20;
 const BLOCKS: usize = 512;
+/// A disk is idle after this time without a sync that took [`STALL_MIN`].
+const IDLE_TIME: Duration = Duration::from_secs(3);
+const STALL_MIN: Duration = Duration::from_millis(100);
+const IDLE_WAIT_MAX: Duration = Duration::from_secs(30);
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Speed of the disk without a broker.
@@ -53,6 +57,23 @@ impl Disk {
             read_mb_a_second,
         })
     }
+}
+
+/// Waits until the disk of `folder` has absorbed earlier writes and deletions.
+pub(crate) fn wait_for_idle_disk(folder: &Path) -> anyhow::Result<()> {
+    let file = tempfile::tempfile_in(folder).context("cannot measure the disk")?;
+    let began = Instant::now();
+    let mut stalled_at = began;
+    while stalled_at.elapsed() < IDLE_TIME && began.elapsed() < IDLE_WAIT_MAX {
+        let before = Instant::now();
+        file.write_all_at(&[0x5a; PAGE_BYTES], 0)?;
+        rustix::fs::syncfs(&file)?;
+        if before.elapsed() > STALL_MIN {
+            stalled_at = Instant::now();
+        }
+        std::thread::sleep(STALL_MIN);
+    }
+    Ok(())
 }
 
 fn mb_a_second(began: Instant) -> f64 {

@@ -122,6 +122,9 @@ impl Turn<'_> {
             samples: self.samples,
         };
         for scenario in scenarios {
+            if let Storage::Disk(_) = storage {
+                machine::wait_for_idle_disk(folder)?;
+            }
             self.tolerate(Box::pin(scenario.measure(&run)).await)?;
         }
         servers.stop().await
