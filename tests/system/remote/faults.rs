@@ -156,20 +156,20 @@ fn retention_by_size_does_not_count_the_records_of_a_lost_index_page_twice() {
     let site = Site::start(&[NO_BACKUP]);
     let topic = site.tiered("orders", &[]);
     let mut written = Vec::new();
-    // Old blocks are not merged. The 48th object has the page of the first 32.
-    for offset in 0..48 {
+    // Old blocks are not merged. The 80th object has the page of offsets 32 to 63.
+    for offset in 0..80 {
         written.extend(topic.write_with(1, 10_000, now_ms() - DAY_MS));
         topic.wait_uploaded();
-        if offset == 1 {
+        if offset == 33 {
             topic.evict();
         }
     }
-    let page = site.bucket.object_with(&topic.key(47));
+    let page = site.bucket.object_with(&topic.key(79));
     fs::remove_file(&page.path).unwrap();
     topic.evict();
     page.repair();
-    (0..2).for_each(|offset| wait_readable(&topic, offset));
-    topic.set("retention.bytes", "600000");
+    (32..34).for_each(|offset| wait_readable(&topic, offset));
+    topic.set("retention.bytes", "900000");
     site.wait_round();
     assert_eq!(topic.log(), written);
 }

@@ -227,21 +227,21 @@ impl Publisher {
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
         let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
+        let started = Instant::now();
         let mut reports = leaders::gather(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
         reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
         if let Some((offsets, wait)) = offsets.zip(flush) {
             let unprocessed = offsets.unprocessed(&topics, previous);
-            purges::flush_output(&self.remote, &mut reports, &unprocessed, wait).await;
+            purges::flush_output(&self.remote, &mut reports, &unprocessed, started, wait).await;
         }
         let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
-            let is_tiered = TopicSettings::of(topic, image, &config).remote.is_enabled();
-            if let Some(known) = known
-                .filter(|it| (has_backup || is_tiered) && has_lost_records(topic, it, &reports))
+            let is_kept = has_backup || is_tiered(&topic.configs);
+            if let Some(known) = known.filter(|it| is_kept && has_lost_records(topic, it, &reports))
             {
                 warn!(
                     topic = topic.name,
@@ -261,7 +261,7 @@ impl Publisher {
                 deleted_at_ms: None,
                 partitions: partition_entries(topic, &reports, previous, now_ms),
                 defaults: defaults.clone(),
-                is_tiered,
+                is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
                 predecessor: None,
             };
             let has_objects = |it: &PartitionBackup| {

@@ -194,6 +194,9 @@ impl Offsets {
         let mut least = BTreeMap::new();
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
+            // A Streams task can delete records right after its first commit.
+            let may_lack_offset =
+                topic.name.ends_with("-repartition") || !self.unavailable.is_empty();
             for (index, placement) in (0..).zip(&topic.partitions) {
                 let known = known.and_then(|it| it.partitions.get(index as usize));
                 let start = known.map_or(0, |it| it.manifest.start_offset);
@@ -202,6 +205,7 @@ impl Offsets {
                     .map(|it| it.offset)
                     .filter(|it| *it >= start)
                     .min();
+                let offset = offset.or(may_lack_offset.then_some(start));
                 least.extend(offset.map(|it| (placement.group, it)));
             }
         }

@@ -16,11 +16,12 @@ use crate::Remote;
 const REPEATS_MAX: usize = 2;
 
 /// Flushes again if a partition has deleted records from its offset in `unprocessed` on. Both maps
-/// are by Raft group.
+/// are by Raft group. The first flush began at `started`.
 pub(super) async fn flush_output(
     remote: &Remote,
     reports: &mut BTreeMap<u64, Report>,
     unprocessed: &BTreeMap<u64, i64>,
+    started: Instant,
     wait: Duration,
 ) {
     let is_purged = |group: &u64, report: &Report| {
@@ -33,7 +34,6 @@ pub(super) async fn flush_output(
     if !reports.iter().any(|(group, it)| is_purged(group, it)) || reports.values().any(is_behind) {
         return;
     }
-    let started = Instant::now();
     for repeat in 1..=REPEATS_MAX {
         let groups = reports.keys().copied().collect();
         let later = leaders::gather(remote, groups, Some(wait)).await;
@@ -47,7 +47,7 @@ pub(super) async fn flush_output(
                 is_purged(group, it) && Some(it.manifest.start_offset) > start_before
             });
         reports.extend(settled);
-        if purged_again.is_empty() || repeat == REPEATS_MAX || started.elapsed() > wait / 2 {
+        if purged_again.is_empty() || repeat == REPEATS_MAX || started.elapsed() > wait {
             // Their earlier reports still have the input.
             return;
         }

@@ -1,7 +1,7 @@
 //! Downloads the blocks that a consumer needs now or soon.
 //!
-//! The number of blocks that are read ahead doubles whenever a consumer has to wait, so it follows
-//! the store's latency. A *run* of adjacent blocks shares one request.
+//! The number of blocks that are read ahead quadruples whenever a consumer has to wait, so it
+//! follows the store's latency. A *run* of adjacent blocks shares one request.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -39,7 +39,8 @@ impl Reader {
         let first = self.block_entry(manifest, &nodes[0])?;
         let is_late = first.content().is_err();
         let was_late = first.was_late.fetch_or(is_late, Relaxed) || is_late;
-        let window = (first.window.load(Relaxed) << usize::from(was_late)).clamp(1, WINDOW_MAX);
+        let window =
+            (first.window.load(Relaxed) * if was_late { 4 } else { 1 }).clamp(1, WINDOW_MAX);
         let mut entries = vec![first];
         while let Some(next) = nodes.get(entries.len()).filter(|_| entries.len() <= window) {
             if let Some(entry) = self.blocks.find(key_of(manifest, next)) {
