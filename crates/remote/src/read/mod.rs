@@ -33,6 +33,9 @@ use crate::rate::RateLimit;
 
 /// Requests for consumers that are in flight.
 pub const DOWNLOADS_MAX: usize = 64;
+/// Pages that are loaded together with a missing one. One at a time would limit a consumer to a
+/// page of blocks per round trip.
+const PAGES_AHEAD: usize = 3;
 /// Pages get this fraction of the cache.
 const PAGES_FRACTION: usize = 8;
 
@@ -162,10 +165,9 @@ impl Reader {
         end: i64,
         blocks: &mut Vec<Node>,
     ) -> Result<(), Miss> {
-        for node in nodes
-            .iter()
-            .filter(|it| it.offsets.end > from && it.offsets.start < end)
-        {
+        let mut wanted =
+            (nodes.iter()).filter(|it| it.offsets.end > from && it.offsets.start < end);
+        while let Some(node) = wanted.next() {
             // Pages are loaded a window before their blocks are requested.
             if blocks.len() > 2 * WINDOW_MAX {
                 break;
@@ -174,7 +176,16 @@ impl Reader {
             } else {
                 // A page stays pinned until the pages below it have been loaded.
                 let page = self.page_entry(node).map_err(Miss::Failed)?;
-                self.list_blocks(&page.content()?, from, end, blocks)?;
+                let children = page.content().inspect_err(|_| {
+                    for next in wanted.clone().take(PAGES_AHEAD).filter(|it| it.level > 0) {
+                        if self.pages.spare_bytes() > 0
+                            && let Ok(entry) = self.page_entry(next)
+                        {
+                            entry.unpin();
+                        }
+                    }
+                })?;
+                self.list_blocks(&children, from, end, blocks)?;
                 page.unpin();
             }
         }
