@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use drave_base::planted_bugs::EVICT_BEFORE_COMMIT;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_object_store::StoreError;
 use drave_partition::Partition;
@@ -116,7 +117,11 @@ impl Remote {
         let (manifest, local_start) = remote_tier(replica);
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
         // Later records may be committed meanwhile, and are not checked.
-        let end = end.min(manifest.stable.end(manifest.start_offset));
+        let end = if EVICT_BEFORE_COMMIT.is_planted() {
+            end
+        } else {
+            end.min(manifest.stable.end(manifest.start_offset))
+        };
         let mut kept = Vec::new();
         while let Some(mut node) = stack.pop().filter(|it| it.offsets.start < end) {
             if node.offsets.end <= local_start {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_base::limits::LOCAL_HEADROOM_BYTES_MAX;
 use drave_metadata::broker::confirmation::Premise;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{RemoteStorage, Tiering};
@@ -34,8 +35,6 @@ const TIME_CHECK_DELAY_MAX: Duration = Duration::from_secs(30);
 /// The tolerated excess over `retention.bytes`.
 const EXCESS_FRACTION: u64 = 32;
 const TRIM_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most space that eviction leaves below `local.retention.bytes`.
-const HEADROOM_BYTES_MAX: i64 = 512 << 20;
 /// A log is purged in steps of this size, so headroom cannot keep it within a smaller limit.
 const PURGE_STEP_BYTES: i64 = 16 << 20;
 
@@ -46,7 +45,7 @@ fn kept_bytes(limit: i64, retention_bytes: Option<i64>) -> i64 {
         // The default, with which the whole log stays local.
         return limit;
     }
-    (limit - HEADROOM_BYTES_MAX.min(limit / 2)).max(limit.min(PURGE_STEP_BYTES))
+    (limit - LOCAL_HEADROOM_BYTES_MAX.min(limit / 2)).max(limit.min(PURGE_STEP_BYTES))
 }
 
 /// A partition runs at most one check of each kind, so a slow store does not delay evictions.
