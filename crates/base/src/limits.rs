@@ -85,6 +85,8 @@ pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
 /// Remote blocks that are read ahead of one consumer.
 pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
+/// Adjacent remote blocks that share a request, unless one block is larger.
+pub const REMOTE_RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
 /// The space that an eviction leaves below `local.retention.bytes`.
 pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
 /// A catalog of the bucket, compressed or not.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use drave_base::limits::{REMOTE_BLOCK_BYTES_MAX, REMOTE_READ_AHEAD_BYTES_MAX};
+use drave_base::limits::{REMOTE_READ_AHEAD_BYTES_MAX, REMOTE_RUN_BYTES_MAX};
 use drave_partition::tiers::chain::Node;
 use drave_partition::tiers::manifest::Manifest;
 use drave_protocol::batch_layout::PATCHED_BYTES;
@@ -25,7 +25,6 @@ pub(super) const WINDOW_MAX: usize = 64;
 const REQUESTS_MAX: usize = super::DOWNLOADS_MAX / 2;
 /// A run is at most this fraction of the blocks that are read ahead already.
 const RUN_FRACTION: usize = 4;
-const RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
 
 type Entries = Vec<Arc<Entry<Block>>>;
 
@@ -87,7 +86,7 @@ impl Reader {
 
     /// Under a rate limit, a run is a burst of at most a second.
     fn run_bytes_max(&self) -> usize {
-        self.bytes_per_second().min(RUN_BYTES_MAX as u64) as usize
+        self.bytes_per_second().min(REMOTE_RUN_BYTES_MAX as u64) as usize
     }
 
     fn request_run(
