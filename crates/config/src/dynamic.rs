@@ -212,8 +212,8 @@ pub const TOPIC_CONFIGS: &[TopicConfig] = {
              leader.replication.throttled.rate. A list of PARTITION:BROKER, or * for all."),
         row("local.retention.bytes", "log.local.retention.bytes", Long(-2, i64::MAX), "-2",
             Acts,
-            "Size of a tiered partition above which uploaded records leave the local disks. -2 \
-             means retention.bytes."),
+            "Size limit of a tiered partition's local log. Uploaded records can be evicted before \
+             the log reaches it. -2 means retention.bytes."),
         row("local.retention.ms", "log.local.retention.ms", Long(-2, i64::MAX), "-2",
             Acts,
             "Age at which the uploaded records of a tiered topic leave the local disks. -2 means \

@@ -53,7 +53,7 @@ pub(super) fn admits(
 ///
 /// An append that is still not committed after [`AWAITED_AFTER`] may use more of the reserve. The
 /// group has no majority without this replica, and no deletion can be committed behind that append.
-/// Until then, uncommitted entries leave the most space, so that all appends in flight still fit.
+/// Until then, uncommitted entries leave the most space, as a margin for the appends in flight.
 fn take_space_for_append(node: &NodeInner, group: &ReplicaInner, append: &Append) -> bool {
     let entries = || append.entries.iter().map(LogEntry::stored);
     let all_bytes = entries().map(|entry| entry.payload.len() as u64).sum();
