@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_config::Config;
 use drave_partition::registry::Led;
 use drave_raft::{GroupId, Selection};
 use futures_util::future::join_all;
@@ -97,8 +98,8 @@ impl Schedule {
             self.relieved_at = Instant::now();
         }
         let waited = self.flushed_at.elapsed();
-        let is_flush = remote.flush.0.swap(false, Ordering::Relaxed)
-            || waited >= Duration::from_millis(settings.remote_log_manager_task_interval_ms);
+        let is_flush =
+            remote.flush.0.swap(false, Ordering::Relaxed) || waited >= flush_interval(&settings);
         let mut groups = if is_flush || is_relief {
             Selection::All
         } else {
@@ -162,6 +163,19 @@ impl Schedule {
     }
 }
 
+/// The longest time between flushes. A backup requests two per interval. If these satisfy the task
+/// interval, the timer is only a fallback, and must not add an object just before each of them.
+fn flush_interval(config: &Config) -> Duration {
+    let task_ms = config.remote_log_manager_task_interval_ms;
+    let backup_ms = config.remote_backup_interval_ms;
+    let is_fallback = config.remote_backup_enable && task_ms >= backup_ms / 2;
+    Duration::from_millis(if is_fallback {
+        task_ms.max(backup_ms)
+    } else {
+        task_ms
+    })
+}
+
 /// Releases the objects of failed uploads to the collector. No upload is in flight.
 async fn abort_leftovers(led: &[Led]) {
     let mut aborts = Vec::new();
@@ -172,4 +186,24 @@ async fn abort_leftovers(led: &[Led]) {
     }
     // The next flush repeats those that fail.
     join_all(aborts).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_timer_does_not_race_with_the_flushes_of_a_backup() {
+        let seconds = |has_backup, task_seconds: u64| {
+            let config = Config {
+                remote_backup_enable: has_backup,
+                remote_backup_interval_ms: 60_000,
+                remote_log_manager_task_interval_ms: task_seconds * 1000,
+                ..Config::default()
+            };
+            flush_interval(&config).as_secs()
+        };
+        assert_eq!([29, 30, 90].map(|it| seconds(true, it)), [29, 60, 90]);
+        assert_eq!([29, 30, 90].map(|it| seconds(false, it)), [29, 30, 90]);
+    }
 }
