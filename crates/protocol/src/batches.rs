@@ -41,6 +41,7 @@ impl Batch<'_> {
     }
 
     /// Whether it marks a transaction's end instead of carrying records.
+    #[inline]
     pub fn is_control(&self) -> bool {
         ATTRIBUTES.of(self.bytes) & CONTROL != 0
     }
@@ -52,11 +53,13 @@ impl Batch<'_> {
     }
 
     /// Number of offsets that the batch takes in the log.
+    #[inline]
     pub fn offset_count(&self) -> i64 {
         i64::from(LAST_OFFSET_DELTA.of(self.bytes)) + 1
     }
 
     /// How many records it says that it has.
+    #[inline]
     pub fn record_count(&self) -> i32 {
         RECORD_COUNT.of(self.bytes)
     }
@@ -72,6 +75,7 @@ impl Batch<'_> {
     }
 
     /// -1 if the producer is not idempotent.
+    #[inline]
     pub fn producer_id(&self) -> i64 {
         PRODUCER_ID.of(self.bytes)
     }
@@ -113,6 +117,7 @@ pub struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     /// Starts at the first batch of `payload`.
+    #[inline]
     pub fn of(payload: &'a [u8]) -> Batches<'a> {
         Batches { payload, at: 0 }
     }
@@ -121,6 +126,8 @@ impl<'a> Batches<'a> {
 impl<'a> Iterator for Batches<'a> {
     type Item = Batch<'a>;
 
+    // A result that is returned through memory makes the caller wait for its earlier copies.
+    #[inline(always)]
     fn next(&mut self) -> Option<Batch<'a>> {
         let rest = self.payload.get(self.at..)?;
         if rest.len() < HEADER_BYTES {

@@ -73,6 +73,7 @@ impl Collected {
         count
     }
 
+    #[inline(always)]
     fn push(&mut self, entry: Entry) {
         self.bytes += entry.weight();
         self.entries.push(entry);
