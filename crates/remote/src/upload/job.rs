@@ -14,6 +14,7 @@ use drave_partition::tiers::chain::Synced;
 use drave_partition::tiers::manifest::ChainKind::{self, Rebuilt, Stable, Unstable};
 use drave_partition::tiers::manifest::{Edit, Manifest, Upload};
 
+use super::lifetime::Lifetime;
 use super::object::Object;
 use super::shape;
 
@@ -45,6 +46,7 @@ pub(super) enum Turn {
 pub(super) struct Job {
     pub replica: Arc<Partition>,
     pub topic: Arc<TopicHandle>,
+    pub lifetime: Lifetime,
     pub has_begun: bool,
     scope: Scope,
     manifest: Manifest,
@@ -73,6 +75,12 @@ impl Job {
         has_work.then(|| Job {
             replica: replica.clone(),
             topic: topic.clone(),
+            lifetime: Lifetime::of(
+                topic.settings.retention_bytes,
+                topic.settings.retention_ms,
+                topic.settings.compaction.is_some(),
+                offsets.log_start_offset,
+            ),
             has_begun: false,
             scope,
             manifest: Arc::unwrap_or_clone(manifest),
@@ -81,15 +89,6 @@ impl Job {
             now_ms,
             edits: Vec::new(),
         })
-    }
-
-    /// Orders jobs by how long their blocks stay in use. An object is deleted with its last block.
-    pub(super) fn lifetime(&self) -> (bool, i64) {
-        let settings = &self.topic.settings;
-        (
-            settings.retention_bytes.is_none(),
-            settings.retention_ms.unwrap_or(i64::MAX),
-        )
     }
 
     /// Adds blocks to the object until it is full or they have about `bytes`. Those before an

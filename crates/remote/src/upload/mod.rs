@@ -5,6 +5,7 @@
 //! therefore does not depend on the number of partitions.
 
 mod job;
+mod lifetime;
 mod object;
 mod pass;
 pub(crate) mod shape;

@@ -116,7 +116,7 @@ impl Pipeline {
         }
         jobs.sort_by_key(|job| {
             (
-                job.lifetime(),
+                job.lifetime,
                 job.replica.group() <= self.last_group,
                 job.replica.group(),
             )
@@ -267,7 +267,7 @@ impl Pipeline {
 fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<GroupId> {
     let mut outdated = Vec::new();
     while let Some(mut job) = jobs.pop_front() {
-        let (topic, lifetime) = (job.topic.topic.id, job.lifetime());
+        let (topic, lifetime) = (job.topic.topic.id, job.lifetime);
         // Short turns if many jobs wait, so that all have had one soon.
         let bytes = (2 * REMOTE_OBJECT_BYTES_MAX / (jobs.len() + 1)).max(REMOTE_BLOCK_BYTES_MAX);
         match job.fill(object, bytes) {
@@ -280,12 +280,11 @@ fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<G
                     .report_partition(Activity::Export, &job.replica, &error.into())
             }
         }
-        // A few long-lived records must not keep a large object of short-lived ones.
         let is_last = jobs
             .front()
-            .is_some_and(|next| match next.lifetime().cmp(&lifetime) {
+            .is_some_and(|next| match next.lifetime.cmp(&lifetime) {
                 Ordering::Less => !object.uploads.is_empty(),
-                Ordering::Greater => object.bytes.len() >= REMOTE_BLOCK_BYTES_MAX,
+                Ordering::Greater => !next.lifetime.may_keep(object.bytes.len()),
                 Ordering::Equal => next.topic.topic.id != topic && object.is_half_full(),
             });
         if is_last || object.is_full() {

@@ -1,0 +1,64 @@
+//! Estimates how long a partition's blocks stay in use. An object is deleted with its last block,
+//! so a few long-lived blocks must not keep a large object of short-lived ones.
+
+use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+
+/// Jobs fill objects in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lifetime {
+    /// `retention.bytes`, with `retention.ms`.
+    BySize(i64),
+    /// `retention.ms`
+    ByTime(i64),
+    /// Unlimited retention, but records have been deleted, as in a repartition topic of Kafka Streams.
+    Purged,
+    Compacted,
+    Unlimited,
+}
+
+impl Lifetime {
+    pub(super) fn of(
+        retention_bytes: Option<i64>,
+        retention_ms: Option<i64>,
+        is_compacted: bool,
+        log_start_offset: i64,
+    ) -> Lifetime {
+        match (retention_bytes, retention_ms) {
+            (Some(_), ms) => Lifetime::BySize(ms.unwrap_or(i64::MAX)),
+            (None, Some(ms)) => Lifetime::ByTime(ms),
+            (None, None) if is_compacted => Lifetime::Compacted,
+            (None, None) if log_start_offset > 0 => Lifetime::Purged,
+            (None, None) => Lifetime::Unlimited,
+        }
+    }
+
+    /// Whether these blocks may join an object with `bytes` of shorter-lived blocks. Storing those
+    /// for longer must cost less than another request.
+    pub(super) fn may_keep(self, bytes: usize) -> bool {
+        match self {
+            Lifetime::Unlimited => bytes < REMOTE_BLOCK_BYTES_MAX / 16,
+            _ => bytes < REMOTE_BLOCK_BYTES_MAX,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn purged_and_compacted_partitions_come_before_those_that_keep_every_record() {
+        let lifetimes = [
+            Lifetime::of(Some(1), Some(9), false, 0),
+            Lifetime::of(Some(1), None, false, 0),
+            Lifetime::of(None, Some(1), true, 5),
+            Lifetime::of(None, Some(9), false, 0),
+            Lifetime::of(None, None, false, 1),
+            Lifetime::of(None, None, true, 1),
+            Lifetime::of(None, None, false, 0),
+        ];
+        assert!(lifetimes.is_sorted_by(|a, b| a < b), "{lifetimes:?}");
+        let may_keep = lifetimes.map(|it| it.may_keep(REMOTE_BLOCK_BYTES_MAX / 2));
+        assert_eq!(may_keep, [true, true, true, true, true, true, false]);
+    }
+}
