@@ -499,6 +499,7 @@ settings! {
     /// Deadline of a call to the object store, including its retries.
     "remote.log.storage.timeout.ms" remote_log_storage_timeout_ms: u32 = 20_000, min 100;
     /// Interval at which tiered topics upload amounts that are too small to fill an object.
+    /// The uploads of a backup replace these if they are at least as frequent.
     "remote.log.manager.task.interval.ms" remote_log_manager_task_interval_ms: u64 = 30_000, min 1 => alterable;
     /// Maximum bytes per second that this broker uploads.
     "remote.log.manager.copy.max.bytes.per.second" remote_log_manager_copy_max_bytes_per_second: u64 = i64::MAX as u64, min 1 => alterable;

@@ -126,7 +126,7 @@ impl<'a> Batches<'a> {
 impl<'a> Iterator for Batches<'a> {
     type Item = Batch<'a>;
 
-    // A result that is returned through memory makes the caller wait for its earlier copies.
+    // Returning the batch through memory causes a store-forwarding stall in the caller.
     #[inline(always)]
     fn next(&mut self) -> Option<Batch<'a>> {
         let rest = self.payload.get(self.at..)?;

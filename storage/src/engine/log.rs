@@ -83,14 +83,16 @@ impl Log for EngineLog {
     fn announce_read(&self, from: u64, bytes_max: usize) {
         let shared = &self.engine.shared;
         let disk_end = {
-            let mut inner = self.group.lock();
-            if inner.announced.replace(from) == Some(from) {
+            let inner = self.group.lock();
+            if inner.announced == Some(from) {
                 return;
             }
             (inner.tail.first_index()).unwrap_or(inner.state.next_index())
         };
-        if shared.index.segments.has_device_reads() {
-            (shared.read_ahead).request(self.group.id, from..disk_end, bytes_max, 1);
+        if shared.index.segments.has_device_reads()
+            && (shared.read_ahead).request(self.group.id, from..disk_end, bytes_max, 1)
+        {
+            self.group.lock().announced = Some(from);
         }
     }
 

@@ -47,18 +47,20 @@ pub(crate) struct ReadAhead {
 
 impl ReadAhead {
     /// Requests the start of `indexes`, for `reads` reads of `read_bytes`. Ignores small reads.
+    /// Returns whether the request is queued.
     pub(crate) fn request(
         &self,
         group: GroupId,
         indexes: Range<u64>,
         read_bytes: usize,
         reads: usize,
-    ) {
+    ) -> bool {
         if indexes.is_empty() || read_bytes < DISK_DEPTH_BYTES_MIN {
-            return;
+            return false;
         }
         let mut queue = self.queue.lock().unpoisoned();
-        if queue.requests.len() < REQUESTS_MAX {
+        let has_room = queue.requests.len() < REQUESTS_MAX;
+        if has_room {
             queue.requests.push_back(Request {
                 group,
                 indexes,
@@ -67,6 +69,7 @@ impl ReadAhead {
             drop(queue);
             self.changed.notify_one();
         }
+        has_room
     }
 
     /// Makes the thread exit.

@@ -186,7 +186,7 @@ impl Collector {
             (self.heads).reserve(self.range.bytes_max.min(PREALLOCATED_BYTES));
         }
         self.records.bytes += bytes.len();
-        // The copy is patched in place. Copying a patched header would wait for the previous copy.
+        // Patched in place, because copying a patched header causes a store-forwarding stall.
         let at = self.heads.len();
         let copied = if is_copied {
             bytes

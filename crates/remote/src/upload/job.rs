@@ -79,7 +79,7 @@ impl Job {
                 topic.settings.retention_bytes,
                 topic.settings.retention_ms,
                 topic.settings.compaction.is_some(),
-                offsets.log_start_offset,
+                offsets.log_start_offset..offsets.high_watermark,
             ),
             has_begun: false,
             scope,

@@ -1,16 +1,18 @@
 //! Estimates how long a partition's blocks stay in use. An object is deleted with its last block,
 //! so a few long-lived blocks must not keep a large object of short-lived ones.
 
+use std::ops::Range;
+
 use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
 
 /// Jobs fill objects in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Lifetime {
-    /// `retention.bytes`, with `retention.ms`.
-    BySize(i64),
+    /// `retention.ms` and `retention.bytes`
+    BySize(i64, i64),
     /// `retention.ms`
     ByTime(i64),
-    /// Unlimited retention, but records have been deleted, as in a repartition topic of Kafka Streams.
+    /// Unlimited retention, but most records are deleted, as in a Streams repartition topic.
     Purged,
     Compacted,
     Unlimited,
@@ -21,13 +23,13 @@ impl Lifetime {
         retention_bytes: Option<i64>,
         retention_ms: Option<i64>,
         is_compacted: bool,
-        log_start_offset: i64,
+        offsets: Range<i64>,
     ) -> Lifetime {
         match (retention_bytes, retention_ms) {
-            (Some(_), ms) => Lifetime::BySize(ms.unwrap_or(i64::MAX)),
+            (Some(bytes), ms) => Lifetime::BySize(ms.unwrap_or(i64::MAX), bytes),
             (None, Some(ms)) => Lifetime::ByTime(ms),
             (None, None) if is_compacted => Lifetime::Compacted,
-            (None, None) if log_start_offset > 0 => Lifetime::Purged,
+            (None, None) if offsets.start > offsets.end / 2 => Lifetime::Purged,
             (None, None) => Lifetime::Unlimited,
         }
     }
@@ -49,13 +51,13 @@ mod tests {
     #[test]
     fn purged_and_compacted_partitions_come_before_those_that_keep_every_record() {
         let lifetimes = [
-            Lifetime::of(Some(1), Some(9), false, 0),
-            Lifetime::of(Some(1), None, false, 0),
-            Lifetime::of(None, Some(1), true, 5),
-            Lifetime::of(None, Some(9), false, 0),
-            Lifetime::of(None, None, false, 1),
-            Lifetime::of(None, None, true, 1),
-            Lifetime::of(None, None, false, 0),
+            Lifetime::of(Some(1), Some(9), false, 0..10),
+            Lifetime::of(Some(1), None, false, 0..10),
+            Lifetime::of(None, Some(1), true, 6..10),
+            Lifetime::of(None, Some(9), false, 0..10),
+            Lifetime::of(None, None, false, 6..10),
+            Lifetime::of(None, None, true, 6..10),
+            Lifetime::of(None, None, false, 5..10),
         ];
         assert!(lifetimes.is_sorted_by(|a, b| a < b), "{lifetimes:?}");
         let may_keep = lifetimes.map(|it| it.may_keep(REMOTE_BLOCK_BYTES_MAX / 2));

@@ -164,8 +164,8 @@ impl Schedule {
     }
 }
 
-/// The longest time between flushes. A backup requests two per interval. If these satisfy the task
-/// interval, the timer is only a fallback, and must not add an object just before each of them.
+/// The longest time between flushes. A backup requests two flushes per backup interval. If that
+/// satisfies the task interval, the timer is only a fallback, and must not add further objects.
 fn flush_interval(config: &Config) -> Duration {
     let task_ms = config.remote_log_manager_task_interval_ms;
     let backup_ms = config.remote_backup_interval_ms;
