@@ -287,7 +287,7 @@ impl<R: RaftLog> Dirty<'_, R> {
                         if read.is_err() {
                             return ControlFlow::Break(());
                         }
-                        let aborted = aborted.contains(&logged);
+                        let aborted = aborted.contains(logged);
                         visitor(uncleaned(logged, Source::Log { aborted }))
                     },
                 )?;
