@@ -60,7 +60,7 @@ pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
 /// A device on which that limit reaches this is read with direct I/O …
 pub(crate) const DIRECT_DEPTH_BYTES_MIN: usize = 2 * MIB;
 /// … where a range has at least this many bytes.
-pub(crate) const DIRECT_READ_BYTES_MIN: usize = 96 * KIB;
+pub(crate) const DIRECT_READ_BYTES_MIN: usize = 128 * KIB;
 /// Default of the buffers for those reads.
 pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
 /// A smaller read counts for this many bytes against that limit.

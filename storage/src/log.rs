@@ -186,10 +186,6 @@ pub trait Log: Send + Sync + 'static {
         self.read(from, to, bytes_max)
     }
 
-    /// Announces a [`Log::read_aligned`], so that the log can load its entries meanwhile. That read
-    /// starts no read-ahead of its own. Never blocks.
-    fn announce_read(&self, _from: u64, _bytes_max: usize) {}
-
     /// Returns the indexes of the entries from `from` on that have this tag, without reading payloads. For a log that is
     /// not written to meanwhile. May block.
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError>;

@@ -104,32 +104,6 @@ fn cold_readers_get_every_entry_beside_the_packer_and_after_a_restart() {
     }
 }
 
-#[test]
-fn announced_reads_across_segments_return_every_entry() {
-    const END: u64 = 2_000;
-    const READ_BYTES: usize = 3 << 19;
-    let store = tempfile::tempdir().unwrap();
-    let engine = open_packing(store.path());
-    append(&engine, 0..END);
-    wait_packed(&engine, 12_000_000);
-    drop(engine);
-    let engine = open_packing(store.path());
-    evict_journal(store.path());
-    let logs = GROUPS.map(|group| engine.log(group).unwrap());
-    let mut next = [0; GROUPS.len()];
-    for at in (0..logs.len()).cycle().take(60) {
-        let following = (at + 1) % logs.len();
-        for from in [END, u64::MAX, next[following]] {
-            logs[following].announce_read(from, READ_BYTES);
-        }
-        for found in logs[at].read_aligned(next[at], END, READ_BYTES).unwrap() {
-            assert!(found == entry(next[at], 1, bytes_of(next[at])), "{next:?}");
-            next[at] += 1;
-        }
-    }
-    assert_eq!(next, [END; GROUPS.len()]);
-}
-
 /// The corrupt entries that one pass of the scrubber finds.
 fn scrub(engine: &Engine) -> Vec<u64> {
     let (mut cursor, mut found) = (Some(ScrubCursor::default()), Vec::new());

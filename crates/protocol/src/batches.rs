@@ -41,7 +41,6 @@ impl Batch<'_> {
     }
 
     /// Whether it marks a transaction's end instead of carrying records.
-    #[inline]
     pub fn is_control(&self) -> bool {
         ATTRIBUTES.of(self.bytes) & CONTROL != 0
     }
@@ -53,13 +52,11 @@ impl Batch<'_> {
     }
 
     /// Number of offsets that the batch takes in the log.
-    #[inline]
     pub fn offset_count(&self) -> i64 {
         i64::from(LAST_OFFSET_DELTA.of(self.bytes)) + 1
     }
 
     /// How many records it says that it has.
-    #[inline]
     pub fn record_count(&self) -> i32 {
         RECORD_COUNT.of(self.bytes)
     }
@@ -75,7 +72,6 @@ impl Batch<'_> {
     }
 
     /// -1 if the producer is not idempotent.
-    #[inline]
     pub fn producer_id(&self) -> i64 {
         PRODUCER_ID.of(self.bytes)
     }
@@ -117,7 +113,6 @@ pub struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     /// Starts at the first batch of `payload`.
-    #[inline]
     pub fn of(payload: &'a [u8]) -> Batches<'a> {
         Batches { payload, at: 0 }
     }
@@ -126,8 +121,6 @@ impl<'a> Batches<'a> {
 impl<'a> Iterator for Batches<'a> {
     type Item = Batch<'a>;
 
-    // Returning the batch through memory causes a store-forwarding stall in the caller.
-    #[inline(always)]
     fn next(&mut self) -> Option<Batch<'a>> {
         let rest = self.payload.get(self.at..)?;
         if rest.len() < HEADER_BYTES {

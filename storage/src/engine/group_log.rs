@@ -37,8 +37,6 @@ pub(crate) struct Inner {
     pub(crate) state_ticket: u64,
     /// The files of the database know which records of runs are deleted.
     pub(crate) runs_settled: bool,
-    /// The first index of the read that was announced last, until that read begins.
-    pub(crate) announced: Option<u64>,
     /// The group was dropped. Opening it again creates another [`GroupLog`].
     pub(crate) dropped: bool,
 }

@@ -80,22 +80,6 @@ impl Log for EngineLog {
         self.engine.report_damage(read)
     }
 
-    fn announce_read(&self, from: u64, bytes_max: usize) {
-        let shared = &self.engine.shared;
-        let disk_end = {
-            let inner = self.group.lock();
-            if inner.announced == Some(from) {
-                return;
-            }
-            (inner.tail.first_index()).unwrap_or(inner.state.next_index())
-        };
-        if shared.index.segments.has_device_reads()
-            && (shared.read_ahead).request(self.group.id, from..disk_end, bytes_max, 1)
-        {
-            self.group.lock().announced = Some(from);
-        }
-    }
-
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError> {
         let (first, mut cached, cached_from) = {
             let inner = self.group.lock();

@@ -1,6 +1,6 @@
-//! Loads the entries of an announced read, or those that follow a sequential read, while the reader
-//! sends its last result. The loads run on their own thread, under the same limits as all device
-//! reads. The thread also drops old read buffers.
+//! Loads the entries that follow a sequential read into memory, while the reader sends its
+//! result. The loads run on their own thread, under the same limits as all device reads. The thread
+//! also drops old read buffers.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,8 +21,8 @@ use crate::poison::Unpoisoned;
 const REQUESTS_MAX: usize = 128;
 /// One request loads at most this many pieces.
 const PIECES_MAX: usize = 256;
-/// A sequential read is followed by a load for this many reads.
-pub(super) const READS_AHEAD: usize = 2;
+/// A request loads this many times the bytes of its read.
+const READS_AHEAD: usize = 2;
 /// The thread looks for old read buffers at least at this interval.
 const IDLE_CHECK: Duration = Duration::from_secs(30);
 
@@ -46,30 +46,21 @@ pub(crate) struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Requests the start of `indexes`, for `reads` reads of `read_bytes`. Ignores small reads.
-    /// Returns whether the request is queued.
-    pub(crate) fn request(
-        &self,
-        group: GroupId,
-        indexes: Range<u64>,
-        read_bytes: usize,
-        reads: usize,
-    ) -> bool {
+    /// Requests the start of `indexes`, after a read of `read_bytes`. Ignores small reads.
+    pub(crate) fn request(&self, group: GroupId, indexes: Range<u64>, read_bytes: usize) {
         if indexes.is_empty() || read_bytes < DISK_DEPTH_BYTES_MIN {
-            return false;
+            return;
         }
         let mut queue = self.queue.lock().unpoisoned();
-        let has_room = queue.requests.len() < REQUESTS_MAX;
-        if has_room {
+        if queue.requests.len() < REQUESTS_MAX {
             queue.requests.push_back(Request {
                 group,
                 indexes,
-                bytes: reads * read_bytes.min(DISK_DEPTH_BYTES_MAX),
+                bytes: READS_AHEAD * read_bytes.min(DISK_DEPTH_BYTES_MAX),
             });
             drop(queue);
             self.changed.notify_one();
         }
-        has_room
     }
 
     /// Makes the thread exit.

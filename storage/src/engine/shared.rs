@@ -13,7 +13,7 @@ use rocksdb::Options;
 
 use crate::background::housekeeper::Housekeeper;
 use crate::engine::group_log::{GroupLog, Inner};
-use crate::engine::read_ahead::{READS_AHEAD, ReadAhead};
+use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
@@ -388,13 +388,7 @@ impl Shared {
     ) -> Result<Vec<Entry>, StorageError> {
         let empty = || Collected::with_end(bytes_max, read_end);
         let mut out = empty();
-        let (mut truncations, is_announced) = {
-            let mut inner = group.lock();
-            (
-                inner.truncations,
-                inner.announced.take_if(|it| *it == from).is_some(),
-            )
-        };
+        let mut truncations = group.lock().truncations;
         let mut next = from;
         loop {
             let disk_end;
@@ -438,9 +432,9 @@ impl Shared {
             }
             read?;
             if out.is_full {
-                if !is_announced && self.index.segments.has_device_reads() {
+                if self.index.segments.has_device_reads() {
                     self.read_ahead
-                        .request(group.id, reached..disk_end, bytes_max, READS_AHEAD);
+                        .request(group.id, reached..disk_end, bytes_max);
                 }
                 return Ok(out.entries);
             }

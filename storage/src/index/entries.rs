@@ -73,7 +73,6 @@ impl Collected {
         count
     }
 
-    #[inline(always)]
     fn push(&mut self, entry: Entry) {
         self.bytes += entry.weight();
         self.entries.push(entry);

@@ -3,10 +3,8 @@
 //! A large range on a fast device goes to a [read buffer](super::read_buffers). Any other range
 //! goes to the page cache, where several readers can share it for longer.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::fs::File;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -18,13 +16,9 @@ use super::segment::Segment;
 use super::segments::Segments;
 use super::slabs::SLAB_BYTES;
 use crate::limits::{DIRECT_READ_BYTES_MIN, READ_AHEAD_BYTES};
-use crate::poison::Unpoisoned;
 
 /// Smaller reads would waste most of a slab.
 const SLAB_FILL_BYTES_MIN: usize = SLAB_BYTES / 4;
-/// For this time after a large range has missed the page cache, the other large ranges of its
-/// segment are not probed. Each probe is a device read.
-const COLD_TIME: Duration = Duration::from_millis(20);
 
 /// When the places of a load are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,8 +43,7 @@ impl Segments {
             segments: self,
             need,
             loader: self.reads.loader(),
-            cold: BTreeMap::new(),
-            queued: Vec::new(),
+            cold: None,
         };
         while let Some(mut range) = places.next() {
             while (range.bytes as usize) < READ_AHEAD_BYTES
@@ -61,7 +54,7 @@ impl Segments {
             }
             load.add(range);
         }
-        load.finish();
+        load.finish_segment();
     }
 
     /// Whether a load has needed the device just now. Otherwise read-ahead is useless.
@@ -90,17 +83,16 @@ struct Load<'a> {
     segments: &'a Segments,
     need: Need,
     loader: Loader<'a>,
-    /// By segment number. A file is not reused while its segment is held.
-    cold: BTreeMap<u32, ColdSegment>,
-    /// The ranges of those segments to read into one slab.
-    queued: Vec<Place>,
+    cold: Option<ColdSegment>,
 }
 
-/// A segment whose large ranges are read directly.
+/// A segment in which a large range has missed the page cache. Its further large ranges are not
+/// probed, because each probe is a device read.
 struct ColdSegment {
     segment: Arc<Segment>,
-    /// The range that has missed the page cache, if this load has probed it.
-    probed: Option<Place>,
+    probed: Place,
+    /// The ranges to read into one slab.
+    ranges: Vec<Place>,
 }
 
 impl Load<'_> {
@@ -109,97 +101,105 @@ impl Load<'_> {
         let (offset, bytes) = (range.offset.into(), range.bytes as usize);
         let is_direct = bytes >= DIRECT_READ_BYTES_MIN && segments.reads.is_device_fast();
         if is_direct {
-            if self.queued_bytes() + block_bytes(range) > SLAB_BYTES {
-                self.read();
+            match &self.cold {
+                Some(cold) if cold.segment.number != range.segment => self.finish_segment(),
+                Some(_) if self.queued_bytes() + block_bytes(range) > SLAB_BYTES => self.read(),
+                _ => {}
             }
             if self.need == Need::Ahead && !segments.buffers.has_room(self.queued_bytes() + bytes) {
                 return;
             }
-            if self.cold.contains_key(&range.segment) {
-                return self.queued.push(range);
+            if let Some(cold) = &mut self.cold {
+                return cold.ranges.push(range);
             }
         }
+        // The file is not reused while the segment is held.
         let Some(segment) = segments.get(range.segment) else {
             return;
         };
-        let missed_at = *segment.missed_at.lock().unpoisoned();
-        let is_cold = is_direct && missed_at.is_some_and(|at| at.elapsed() < COLD_TIME);
-        if !is_cold {
-            let Ok(file) = segment.file() else {
-                return;
-            };
-            if file.os_file().is_none_or(|it| is_cached(it, offset, bytes)) {
-                return;
-            }
-            if !is_direct {
-                return self.loader.load(file, offset, bytes);
-            }
-            *segment.missed_at.lock().unpoisoned() = Some(Instant::now());
+        let Ok(file) = segment.file() else {
+            return;
+        };
+        if file.os_file().is_none_or(|it| is_cached(it, offset, bytes)) {
+            return;
         }
-        let probed = (!is_cold).then_some(range);
-        (self.cold).insert(range.segment, ColdSegment { segment, probed });
-        self.queued.push(range);
+        if is_direct {
+            self.cold = Some(ColdSegment {
+                segment,
+                probed: range,
+                ranges: vec![range],
+            });
+        } else {
+            self.loader.load(file, offset, bytes);
+        }
     }
 
     fn queued_bytes(&self) -> usize {
-        self.queued.iter().copied().map(block_bytes).sum()
+        let ranges = self.cold.iter().flat_map(|cold| &cold.ranges);
+        ranges.copied().map(block_bytes).sum()
     }
 
-    fn finish(mut self) {
+    fn finish_segment(&mut self) {
         self.read();
-        for cold in self.cold.values() {
-            if let Some(probed) = cold.probed
-                && let Ok(file) = cold.segment.file()
-                && let Some(file) = file.os_file()
-            {
-                evict_probed(file, probed.offset.into(), probed.bytes as usize);
-            }
+        if let Some(ColdSegment {
+            segment, probed, ..
+        }) = self.cold.take()
+            && let Ok(file) = segment.file()
+            && let Some(file) = file.os_file()
+        {
+            evict_probed(file, probed.offset.into(), probed.bytes as usize);
         }
     }
 
     /// Reads the queued ranges into buffers, or else into the page cache.
     fn read(&mut self) {
-        if self.queued.is_empty() {
+        let Some(cold) = &mut self.cold else {
             return;
-        }
+        };
         // A thread must not wait for a turn while it has one.
         self.loader.wait();
-        let mut ranges = std::mem::take(&mut self.queued);
-        let pending = self.segments.buffers.add(&mut ranges);
-        if pending.is_some_and(|pending| self.fill(&ranges, pending).is_ok()) {
-            return;
-        }
-        for range in ranges {
-            if let Ok(file) = self.cold[&range.segment].segment.file() {
-                (self.loader).load(file, range.offset.into(), range.bytes as usize);
+        let mut ranges = std::mem::take(&mut cold.ranges);
+        let is_read = self
+            .segments
+            .buffers
+            .add(&mut ranges)
+            .is_some_and(|pending| {
+                pending.is_empty()
+                    || direct::open(&cold.segment.path)
+                        .is_ok_and(|file| fill(self.segments, &file, &ranges, pending).is_ok())
+            });
+        if !is_read && let Ok(file) = cold.segment.file() {
+            for range in ranges {
+                (self.loader).load(file.clone(), range.offset.into(), range.bytes as usize);
             }
         }
     }
+}
 
-    /// Reads each range into its pending buffer.
-    fn fill(&self, ranges: &[Place], pending: Vec<Pending>) -> io::Result<()> {
-        let admit = |bytes| self.segments.reads.admit(bytes);
-        let bytes = ranges.iter().copied().map(block_bytes).sum();
-        let suits_slab = (SLAB_FILL_BYTES_MIN..=SLAB_BYTES).contains(&bytes);
-        let mut slab = suits_slab.then(|| self.segments.slabs.take()).flatten();
-        let (mut pending, mut parts, mut at) = (pending.into_iter(), Vec::new(), 0);
-        for ranges in ranges.chunk_by(|a, b| a.segment == b.segment) {
-            let file = direct::open(&self.cold[&ranges[0].segment].segment.path)?;
-            for (range, pending) in ranges.iter().zip(&mut pending) {
-                let Some(slab) = &mut slab else {
-                    pending.fill(direct::read(&file, *range, admit)?);
-                    continue;
-                };
-                let part = direct::read_into(&file, *range, slab.as_mut(), at, admit)?;
-                parts.push((part, pending));
-                at += block_bytes(*range);
-            }
+/// Reads each range into its pending buffer.
+fn fill(
+    segments: &Segments,
+    file: &File,
+    ranges: &[Place],
+    pending: Vec<Pending>,
+) -> std::io::Result<()> {
+    let admit = |bytes| segments.reads.admit(bytes);
+    let bytes = ranges.iter().copied().map(block_bytes).sum();
+    let suits_slab = (SLAB_FILL_BYTES_MIN..=SLAB_BYTES).contains(&bytes);
+    let Some(mut slab) = suits_slab.then(|| segments.slabs.take()).flatten() else {
+        for (range, pending) in ranges.iter().zip(pending) {
+            pending.fill(direct::read(file, *range, admit)?);
         }
-        if let Some(slab) = slab.map(Bytes::from_owner) {
-            for (part, pending) in parts {
-                pending.fill(slab.slice(part));
-            }
-        }
-        Ok(())
+        return Ok(());
+    };
+    let (mut parts, mut at) = (Vec::new(), 0);
+    for range in ranges {
+        parts.push(direct::read_into(file, *range, slab.as_mut(), at, admit)?);
+        at += block_bytes(*range);
     }
+    let slab = Bytes::from_owner(slab);
+    for (part, pending) in parts.into_iter().zip(pending) {
+        pending.fill(slab.slice(part));
+    }
+    Ok(())
 }

@@ -4,8 +4,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
-use std::time::Instant;
+use std::sync::{Arc, RwLock};
 
 use uuid::Uuid;
 
@@ -43,8 +42,6 @@ pub(crate) struct Segment {
     length: AtomicU64,
     /// Bytes within the length that do not occupy the disk.
     hole_bytes: AtomicU64,
-    /// When a large range last missed the page cache.
-    pub(super) missed_at: Mutex<Option<Instant>>,
 }
 
 /// What a file in the journal's directory holds.
@@ -109,7 +106,6 @@ impl Segment {
             file: RwLock::new(Some(file)),
             length: AtomicU64::new(size.length),
             hole_bytes: AtomicU64::new(size.length - size.allocated),
-            missed_at: Mutex::default(),
         })
     }
 

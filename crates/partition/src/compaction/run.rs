@@ -219,7 +219,7 @@ impl<R: RaftLog> Job<'_, R> {
         };
         let from = Offset(self.round.start_offset);
         visit(&mut clean, |visitor| {
-            let visitor = |batch: &LogBatch<'_>| visitor(uncleaned(batch, Source::Compacted));
+            let visitor = |batch: LogBatch<'_>| visitor(uncleaned(&batch, Source::Compacted));
             let scanned = (self.log).scan_prefix(self.prefix, from, CLEANER_READ_BYTES, visitor);
             scanned.map(drop)
         })?;
@@ -287,8 +287,8 @@ impl<R: RaftLog> Dirty<'_, R> {
                         if read.is_err() {
                             return ControlFlow::Break(());
                         }
-                        let aborted = aborted.contains(logged);
-                        visitor(uncleaned(logged, Source::Log { aborted }))
+                        let aborted = aborted.contains(&logged);
+                        visitor(uncleaned(&logged, Source::Log { aborted }))
                     },
                 )?;
                 read

@@ -21,7 +21,6 @@ pub struct LogBatch<'a> {
 
 impl LogBatch<'_> {
     /// Offset after its last record.
-    #[inline]
     pub(super) fn end_offset(&self) -> Offset {
         self.base_offset + self.batch.offset_count()
     }

@@ -169,7 +169,7 @@ impl<R: RaftLog> PartitionLog<R> {
             search.end = search.end.max(from.base_offset);
             let bytes = LOG_READ_BYTES_MIN;
             self.scan_entries(from, end.index, Reach::Disk, bytes, |entry, batch| {
-                search.visit(batch, entry.stamp)
+                search.visit(&batch, entry.stamp)
             })?;
         }
         *last.lock().unpoisoned() = Some(search);
@@ -189,7 +189,7 @@ impl<R: RaftLog> PartitionLog<R> {
             search.end = search.end.max(prefix.offset_by_time(search.cutoff));
         }
         let scanned = self.scan_prefix(prefix, search.end, LOG_READ_BYTES_MIN, |batch| {
-            search.visit_compacted(batch, prefix.ordered_at)
+            search.visit_compacted(&batch, prefix.ordered_at)
         })?;
         if scanned.is_break() || search.next_time.is_some() {
             return Ok(ControlFlow::Break(()));

@@ -124,7 +124,7 @@ impl<R: RaftLog> PartitionLog<R> {
         prefix: &Prefix,
         offset: Offset,
         bytes: usize,
-        mut visitor: impl FnMut(&LogBatch<'_>) -> ControlFlow<()>,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, ReadError> {
         let (store, run) = (self.raft.store(), prefix.round);
         let mut next = store.run_position(run, offset.0 as u64)?.unwrap_or(0);
@@ -146,7 +146,7 @@ impl<R: RaftLog> PartitionLog<R> {
                     payload: &record.bytes,
                     next_read: None,
                 };
-                if visited.end_offset() > offset && visitor(&visited).is_break() {
+                if visited.end_offset() > offset && visitor(visited).is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
                 bytes_left = bytes_left.saturating_sub(record.bytes.len());

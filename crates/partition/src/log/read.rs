@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use bytes::{Bytes, BytesMut};
 use drave_base::limits::FETCH_COPIED_BYTES_MAX;
 use drave_base::scaled;
-use drave_protocol::batch_layout::{BASE_OFFSET, LEADER_EPOCH, PATCHED_BYTES};
+use drave_protocol::batch_layout::PATCHED_BYTES;
 use drave_protocol::fetch::AbortedTransaction;
 use drave_storage::StorageError;
 
@@ -69,19 +69,6 @@ impl<R: RaftLog> PartitionLog<R> {
         self.collect(range, Reach::Disk)
     }
 
-    /// Lets the store load the entries of a [`PartitionLog::read`] that follows soon. Does nothing
-    /// if their position is not in memory. Never blocks.
-    pub fn announce_read(&self, range: ReadRange) {
-        let (prefix, offset) = (self.prefix(), Offset(range.offset));
-        let indexed = self.view.read().log.start(offset).position;
-        let known = indexed.max(self.cursors.at(offset));
-        if !prefix.covers(offset)
-            && let Ok(from) = self.locate(&prefix, offset, known, Reach::Memory)
-        {
-            (self.raft.store()).announce_read(from.index.0, range.bytes_max);
-        }
-    }
-
     /// Called after a read from `offset`: a trim during the read may have deleted records, or the
     /// aborted transactions of records that were already collected.
     pub(super) fn check_retained(&self, prefix: &Prefix, offset: Offset) -> Result<(), ReadError> {
@@ -110,7 +97,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let offset = Offset(range.offset);
         let (isolation, bytes_max) = (range.isolation, range.bytes_max);
         let read = self.scan_from(&prefix, offset, isolation, reach, bytes_max, |batch| {
-            collector.take(batch)
+            collector.take(&batch)
         });
         collector.records.ends_at_corruption =
             matches!(read, Err(ReadError::Storage(StorageError::Corrupt { .. })));
@@ -186,18 +173,15 @@ impl Collector {
             (self.heads).reserve(self.range.bytes_max.min(PREALLOCATED_BYTES));
         }
         self.records.bytes += bytes.len();
-        // Patched in place, because copying a patched header causes a store-forwarding stall.
-        let at = self.heads.len();
-        let copied = if is_copied {
-            bytes
+        (self.heads).reserve(if is_copied {
+            bytes.len()
         } else {
-            &bytes[..PATCHED_BYTES]
-        };
-        self.heads.extend_from_slice(copied);
-        let head = &mut self.heads[at..at + PATCHED_BYTES];
-        BASE_OFFSET.put(head, batch.base_offset.0);
-        LEADER_EPOCH.put(head, batch.leader_epoch);
+            PATCHED_BYTES
+        });
+        let head = (batch.batch).patched_head(batch.base_offset.0, batch.leader_epoch);
+        self.heads.extend_from_slice(&head);
         if is_copied {
+            self.heads.extend_from_slice(&bytes[PATCHED_BYTES..]);
             return;
         }
         self.records.chunks.push(self.heads.split().freeze());

@@ -46,7 +46,7 @@ impl<R: RaftLog> PartitionLog<R> {
         isolation: Isolation,
         reach: Reach,
         bytes: usize,
-        mut visitor: impl FnMut(&LogBatch<'_>) -> ControlFlow<()>,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let mut start = self.view.read().log.start(offset);
         let is_committed = offset < start.high_watermark;
@@ -67,7 +67,7 @@ impl<R: RaftLog> PartitionLog<R> {
             return Ok(());
         }
         let reached = Cell::new(false);
-        let mut visitor = |batch: &LogBatch<'_>| {
+        let mut visitor = |batch: LogBatch<'_>| {
             if batch.end_offset() <= offset {
                 return ControlFlow::Continue(());
             }
@@ -120,7 +120,7 @@ impl<R: RaftLog> PartitionLog<R> {
         end: RaftIndex,
         reach: Reach,
         bytes: usize,
-        mut visitor: impl FnMut(&LogBatch<'_>) -> ControlFlow<()>,
+        mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         self.scan_entries(from, end, reach, bytes, |_, batch| visitor(batch))
     }
@@ -132,7 +132,7 @@ impl<R: RaftLog> PartitionLog<R> {
         end: RaftIndex,
         reach: Reach,
         bytes: usize,
-        mut visitor: impl FnMut(&Entry, &LogBatch<'_>) -> ControlFlow<()>,
+        mut visitor: impl FnMut(&Entry, LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
         let (mut next, mut base_offset) = (from.index, from.base_offset);
         let mut bytes_left = bytes;
@@ -164,7 +164,7 @@ impl<R: RaftLog> PartitionLog<R> {
                         payload: &entry.payload,
                         next_read: ends_read.then_some(next),
                     };
-                    if visitor(entry, &visited).is_break() {
+                    if visitor(entry, visited).is_break() {
                         return Ok(());
                     }
                     base_offset += batch.offset_count();

@@ -42,9 +42,9 @@ impl<R: RaftLog> PartitionLog<R> {
         };
         let start_offset = Offset(self.view.local_start_offset());
         let mut found = None;
-        let mut visitor = |batch: &LogBatch<'_>| {
+        let mut visitor = |batch: LogBatch<'_>| {
             if batch.batch.timestamp_max() >= timestamp && batch.end_offset() > start_offset {
-                found = record_in(batch, timestamp, start_offset);
+                found = record_in(&batch, timestamp, start_offset);
             }
             match found {
                 Some(_) => ControlFlow::Break(()),
@@ -81,7 +81,7 @@ impl<R: RaftLog> PartitionLog<R> {
             if batch.base_offset < latest.base_offset {
                 return ControlFlow::Continue(());
             }
-            found = record_in(batch, latest.timestamp, batch.base_offset);
+            found = record_in(&batch, latest.timestamp, batch.base_offset);
             ControlFlow::Break(())
         })?;
         Ok(found)
@@ -95,7 +95,7 @@ impl<R: RaftLog> PartitionLog<R> {
         let start_offset = Offset(self.view.local_start_offset());
         let is_whole = prefix.covers(start_offset) && start_offset <= prefix.offset_by_time(0);
         let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
-        let mut visitor = |batch: &LogBatch<'_>| {
+        let mut visitor = |batch: LogBatch<'_>| {
             if batch.end_offset() > start_offset && batch.batch.record_count() > 0 {
                 timestamp_max = timestamp_max.max(batch.batch.timestamp_max());
             }

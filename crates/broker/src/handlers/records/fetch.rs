@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use drave_base::limits::FETCH_BYTES_MAX;
 use drave_metadata::state::acls::Operation;
+use drave_partition::Partitions;
 use drave_partition::delayed_fetch::DelayedFetch;
 use drave_partition::fetch_sessions::{FetchContext, SessionPartition};
 use drave_partition::follower_fetch::ReadReplica;
@@ -18,7 +19,6 @@ use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::registry::{PartitionSlot, Registry};
 use drave_partition::view::{Offsets, PartitionView};
-use drave_partition::{Partition, Partitions};
 use drave_protocol::fetch::{
     EpochEndOffset, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
@@ -28,9 +28,8 @@ use drave_remote::read::{Loading, Reader};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
-use super::disk_limit::DiskLimit;
 use super::leader_hints::LeaderHints;
-use super::record_reads::{self, RemoteReads};
+use super::record_reads::{self, DiskLimit, RemoteReads};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
 use crate::handlers::lookup::Readable;
@@ -188,7 +187,7 @@ struct Limit<'a> {
     bytes_max: usize,
     /// Whether the next batch may exceed them.
     at_least_one: bool,
-    disk: DiskLimit<Arc<Partition>>,
+    disk: DiskLimit,
     remote: RemoteReads<'a>,
 }
 
@@ -266,7 +265,7 @@ async fn read_all(
         let position = (reading.first + step) % reading.partitions.len();
         let asked = &reading.partitions[position];
         let answer = read_one(partitions, &registry, consumer, asked, &mut limit).await;
-        if limit.disk.has_skipped() {
+        if limit.disk.has_skipped {
             pass.skipped.get_or_insert(position);
         }
         match &answer {
@@ -287,9 +286,6 @@ async fn read_all(
             Err(_) => pass.urgent = true,
         }
         pass.answers[position] = Some(answer);
-    }
-    for (replica, range) in limit.disk.next_reads() {
-        replica.log.announce_read(*range);
     }
     (pass, limit.remote.loading)
 }

@@ -14,7 +14,33 @@ use drave_storage::StorageError;
 use kafka_protocol::ResponseError;
 use tracing::error;
 
-use super::disk_limit::DiskLimit;
+/// A soft limit on the bytes that one response reads from disk.
+pub(crate) struct DiskLimit {
+    bytes_max: usize,
+    used: usize,
+    /// Whether the limit has left a partition without records.
+    pub(crate) has_skipped: bool,
+}
+
+impl DiskLimit {
+    pub(crate) fn new(bytes_max: usize) -> DiskLimit {
+        DiskLimit {
+            bytes_max,
+            used: 0,
+            has_skipped: false,
+        }
+    }
+
+    /// The limit of the next read. Reads are not cut down to a remainder, because small reads are
+    /// expensive.
+    fn next_read(&self) -> usize {
+        if self.used < self.bytes_max / 4 * 3 {
+            self.bytes_max
+        } else {
+            0
+        }
+    }
+}
 
 /// The remote reads of one response.
 pub(crate) struct RemoteReads<'a> {
@@ -41,7 +67,7 @@ pub(crate) async fn read(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
-    disk: &mut DiskLimit<Arc<Partition>>,
+    disk: &mut DiskLimit,
     remote: &mut RemoteReads<'_>,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
     // Local first, because records can be evicted at any moment, and never return.
@@ -70,7 +96,7 @@ async fn read_local(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
-    disk: &mut DiskLimit<Arc<Partition>>,
+    disk: &mut DiskLimit,
 ) -> Result<(Records, Option<BudgetPermit>), ReadError> {
     match replica.log.read_cached(wanted) {
         Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
@@ -81,10 +107,8 @@ async fn read_local(
                 ..wanted
             };
             let (records, permit) = read_stored(partitions, replica, limited).await?;
-            disk.charge(records.bytes);
-            if records.bytes == 0 && bytes_max < wanted.bytes_max {
-                disk.skip(replica, wanted);
-            }
+            disk.used += records.bytes;
+            disk.has_skipped |= records.bytes == 0 && bytes_max < wanted.bytes_max;
             Ok((records, permit))
         }
         Err(error) => Err(error),

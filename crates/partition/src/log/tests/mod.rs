@@ -239,7 +239,7 @@ fn a_scan_visits_every_live_batch_once() {
     }
     let mut offsets = Vec::new();
     let end = replica.view.read().log.applied_end();
-    let visitor = |batch: &LogBatch<'_>| {
+    let visitor = |batch: LogBatch<'_>| {
         offsets.push(batch.base_offset.0);
         ControlFlow::Continue(())
     };
