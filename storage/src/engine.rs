@@ -6,6 +6,7 @@
 //! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
 //! stops the threads.
 
+mod blocks;
 pub(crate) mod committer;
 pub(crate) mod evictor;
 pub(crate) mod group_log;

@@ -5,6 +5,7 @@
 //! [`Index::flush`] bounds the length of that replay. Startup never replays segments before the
 //! flushed position, so only those segments may be freed.
 
+mod blocks;
 pub(crate) mod change;
 pub(crate) mod damage;
 pub(crate) mod entries;

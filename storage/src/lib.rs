@@ -14,6 +14,7 @@ pub mod memory;
 pub mod planted_bugs;
 mod space;
 
+mod block;
 mod error;
 mod fatal;
 mod files;
@@ -31,6 +32,7 @@ mod scrub;
 mod simulation;
 mod store;
 
+pub use block::{Block, BlockEntry};
 pub use directory::incarnations::Incarnations;
 pub use directory::unusable_directory::UnusableDirectory;
 pub use directory::{DataDirectory, incarnations, unusable_directory};

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::block::Block;
 use crate::error::StorageError;
 use crate::limits::RECORD_OVERHEAD_BYTES;
 
@@ -184,6 +185,12 @@ pub trait Log: Send + Sync + 'static {
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         self.read(from, to, bytes_max)
+    }
+
+    /// As [`Log::read_aligned`], into one buffer. `bytes_max` is approximate. The store keeps no
+    /// copy and does not read ahead, so this suits only large reads that are used entirely.
+    fn read_block(&self, from: u64, to: u64, bytes_max: usize) -> Result<Block, StorageError> {
+        Ok(Block::copy_of(&self.read_aligned(from, to, bytes_max)?))
     }
 
     /// Returns the indexes of the entries from `from` on that have this tag, without reading payloads. For a log that is

@@ -71,6 +71,9 @@ pub(crate) const PACK_INTO_OLD_SEGMENT: PlantedBug = PlantedBug::named("pack-int
 /// A flush forgets the groups of the pack segment that is still being written.
 pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-packs");
 
+/// A block includes a pack whose checksum is wrong.
+pub(crate) const SKIP_BLOCK_CHECKSUM: PlantedBug = PlantedBug::named("skip-block-checksum");
+
 /// Steps of the store. Each can be the last thing that a process does.
 pub mod last_step {
     use super::PlantedBug;

@@ -181,6 +181,7 @@ fn only_a_partitions_log_knows_raft_indexes_of_records() {
         "RaftIndex",
         ".read_tail(",
         ".read_blocking(",
+        ".read_block(",
         ".bytes_from_blocking(",
     ];
     assert_absent_in_broker(others, &words);

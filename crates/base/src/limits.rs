@@ -290,6 +290,12 @@ pub const PARTITION_QUEUED_BYTES_MAX: usize = 64 * MIB;
 pub const FETCH_DISK_BYTES_MIN: usize = scaled!(2 * MIB, 16 * KIB);
 /// That limit is this much for each ms since the previous response, if that is more.
 pub const FETCH_DISK_BYTES_PER_MS: usize = scaled!(128 * KIB, KIB);
+/// Bytes that are prefetched after one Fetch response.
+pub const PREFETCHED_BYTES_MAX: usize = scaled!(8 * MIB, 64 * KIB);
+/// Threads of a broker that prefetch at the same time.
+pub const PREFETCH_THREADS_MAX: usize = 32;
+/// Prefetched reads of a broker.
+pub const PREFETCHED_READS_MAX: usize = 128;
 /// Batches up to this size are copied into one chunk of a Fetch response.
 pub const FETCH_COPIED_BYTES_MAX: usize = KIB;
 /// Fetch sessions; Kafka's `max.incremental.fetch.session.cache.slots`.

@@ -60,8 +60,8 @@ impl Memory {
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: (share(4) - remote_uploads).max(PARTITION_QUEUED_BYTES_MAX),
-            // Direct reads can use twice `read_ahead`: their slabs, and heap buffers.
-            fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
+            // `read_ahead` applies to the store's slabs, to its heap buffers, and to prefetching.
+            fetched: (share(4) - 3 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),

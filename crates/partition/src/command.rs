@@ -24,8 +24,12 @@ const TIERS_TAG: u8 = 27;
 
 /// Whether the payload of an entry consists of record batches.
 pub(crate) fn has_batches(entry: &Entry) -> bool {
-    matches!(entry.tag, APPEND_TAG | IMPORT_TAG)
-        || (entry.tag == END_IMPORT_TAG && !entry.payload.is_empty())
+    is_batches(entry.tag, &entry.payload)
+}
+
+/// As [`has_batches`], for the tag and the payload of an entry.
+pub(crate) fn is_batches(tag: u8, payload: &[u8]) -> bool {
+    matches!(tag, APPEND_TAG | IMPORT_TAG) || (tag == END_IMPORT_TAG && !payload.is_empty())
 }
 
 const _: () = assert!(APPEND_TAG >= COMMAND_TAG_MIN);

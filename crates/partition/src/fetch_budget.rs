@@ -9,6 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub type BudgetPermit = OwnedSemaphorePermit;
 
 /// The broker-wide memory budget for fetched records that are not sent yet.
+#[derive(Clone)]
 pub struct FetchBudget {
     /// Its permits are free KiB.
     kib: Arc<Semaphore>,
@@ -22,6 +23,12 @@ impl FetchBudget {
             kib: Arc::new(Semaphore::new(kib_max)),
             kib_max,
         }
+    }
+
+    /// A permit for `bytes`, if all of them are free.
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<BudgetPermit> {
+        let kib = u32::try_from(bytes.div_ceil(1024)).ok()?;
+        Arc::clone(&self.kib).try_acquire_many_owned(kib).ok()
     }
 
     /// A permit for `bytes`. Only a response without a permit may `wait`: two responses

@@ -37,6 +37,8 @@ pub(crate) mod machine;
 mod manager;
 mod min_insync;
 mod obsolete;
+mod offload;
+pub mod prefetch;
 mod producer_bounds;
 pub mod producers;
 mod purge;
@@ -285,6 +287,8 @@ pub struct Partitions {
     pub disk: Arc<Disk>,
     /// Limits the memory of fetched records.
     pub fetch_budget: FetchBudget,
+    /// Reads ahead for consumers of old data.
+    pub prefetcher: prefetch::Prefetcher,
     peers: watch::Receiver<Vec<PeerStatus>>,
     registry: ArcSwap<Registry>,
     lease_renewers: follower_fetch::Renewers,
@@ -320,6 +324,7 @@ impl Partitions {
             share_sessions: ShareSessions::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
+            prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
             registry: ArcSwap::default(),
             lease_renewers: follower_fetch::Renewers::default(),
             store_read_permits: Arc::new(Semaphore::new(STORE_READS_MAX)),
@@ -540,50 +545,6 @@ impl Partitions {
     /// Whether compressed batches are decompressed and validated before they are appended.
     pub fn validates_records(&self) -> bool {
         self.config.record_validation_enable
-    }
-
-    /// Runs CPU-bound `work` on a blocking thread, at most one per CPU at a time.
-    /// Returns `None` if the broker is stopping.
-    pub async fn run_cpu_bound<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        if self.never_blocks {
-            return Some(work());
-        }
-        // The permit is released when the work is done, even if its client has disconnected.
-        let permit = Arc::clone(&self.cpu_permits).acquire_owned().await.ok()?;
-        let working = tokio::task::spawn_blocking(move || {
-            let done = work();
-            drop(permit);
-            done
-        });
-        match working.await {
-            Ok(done) => Some(done),
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => None,
-        }
-    }
-
-    /// Runs `work` that may block on a thread of its own, at most [`STORE_READS_MAX`] at a time. It
-    /// is completed, and counts, even if its client disconnects.
-    pub async fn run_blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
-    ) -> Result<T, ReadError> {
-        let permit = Arc::clone(&self.store_read_permits).acquire_owned().await;
-        let work = move || {
-            let _permit = permit;
-            work()
-        };
-        if self.never_blocks {
-            return work();
-        }
-        match tokio::task::spawn_blocking(work).await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(ReadError::Stopping),
-        }
     }
 
     /// Makes an open replica visible to requests.

@@ -71,18 +71,18 @@ macro_rules! numbers {
             ///
             /// # Panics
             /// When `batch` ends before it.
+            #[inline]
             pub fn of(self, batch: &[u8]) -> $number {
-                let mut bytes = [0; size_of::<$number>()];
-                bytes.copy_from_slice(&batch[self.at..self.at + size_of::<$number>()]);
-                <$number>::from_be_bytes(bytes)
+                <$number>::from_be_bytes(*batch[self.at..].first_chunk().expect("a whole field"))
             }
 
             /// Writes it.
             ///
             /// # Panics
             /// When `batch` ends before it.
+            #[inline]
             pub fn put(self, batch: &mut [u8], value: $number) {
-                batch[self.at..self.at + size_of::<$number>()].copy_from_slice(&value.to_be_bytes());
+                *batch[self.at..].first_chunk_mut().expect("a whole field") = value.to_be_bytes();
             }
         })+
     };

@@ -52,6 +52,7 @@ impl Batch<'_> {
     }
 
     /// Number of offsets that the batch takes in the log.
+    #[inline]
     pub fn offset_count(&self) -> i64 {
         i64::from(LAST_OFFSET_DELTA.of(self.bytes)) + 1
     }
@@ -113,6 +114,7 @@ pub struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     /// Starts at the first batch of `payload`.
+    #[inline]
     pub fn of(payload: &'a [u8]) -> Batches<'a> {
         Batches { payload, at: 0 }
     }
@@ -121,6 +123,7 @@ impl<'a> Batches<'a> {
 impl<'a> Iterator for Batches<'a> {
     type Item = Batch<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Batch<'a>> {
         let rest = self.payload.get(self.at..)?;
         if rest.len() < HEADER_BYTES {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_storage::{Entry, GroupId, SharedLog, StorageError};
+use drave_storage::{Block, Entry, GroupId, SharedLog, StorageError};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -157,6 +157,11 @@ impl Replica {
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         self.read_log(|log| log.read_aligned(from, to, bytes_max))
+    }
+
+    /// As [`Replica::read_blocking`]; see `Log::read_block`.
+    pub fn read_block(&self, from: u64, to: u64, bytes_max: usize) -> Result<Block, StorageError> {
+        self.read_log(|log| log.read_block(from, to, bytes_max))
     }
 
     /// Payload bytes from `index` on; see `Log::bytes_from`. Blocks.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Engine;
+use crate::block::Block;
 use crate::engine::group_log::GroupLog;
 use crate::error::StorageError;
 use crate::fatal::fatal;
@@ -78,6 +79,13 @@ impl Log for EngineLog {
     ) -> Result<Vec<Entry>, StorageError> {
         let read = (self.engine.shared).read(&self.group, from, to, bytes_max, ReadEnd::Pack);
         self.engine.report_damage(read)
+    }
+
+    fn read_block(&self, from: u64, to: u64, bytes_max: usize) -> Result<Block, StorageError> {
+        match self.engine.shared.block(&self.group, from..to, bytes_max) {
+            Some(block) => Ok(block),
+            None => Ok(Block::copy_of(&self.read_aligned(from, to, bytes_max)?)),
+        }
     }
 
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError> {

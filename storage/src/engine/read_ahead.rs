@@ -24,7 +24,7 @@ const PIECES_MAX: usize = 256;
 /// A request loads this many times the bytes of its read.
 const READS_AHEAD: usize = 2;
 /// The thread looks for old read buffers at least at this interval.
-const IDLE_CHECK: Duration = Duration::from_secs(30);
+const IDLE_CHECK: Duration = Duration::from_secs(15);
 
 struct Request {
     group: GroupId,

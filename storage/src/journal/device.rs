@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,6 +36,12 @@ pub(crate) trait Device: Send + Sync {
 pub(crate) trait DeviceFile: Send + Sync {
     /// Reads exactly `bytes`. Returns `None` if the file ends before.
     fn read(&self, offset: u64, bytes: usize) -> io::Result<Option<Vec<u8>>>;
+    /// Fills `buffer`. Fails if the file ends before.
+    fn read_into(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let bytes = self.read(offset, buffer.len())?;
+        buffer.copy_from_slice(&bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        Ok(())
+    }
     fn write(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
     fn sync(&self) -> io::Result<()>;
     /// Allocates a range and extends the file to it. May fail with `ErrorKind::Unsupported`.
@@ -110,6 +116,10 @@ impl DeviceFile for File {
         // The buffer's capacity may exceed the request.
         read.truncate(bytes);
         Ok(Some(read))
+    }
+
+    fn read_into(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(buffer, offset)
     }
 
     fn write(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {

@@ -12,7 +12,7 @@ use rustix::fs::{Mode, OFlags};
 use super::Place;
 
 /// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
-const ALIGNMENT: usize = 4096;
+pub(super) const ALIGNMENT: usize = 4096;
 
 /// Opens a file for direct reads. Fails with `InvalidInput` if the file system has none.
 pub(crate) fn open(path: &Path) -> io::Result<File> {

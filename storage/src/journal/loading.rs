@@ -14,11 +14,8 @@ use super::read_buffers::Pending;
 use super::record::Place;
 use super::segment::Segment;
 use super::segments::Segments;
-use super::slabs::SLAB_BYTES;
+use super::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
 use crate::limits::{DIRECT_READ_BYTES_MIN, READ_AHEAD_BYTES};
-
-/// Smaller reads would waste most of a slab.
-const SLAB_FILL_BYTES_MIN: usize = SLAB_BYTES / 4;
 
 /// When the places of a load are read.
 #[derive(Clone, Copy, PartialEq, Eq)]

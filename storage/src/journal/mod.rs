@@ -44,6 +44,7 @@ mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod fuzz_tests;
+mod gather;
 mod loading;
 mod occupancy;
 mod pack_writer;
@@ -71,6 +72,7 @@ use crate::planted_bugs::SKIP_HEADER_SYNC;
 pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
+pub(crate) use gather::{Buffer, Gather};
 pub(crate) use loading::Need;
 pub(crate) use occupancy::{Held, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;

@@ -11,6 +11,8 @@ use crate::poison::Unpoisoned;
 
 /// The size of a huge page.
 pub(super) const SLAB_BYTES: usize = 2 << 20;
+/// Smaller reads would waste most of a slab.
+pub(super) const SLAB_FILL_BYTES_MIN: usize = SLAB_BYTES / 4;
 
 /// A bounded pool of slabs, which are mapped on demand.
 pub(super) struct Slabs(Arc<Mutex<Pool>>);
@@ -19,10 +21,12 @@ struct Pool {
     free: Vec<MmapMut>,
     /// How many more slabs may be in use.
     available: usize,
+    /// Whether a slab was taken since the last call of [`Slabs::shrink`].
+    is_active: bool,
 }
 
 /// Page-aligned memory with the bytes of earlier reads. Dropping it returns it to its pool.
-pub(super) struct Slab {
+pub(crate) struct Slab {
     memory: Option<MmapMut>,
     pool: Arc<Mutex<Pool>>,
 }
@@ -32,6 +36,7 @@ impl Slabs {
         Slabs(Arc::new(Mutex::new(Pool {
             free: Vec::new(),
             available: bytes_max / SLAB_BYTES,
+            is_active: false,
         })))
     }
 
@@ -40,17 +45,21 @@ impl Slabs {
         let mut pool = self.0.lock().unpoisoned();
         let available = pool.available.checked_sub(1)?;
         let memory = pool.free.pop().or_else(map)?;
-        pool.available = available;
+        (pool.available, pool.is_active) = (available, true);
         Some(Slab {
             memory: Some(memory),
             pool: self.0.clone(),
         })
     }
 
-    /// Returns the unused slabs to the operating system.
+    /// Returns the unused slabs to the operating system, unless one was taken since the last call.
     pub(super) fn shrink(&self) {
-        let free = std::mem::take(&mut self.0.lock().unpoisoned().free);
-        drop(free);
+        let mut pool = self.0.lock().unpoisoned();
+        if !std::mem::take(&mut pool.is_active) {
+            let free = std::mem::take(&mut pool.free);
+            drop(pool);
+            drop(free);
+        }
     }
 }
 
@@ -96,7 +105,9 @@ mod tests {
         let slice = Bytes::from_owner(slab).slice(..1);
         assert!(slabs.take().is_none());
         drop(slice);
+        slabs.shrink();
         assert_eq!(slabs.take().expect("the same slab").as_ref()[0], 7);
+        slabs.shrink();
         slabs.shrink();
         assert_eq!(slabs.take().expect("a new slab").as_ref()[0], 0);
     }

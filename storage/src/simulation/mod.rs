@@ -94,6 +94,7 @@ planted! {
     finds_an_acknowledgement_before_the_sync: ACKNOWLEDGE_BEFORE_SYNC,
     finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
+    finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,
     finds_an_unsynced_pack: SKIP_PACK_SYNC,
     finds_a_rewrite_of_outdated_entries: IGNORE_REWRITES,
     finds_a_truncation_that_overlooks_a_queued_pack: TRUNCATE_BEFORE_PACK,

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::process::Process;
+use crate::block::Block;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::journal::simulated_device::Random;
-use crate::log::{Completion, SharedLog, Write};
+use crate::log::{Completion, Entry, SharedLog, Write};
 use crate::memory::{MemoryDisk, Sync};
 use crate::store::LogStore;
 
@@ -158,6 +159,10 @@ impl Oracle {
         let is_equal = log.read(from, to, bytes_max)? == expected
             && !aligned.is_empty()
             && expected.starts_with(&aligned)
+            && starts_with(
+                &model.read(from, to, ALL)?,
+                log.read_block(from, to, bytes_max)?,
+            )
             && log.bytes_from(from)? == model.bytes_from(from)?
             && log.tagged(from, 4)? == model.tagged(from, 4)?;
         ensure(is_equal, || {
@@ -178,7 +183,9 @@ impl Oracle {
                 }
                 Err(error) => return Err(error.into()),
                 Ok(found) => {
-                    let is_right = !found.is_empty() && rest.starts_with(&found);
+                    let is_right = !found.is_empty()
+                        && rest.starts_with(&found)
+                        && starts_with(rest, log.read_block(first.index, u64::MAX, ALL)?);
                     ensure(is_right, || {
                         format!("{group} has other entries from {}", first.index)
                     })?;
@@ -192,4 +199,14 @@ impl Oracle {
             format!("{group} counts {found} bytes, not {bytes}")
         })
     }
+}
+
+/// Whether a block has at least one entry, and equals the start of `expected`.
+pub(super) fn starts_with(expected: &[Entry], mut block: Block) -> bool {
+    let (entries, buffer) = block.parts();
+    (1..=expected.len()).contains(&entries.len())
+        && entries.iter().zip(expected).all(|(found, entry)| {
+            (found.term, found.tag) == (entry.term, entry.tag)
+                && buffer[found.payload.clone()] == entry.payload
+        })
 }

@@ -3,7 +3,7 @@
 use rocksdb::WriteBatch;
 
 use super::cases::entry;
-use super::oracle::GROUPS;
+use super::oracle::{GROUPS, starts_with};
 use super::world::World;
 use crate::error::StorageError;
 use crate::group_id::GroupId;
@@ -265,6 +265,35 @@ fn an_aligned_read_splits_only_its_first_pack() {
     ] {
         let entries = log.read_aligned(from, 8, bytes_max).unwrap();
         assert_eq!(entries.len(), count, "{bytes_max} bytes from {from}");
+    }
+}
+
+#[test]
+fn a_block_has_whole_packs_within_its_range() {
+    let mut world = two_packs();
+    world.crash(false);
+    world.start().unwrap();
+    let log = world.process().engine.log(GROUP).unwrap();
+    let ranges =
+        (0..8).flat_map(|from| (from + 1..=9).map(move |to| (from, to, usize::MAX, to.min(8))));
+    let limits = [
+        (0, 8, 0, 4),
+        (0, 8, 15_999, 4),
+        (0, 8, 16_000, 8),
+        (3, 8, 10_000, 8),
+    ];
+    for (from, to, bytes_max, end) in ranges.chain(limits) {
+        let expected: Vec<_> = (from..end).map(|index| entry(index, 2, 2_000)).collect();
+        let block = log.read_block(from, to, bytes_max).unwrap();
+        assert_eq!(
+            block.entries.len(),
+            expected.len(),
+            "{from}..{to}, {bytes_max}"
+        );
+        assert!(starts_with(&expected, block), "{from}..{to}, {bytes_max}");
+    }
+    for (from, to) in [(3, 3), (8, 9)] {
+        assert_eq!(log.read_block(from, to, 1).unwrap().entries, []);
     }
 }
 

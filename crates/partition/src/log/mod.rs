@@ -9,11 +9,13 @@
 
 mod aborted;
 pub(crate) mod batch;
+mod collector;
 mod cursors;
 mod dead;
 mod epochs;
 pub(crate) mod expiry;
 pub mod export;
+mod in_place;
 mod index;
 pub(crate) mod keys;
 mod locate;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drave_raft::Replica;
-use drave_storage::{Entry, SharedLog, StorageError};
+use drave_storage::{Block, Entry, SharedLog, StorageError};
 
 use super::position::RaftIndex;
 
@@ -24,6 +24,16 @@ pub trait RaftLog {
         to: RaftIndex,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError>;
+
+    /// See [`drave_storage::Log::read_block`]. Blocks.
+    fn block(
+        &self,
+        from: RaftIndex,
+        to: RaftIndex,
+        bytes_max: usize,
+    ) -> Result<Block, StorageError> {
+        Ok(Block::copy_of(&self.entries(from, to, bytes_max)?))
+    }
 
     /// See [`drave_storage::Log::bytes_from`]. Blocks.
     fn bytes_from(&self, index: RaftIndex) -> Result<u64, StorageError>;
@@ -64,6 +74,15 @@ impl RaftLog for Replica {
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
         self.read_blocking(from.0, to.0, bytes_max)
+    }
+
+    fn block(
+        &self,
+        from: RaftIndex,
+        to: RaftIndex,
+        bytes_max: usize,
+    ) -> Result<Block, StorageError> {
+        self.read_block(from.0, to.0, bytes_max)
     }
 
     fn bytes_from(&self, index: RaftIndex) -> Result<u64, StorageError> {

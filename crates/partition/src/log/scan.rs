@@ -6,13 +6,13 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
 
 use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
 use drave_base::planted_bugs;
 use drave_protocol::batch_layout::HEADER_BYTES;
-use drave_protocol::batches::Batches;
+use drave_protocol::batches::{Batch, Batches};
 use drave_storage::Entry;
 
 use super::batch::LogBatch;
@@ -36,6 +36,40 @@ pub enum Reach {
     Disk,
 }
 
+/// The batches that a reader gets.
+pub(super) struct Selection {
+    offset: Offset,
+    /// The end offset for the reader's isolation level.
+    end: Offset,
+    /// A position at or before `offset`, if one is known without a read.
+    position: Option<Position>,
+    /// Entries from this one on are not applied.
+    pub(super) end_index: RaftIndex,
+    is_committed: bool,
+    /// Whether a batch has ended after `offset`.
+    is_reached: Cell<bool>,
+}
+
+impl Selection {
+    /// Whether the reader gets the batch with these offsets. Breaks at the end.
+    #[inline]
+    pub(super) fn includes(
+        &self,
+        batch: &Batch<'_>,
+        offsets: Range<Offset>,
+    ) -> ControlFlow<(), bool> {
+        if offsets.end <= self.offset {
+            return ControlFlow::Continue(false);
+        }
+        self.is_reached.set(true);
+        if offsets.start >= self.end {
+            return ControlFlow::Break(());
+        }
+        // A reader needs a gap batch only to reach the end.
+        ControlFlow::Continue(!batch.is_gap() || offsets.end >= self.end)
+    }
+}
+
 impl<R: RaftLog> PartitionLog<R> {
     /// Visits the batches from the one with `offset` on, up to the end for this isolation level or until
     /// the visitor breaks. `prefix` is that of the log, and `bytes` about how much it is going to visit.
@@ -48,6 +82,35 @@ impl<R: RaftLog> PartitionLog<R> {
         bytes: usize,
         mut visitor: impl FnMut(LogBatch<'_>) -> ControlFlow<()>,
     ) -> Result<(), ReadError> {
+        let Some(selection) = self.select(offset, isolation, reach)? else {
+            return Ok(());
+        };
+        let mut visitor = |batch: LogBatch<'_>| {
+            if selection.includes(&batch.batch, batch.base_offset..batch.end_offset())? {
+                visitor(batch)?;
+            }
+            ControlFlow::Continue(())
+        };
+        if prefix.covers(offset) {
+            if reach == Reach::Memory {
+                return Err(ReadError::NotInMemory);
+            }
+            if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
+                return Ok(());
+            }
+        }
+        self.scan_located(prefix, &selection, reach, |from| {
+            self.scan(from, selection.end_index, reach, bytes, &mut visitor)
+        })
+    }
+
+    /// Selects the batches from the one with `offset` on. Returns `None` at the end of the log.
+    pub(super) fn select(
+        &self,
+        offset: Offset,
+        isolation: Isolation,
+        reach: Reach,
+    ) -> Result<Option<Selection>, ReadError> {
         let mut start = self.view.read().log.start(offset);
         let is_committed = offset < start.high_watermark;
         let local_start_offset = self.view.local_start_offset();
@@ -63,45 +126,38 @@ impl<R: RaftLog> PartitionLog<R> {
                 end: start.high_watermark.0,
             });
         }
-        if offset >= end {
-            return Ok(());
-        }
-        let reached = Cell::new(false);
-        let mut visitor = |batch: LogBatch<'_>| {
-            if batch.end_offset() <= offset {
-                return ControlFlow::Continue(());
-            }
-            reached.set(true);
-            if batch.base_offset >= end {
-                return ControlFlow::Break(());
-            }
-            // A reader needs a gap batch only to reach the end.
-            if batch.batch.is_gap() && batch.end_offset() < end {
-                return ControlFlow::Continue(());
-            }
-            visitor(batch)
-        };
-        if prefix.covers(offset) {
-            if reach == Reach::Memory {
-                return Err(ReadError::NotInMemory);
-            }
-            if (self.scan_prefix(prefix, offset, bytes, &mut visitor)?).is_break() {
-                return Ok(());
-            }
-        }
         if reach == Reach::Disk && offset.0 > local_start_offset {
             start.position = start.position.max(self.cursors.at(offset));
         }
-        let mut from = self.locate(prefix, offset, start.position, reach)?;
+        Ok((offset < end).then_some(Selection {
+            offset,
+            end,
+            position: start.position,
+            end_index: start.end,
+            is_committed,
+            is_reached: Cell::new(false),
+        }))
+    }
+
+    /// Calls `scan` with a position in the Raft log from which it reaches the selection.
+    pub(super) fn scan_located(
+        &self,
+        prefix: &Prefix,
+        selection: &Selection,
+        reach: Reach,
+        mut scan: impl FnMut(Position) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let locate = || self.locate(prefix, selection.offset, selection.position, reach);
+        let mut from = locate()?;
         loop {
-            match self.scan(from, start.end, reach, bytes, &mut visitor) {
-                Ok(()) if is_committed && !reached.get() => {
+            match scan(from) {
+                Ok(()) if selection.is_committed && !selection.is_reached.get() => {
                     let index = from.index.0;
                     return Err(ReadError::Missing { index });
                 }
-                Err(missing @ ReadError::Missing { .. }) if !reached.get() => {
-                    // A concurrent purge may have removed the entries between `from` and `offset`.
-                    let later = self.locate(prefix, offset, start.position, reach)?;
+                Err(missing @ ReadError::Missing { .. }) if !selection.is_reached.get() => {
+                    // A concurrent purge may have removed the entries between `from` and the offset.
+                    let later = locate()?;
                     if later <= from {
                         return Err(missing);
                     }
@@ -212,7 +268,7 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(offset.max(Offset(self.view.local_start_offset())))
     }
 
-    fn dead_batches(
+    pub(super) fn dead_batches(
         &self,
         from: RaftIndex,
         to: RaftIndex,

@@ -6,12 +6,13 @@
 //! A consumer with a rack can be redirected between the leader and a follower; see
 //! [`drave_partition::follower_fetch`].
 
+mod response;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_base::limits::FETCH_BYTES_MAX;
 use drave_metadata::state::acls::Operation;
-use drave_partition::Partitions;
 use drave_partition::delayed_fetch::DelayedFetch;
 use drave_partition::fetch_sessions::{FetchContext, SessionPartition};
 use drave_partition::follower_fetch::ReadReplica;
@@ -19,17 +20,17 @@ use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::registry::{PartitionSlot, Registry};
 use drave_partition::view::{Offsets, PartitionView};
-use drave_protocol::fetch::{
-    EpochEndOffset, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
-};
+use drave_partition::{Partition, Partitions};
+use drave_protocol::fetch::{EpochEndOffset, FetchRequest, FetchResponse};
 use drave_protocol::pack::Compression;
 use drave_protocol::wire::TopicRef;
 use drave_remote::read::{Loading, Reader};
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
-use super::leader_hints::LeaderHints;
-use super::record_reads::{self, DiskLimit, RemoteReads};
+use self::response::{refused_to_follower, respond};
+use super::disk_reads::{self, DiskReads};
+use super::record_reads::{self, RemoteReads};
 use crate::handlers::context::Context;
 use crate::handlers::lookup;
 use crate::handlers::lookup::Readable;
@@ -82,15 +83,15 @@ pub(crate) async fn fetch(
         rack: Some(&*request.rack_id).filter(|rack| !rack.is_empty()),
     };
     let pace = &context.fetch_pace;
-    // Twice `bytes_min`, because reads can end before their limits.
-    let disk_bytes = pace.disk_bytes(arrived).max(2 * bytes_min);
+    // A multiple of `bytes_min`, because reads can end before their limits.
+    let disk_bytes = pace.disk_bytes(arrived).max(3 * bytes_min);
     let skipped = pace.skipped(reading.partitions.iter().map(key_of));
     reading.first = skipped.unwrap_or(reading.first);
     let pass = loop {
         let limit = Limit {
             bytes_max,
             at_least_one: true,
-            disk: DiskLimit::new(disk_bytes),
+            disk: DiskReads::sequential(disk_bytes, reading.partitions.len() == 1),
             remote: RemoteReads::new(remote),
         };
         let (pass, loading) = read_all(partitions, consumer, &reading, limit).await;
@@ -103,7 +104,8 @@ pub(crate) async fn fetch(
         let deadline = arrived + wait;
         let available = pass.bytes + pass.deferred_bytes;
         let enough = available >= bytes_min || pass.urgent || pass.answers.is_empty();
-        if enough || Instant::now() >= deadline {
+        let has_backlog = pass.bytes > 0 && pass.skipped.is_some();
+        if enough || has_backlog || Instant::now() >= deadline {
             break pass;
         }
         let missing = (bytes_min - available) as i64;
@@ -134,28 +136,15 @@ pub(crate) async fn fetch(
     }
     let skipped = pass.skipped.map(|at| key_of(&reading.partitions[at]));
     pace.responded(Instant::now(), skipped);
+    if pass.has_disk_reads {
+        let next = pass.next_reads(&reading, isolation);
+        disk_reads::prefetch(partitions, disk_bytes, bytes_max, next);
+    }
     respond(partitions, context, &reading, isolation, pass)
 }
 
 fn key_of(asked: &SessionPartition) -> (&TopicRef, i32) {
     (&asked.topic, asked.partition.index)
-}
-
-/// Brokers of drave don't replicate by Fetch, so that nobody may say to be one.
-fn refused_to_follower(request: FetchRequest) -> FetchResponse {
-    let refused = ResponseError::TopicAuthorizationFailed.code();
-    let topics = request.topics.into_iter().map(|asked| {
-        let partitions = asked.partitions.iter();
-        let partitions = partitions.map(|it| FetchPartitionResponse::refused(it.index, refused));
-        FetchTopicResponse {
-            topic: asked.topic,
-            partitions: partitions.collect(),
-        }
-    });
-    FetchResponse {
-        topics: topics.collect(),
-        ..FetchResponse::default()
-    }
 }
 
 #[derive(Clone, Copy)]
@@ -187,7 +176,7 @@ struct Limit<'a> {
     bytes_max: usize,
     /// Whether the next batch may exceed them.
     at_least_one: bool,
-    disk: DiskLimit,
+    disk: DiskReads,
     remote: RemoteReads<'a>,
 }
 
@@ -239,11 +228,38 @@ struct Pass {
     last: usize,
     /// Position of the first partition that the limit on reads from disk has left out.
     skipped: Option<usize>,
+    has_disk_reads: bool,
     /// Partitions to wait for, with the end offsets for this reader when they were read.
     watched: Vec<(Arc<PartitionView>, i64)>,
 }
 
 impl Pass {
+    /// The reads of the next fetch in their order, if the consumer continues after these records.
+    fn next_reads(
+        &self,
+        reading: &FetchContext,
+        isolation: Isolation,
+    ) -> impl Iterator<Item = (&Arc<Partition>, ReadRange)> {
+        let first = self.skipped.unwrap_or(self.last + 1);
+        (first..self.answers.len())
+            .chain(0..first)
+            .filter_map(move |at| {
+                let (read, asked) = (
+                    self.answers[at].as_ref()?.as_ref().ok()?,
+                    &reading.partitions[at].partition,
+                );
+                let range = ReadRange {
+                    offset: read.records.next_offset.unwrap_or(asked.fetch_offset),
+                    bytes_max: usize::try_from(asked.max_bytes).ok()?,
+                    at_least_one: true,
+                    isolation,
+                };
+                // The next batch is probably oversized too, and may exceed the prefetch budget.
+                let is_oversized = read.records.bytes > range.bytes_max;
+                (!is_oversized).then_some((read.from.replica.as_ref()?, range))
+            })
+    }
+
     /// Whether no partition has new records since it was read.
     fn is_current(&self, isolation: Isolation) -> bool {
         self.watched
@@ -287,6 +303,7 @@ async fn read_all(
         }
         pass.answers[position] = Some(answer);
     }
+    pass.has_disk_reads = limit.disk.is_used();
     (pass, limit.remote.loading)
 }
 
@@ -477,92 +494,4 @@ fn diverging(
     }
     let diverges = epoch < last_fetched_epoch || end_offset < fetch_offset;
     Ok(diverges.then_some(EpochEndOffset { epoch, end_offset }))
-}
-
-/// Builds the response. Within a session it has only partitions with records, errors or changed
-/// offsets.
-fn respond(
-    partitions: &Partitions,
-    context: &Context,
-    reading: &FetchContext,
-    isolation: Isolation,
-    pass: Pass,
-) -> FetchResponse {
-    let registry = partitions.registry();
-    let mut hints = LeaderHints::new(partitions, &context.listener);
-    let mut response = FetchResponse {
-        session_id: reading.session_id,
-        ..FetchResponse::default()
-    };
-    let mut told = Vec::new();
-    for (position, answer) in pass.answers.into_iter().enumerate() {
-        let Some(answer) = answer else { continue };
-        let asked = &reading.partitions[position];
-        let index = asked.partition.index;
-        let answer = match answer {
-            Ok(read) => {
-                let now = read.from.view.offsets();
-                let news = read.records.bytes > 0 || read.diverging.is_some();
-                if !news && asked.last_sent == Some(now) {
-                    continue;
-                }
-                told.push((position, Some(now)));
-                if let Some(replica) = &read.from.replica {
-                    replica.traffic.sent(read.records.bytes);
-                }
-                FetchPartitionResponse {
-                    error_code: 0,
-                    high_watermark: now.high_watermark,
-                    last_stable_offset: now.last_stable_offset,
-                    log_start_offset: now.log_start_offset,
-                    diverging_epoch: read.diverging,
-                    aborted_transactions: (isolation == Isolation::ReadCommitted)
-                        .then_some(read.records.aborted),
-                    records: read.records.chunks,
-                    ..FetchPartitionResponse::refused(index, 0)
-                }
-            }
-            Err(NotServed::Redirect { broker, offsets }) => {
-                told.push((position, None));
-                FetchPartitionResponse {
-                    preferred_read_replica: broker as i32,
-                    high_watermark: offsets.map_or(-1, |it| it.high_watermark),
-                    last_stable_offset: offsets.map_or(-1, |it| it.last_stable_offset),
-                    log_start_offset: offsets.map_or(-1, |it| it.log_start_offset),
-                    ..FetchPartitionResponse::refused(index, 0)
-                }
-            }
-            Err(NotServed::Error(error)) => {
-                told.push((position, None));
-                let mut refused = FetchPartitionResponse::refused(index, error.code());
-                let topic = lookup::readable_topic(&registry, &asked.topic).ok();
-                let slot = topic.and_then(|topic| topic.partition(index));
-                refused.current_leader = slot.and_then(|slot| hints.of(slot, error.code()));
-                refused
-            }
-        };
-        match response
-            .topics
-            .last_mut()
-            .filter(|last| last.topic == asked.topic)
-        {
-            Some(last) => last.partitions.push(answer),
-            None => response.topics.push(FetchTopicResponse {
-                topic: asked.topic.clone(),
-                partitions: vec![answer],
-            }),
-        }
-    }
-    response.node_endpoints = hints.endpoints;
-    let next = if pass.bytes > 0 {
-        pass.last + 1
-    } else {
-        reading.first
-    };
-    partitions.fetch_sessions.record_response(
-        reading,
-        &told,
-        next % reading.partitions.len().max(1),
-    );
-    response
 }

@@ -14,33 +14,7 @@ use drave_storage::StorageError;
 use kafka_protocol::ResponseError;
 use tracing::error;
 
-/// A soft limit on the bytes that one response reads from disk.
-pub(crate) struct DiskLimit {
-    bytes_max: usize,
-    used: usize,
-    /// Whether the limit has left a partition without records.
-    pub(crate) has_skipped: bool,
-}
-
-impl DiskLimit {
-    pub(crate) fn new(bytes_max: usize) -> DiskLimit {
-        DiskLimit {
-            bytes_max,
-            used: 0,
-            has_skipped: false,
-        }
-    }
-
-    /// The limit of the next read. Reads are not cut down to a remainder, because small reads are
-    /// expensive.
-    fn next_read(&self) -> usize {
-        if self.used < self.bytes_max / 4 * 3 {
-            self.bytes_max
-        } else {
-            0
-        }
-    }
-}
+use super::disk_reads::DiskReads;
 
 /// The remote reads of one response.
 pub(crate) struct RemoteReads<'a> {
@@ -67,7 +41,7 @@ pub(crate) async fn read(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
-    disk: &mut DiskLimit,
+    disk: &mut DiskReads,
     remote: &mut RemoteReads<'_>,
 ) -> Result<(Records, Option<BudgetPermit>), ResponseError> {
     // Local first, because records can be evicted at any moment, and never return.
@@ -96,40 +70,13 @@ async fn read_local(
     partitions: &Arc<Partitions>,
     replica: &Arc<Partition>,
     wanted: ReadRange,
-    disk: &mut DiskLimit,
+    disk: &mut DiskReads,
 ) -> Result<(Records, Option<BudgetPermit>), ReadError> {
     match replica.log.read_cached(wanted) {
         Ok(records) => Ok(take_budget(partitions, records, wanted.at_least_one).await),
-        Err(ReadError::NotInMemory) => {
-            let bytes_max = wanted.bytes_max.min(disk.next_read());
-            let limited = ReadRange {
-                bytes_max,
-                ..wanted
-            };
-            let (records, permit) = read_stored(partitions, replica, limited).await?;
-            disk.used += records.bytes;
-            disk.has_skipped |= records.bytes == 0 && bytes_max < wanted.bytes_max;
-            Ok((records, permit))
-        }
+        Err(ReadError::NotInMemory) => disk.read(partitions, replica, wanted).await,
         Err(error) => Err(error),
     }
-}
-
-async fn read_stored(
-    partitions: &Arc<Partitions>,
-    replica: &Arc<Partition>,
-    wanted: ReadRange,
-) -> Result<(Records, Option<BudgetPermit>), ReadError> {
-    let first = wanted.at_least_one;
-    if wanted.bytes_max == 0 && !first {
-        return Ok((Records::default(), None));
-    }
-    let Some(permit) = partitions.fetch_budget.take(wanted.bytes_max, first).await else {
-        return Ok((Records::default(), None));
-    };
-    let log = Arc::clone(&replica.log);
-    let records = partitions.run_blocking(move || log.read(wanted)).await?;
-    Ok((records, Some(permit)))
 }
 
 /// Takes budget for `records`. Returns no records if the budget is used up, unless they are the

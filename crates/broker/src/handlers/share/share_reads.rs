@@ -27,6 +27,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 
 use super::share_acknowledge::find;
+use crate::handlers::records::disk_reads::DiskReads;
 use crate::handlers::records::record_reads::{self, RemoteReads};
 
 /// A quorum that has not confirmed its leader after this time is taken for lost.
@@ -124,7 +125,7 @@ pub(crate) async fn deliver(
             at_least_one: has_none,
             isolation: settings.isolation,
         };
-        let disk = &mut record_reads::DiskLimit::new(usize::MAX);
+        let disk = &mut DiskReads::overlapping();
         let (read, permit) = record_reads::read(partitions, &replica, range, disk, remote).await?;
         let records = Bytes::from(read.chunks.concat());
         let batches = batches(&records, read.aborted);

@@ -128,6 +128,17 @@ fn one_batch_is_returned_even_when_larger_than_the_limit_but_only_if_asked() {
 }
 
 #[test]
+fn small_batches_from_disk_form_one_chunk() {
+    let mut replica = Replica::new();
+    for _ in 0..100 {
+        replica.append_one(PLAIN);
+    }
+    let range = Replica::range(0, 1 << 20);
+    let records = replica.log.read_in_place(range).expect("readable");
+    assert_eq!(records.chunks, [replica.read(range).0]);
+}
+
+#[test]
 fn large_batches_are_served_without_a_copy() {
     let mut replica = Replica::new();
     replica.append_one(Spec {

@@ -368,6 +368,16 @@ impl Replica {
         }
         let bytes = stored.chunks.concat();
         assert_eq!(stored.bytes, bytes.len());
+        let in_place = self.log.read_in_place(range).expect("readable");
+        assert_eq!(
+            (
+                &in_place.chunks.concat(),
+                &in_place.aborted,
+                in_place.next_offset
+            ),
+            (&bytes, &stored.aborted, stored.next_offset),
+            "the read in place differs"
+        );
         (bytes, stored.aborted)
     }
 

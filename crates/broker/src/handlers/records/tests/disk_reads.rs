@@ -1,15 +1,25 @@
 //! Fetch requests whose records are only on disk.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use drave_base::limits::FETCH_DISK_BYTES_MIN;
+use drave_partition::Partition;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::read::ReadRange;
+use drave_partition::prefetch::Prefetched;
 use drave_protocol::fetch::FetchRequest;
 use drave_storage::{Engine, EngineOptions, LogStore};
 use tempfile::TempDir;
+use tokio::time::{sleep, timeout};
 
 use super::cluster::*;
 use crate::handlers::context::Context;
 use crate::handlers::records::fetch;
 
 const PARTITIONS: usize = 4;
+const RECORDS_PER_BATCH: i64 = 5_000;
+const MIB: i32 = 1 << 20;
 
 /// A broker without a tail cache, and a request for its partitions. Each partition has more than
 /// one response may read from disk.
@@ -21,7 +31,7 @@ async fn cold_partitions() -> (TempDir, Cluster, FetchRequest) {
     };
     let engine = Engine::open(folder.path(), options).expect("a store");
     let cluster = Cluster::start_on(engine.clone()).await;
-    let records = batch(plain(now_ms(), 5_000));
+    let records = batch(plain(now_ms(), RECORDS_PER_BATCH as usize));
     let mut request = from("t0", 0, 0);
     request.topics.clear();
     request.max_bytes = i32::MAX;
@@ -68,4 +78,117 @@ async fn the_limit_on_reads_from_disk_starves_no_partition_and_yields_to_min_byt
     request.min_bytes = bytes_min as i32;
     let bytes = fetched(&cluster, &client(FETCH), &request).await;
     assert!(bytes.iter().sum::<usize>() >= bytes_min, "{bytes:?}");
+}
+
+fn replica(cluster: &Cluster, number: usize) -> Arc<Partition> {
+    let registry = cluster.partitions.registry();
+    let topic = registry.by_name(&format!("t{number}")).expect("a topic");
+    topic
+        .partition(0)
+        .and_then(|slot| slot.replica())
+        .expect("a replica")
+}
+
+fn first_mib() -> ReadRange {
+    ReadRange {
+        offset: 0,
+        bytes_max: MIB as usize,
+        at_least_one: true,
+        isolation: Isolation::ReadUncommitted,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_gets_each_batch_once_while_its_limits_change() {
+    let (_folder, cluster, all) = cold_partitions().await;
+    let end = replica(&cluster, 0).view.high_watermark();
+    let limits = [
+        (MIB, MIB),
+        (MIB, 50 * MIB),
+        (MIB / 2, MIB + 1),
+        (MIB / 2 - 1, MIB),
+        (1, 1),
+    ];
+    for (count, first) in [1, PARTITIONS]
+        .into_iter()
+        .flat_map(|it| (0..limits.len()).map(move |at| (it, at)))
+    {
+        let (context, mut request) = (client(FETCH), all.clone());
+        request.topics.truncate(count);
+        for (partition_bytes, bytes) in limits.into_iter().cycle().skip(first) {
+            request
+                .topics
+                .retain(|topic| topic.partitions[0].fetch_offset < end);
+            if request.topics.is_empty() {
+                break;
+            }
+            request.max_bytes = bytes;
+            (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = partition_bytes);
+            let response =
+                fetch::fetch(&cluster.partitions, &no_remote(), &context, request.clone()).await;
+            let (mut batches, mut fits) = (0, response.record_bytes() <= bytes as usize);
+            for (asked, topic) in request.topics.iter_mut().zip(&response.topics) {
+                fits &= topic.partitions[0].records.concat().len() <= partition_bytes as usize;
+                for offset in base_offsets(&topic.partitions[0]) {
+                    assert_eq!(offset, asked.partitions[0].fetch_offset);
+                    asked.partitions[0].fetch_offset += RECORDS_PER_BATCH;
+                    batches += 1;
+                }
+            }
+            assert!(batches == 1 || batches > 1 && fits, "{batches} batches");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_skipped_partitions_are_prefetched_until_they_expire() {
+    let (_folder, cluster, mut request) = cold_partitions().await;
+    (request.topics.iter_mut()).for_each(|it| it.partitions[0].max_bytes = MIB);
+    assert_eq!(
+        fetched(&cluster, &client(FETCH), &request).await[2..],
+        [0, 0]
+    );
+    let (prefetcher, third) = (&cluster.partitions.prefetcher, replica(&cluster, 2));
+    let committed = ReadRange {
+        isolation: Isolation::ReadCommitted,
+        ..first_mib()
+    };
+    assert!(matches!(
+        prefetcher.take(&third, committed).await,
+        Prefetched::Missing
+    ));
+    let Prefetched::Records(records, _) = prefetcher.take(&third, first_mib()).await else {
+        panic!("the records are not prefetched");
+    };
+    let expected = third.log.read(first_mib()).expect("readable");
+    assert!(records.chunks.concat() == expected.chunks.concat());
+
+    let remainder = ReadRange {
+        bytes_max: 1,
+        at_least_one: false,
+        ..first_mib()
+    };
+    let fourth = replica(&cluster, 3);
+    let expiry = async {
+        while matches!(
+            prefetcher.take(&fourth, remainder).await,
+            Prefetched::TooLarge
+        ) {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), expiry)
+        .await
+        .expect("expired");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefetch_that_exceeds_the_rest_of_a_response_does_not_delay_it() {
+    let (_folder, cluster, mut request) = cold_partitions().await;
+    let end = replica(&cluster, 0).view.high_watermark();
+    request.topics[0].partitions[0].fetch_offset = end - 1;
+    (request.max_bytes, request.min_bytes, request.max_wait_ms) = (MIB, MIB / 2, 600_000);
+    (cluster.partitions.prefetcher).start(vec![(&replica(&cluster, 1), first_mib())]);
+    let response = timeout(Duration::from_secs(30), cluster.fetch(request)).await;
+    assert!(response.expect("no wait").record_bytes() > 0);
 }
