@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use rocksdb::WriteBatch;
 
-use crate::engine::evictor::Evictor;
+use crate::engine::evictor::{Evictor, IDLE_WINDOW};
 use crate::engine::shared::Shared;
 use crate::engine::writer::Item;
 use crate::error::StorageError;
@@ -56,9 +56,18 @@ impl Committer {
     /// Body of the thread.
     pub(crate) fn run(mut self, shared: &Shared, on_damage: fn(&StorageError)) {
         let _guard = AbortOnPanic;
+        let mut window_start = Instant::now();
         loop {
+            if window_start.elapsed() >= IDLE_WINDOW {
+                self.evictor.end_window();
+                window_start = Instant::now();
+            }
+            let deadline = self
+                .evictor
+                .can_shrink()
+                .then(|| window_start + IDLE_WINDOW);
             match self.step(shared) {
-                Ok(has_worked) if has_worked || shared.writer.wait_for_items() => {}
+                Ok(has_worked) if has_worked || shared.writer.wait_for_items(deadline) => {}
                 Ok(_) => return,
                 Err(StorageError::Io { doing, source }) => fatal(doing, &source),
                 Err(error) => {
@@ -120,7 +129,10 @@ impl Committer {
             complete(self.items.range_mut(..size.count));
         }
         // Before the database changes: a deletion that is visible there can be put under the watermark.
-        shared.housekeeper.synced(self.journal.end(), size.bytes);
+        // With the planted bug, the watermark would make recovery refuse the data directory.
+        if !planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
+            shared.housekeeper.synced(self.journal.end(), size.bytes);
+        }
         Ok(Synced {
             size,
             batch,

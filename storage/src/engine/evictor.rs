@@ -2,13 +2,20 @@
 //!
 //! The committer thread owns the evictor, and reports each append once it is in the database. An
 //! entry is therefore never evicted before it can be read from disk. Entries are evicted in write
-//! order, across all groups.
+//! order, across all groups. An idle store keeps only the newest part of its cache.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::engine::group_log::GroupLog;
 use crate::log::Entry;
+
+/// A store is idle if less than [`IDLE_BYTES`] is appended in this time.
+pub(crate) const IDLE_WINDOW: Duration = Duration::from_secs(15);
+const IDLE_BYTES: usize = 1 << 20;
+/// An idle store keeps one in this many bytes of the limit.
+const IDLE_FRACTION: usize = 8;
 
 /// A written append.
 struct WrittenAppend {
@@ -22,6 +29,8 @@ pub(crate) struct Evictor {
     appends: VecDeque<WrittenAppend>,
     bytes: usize,
     bytes_max: usize,
+    /// Bytes appended in the current [`IDLE_WINDOW`].
+    window_bytes: usize,
     evicted: Vec<Entry>,
 }
 
@@ -31,6 +40,7 @@ impl Evictor {
             appends: VecDeque::new(),
             bytes: 0,
             bytes_max,
+            window_bytes: 0,
             evicted: Vec::new(),
         }
     }
@@ -38,6 +48,7 @@ impl Evictor {
     /// Adds an append that was written: it may be evicted from now on.
     pub(crate) fn written(&mut self, group: Arc<GroupLog>, submission: u64, bytes: usize) {
         self.bytes += bytes;
+        self.window_bytes += bytes;
         self.appends.push_back(WrittenAppend {
             group,
             submission,
@@ -47,7 +58,24 @@ impl Evictor {
 
     /// Evicts the oldest entries until the rest fits.
     pub(crate) fn evict(&mut self) {
-        while self.bytes > self.bytes_max
+        self.evict_to(self.bytes_max);
+    }
+
+    /// Whether the cache is larger than that of an idle store.
+    pub(crate) fn can_shrink(&self) -> bool {
+        self.bytes > self.bytes_max / IDLE_FRACTION
+    }
+
+    /// Ends an [`IDLE_WINDOW`], and shrinks the cache if the store was idle.
+    pub(crate) fn end_window(&mut self) {
+        if std::mem::take(&mut self.window_bytes) < IDLE_BYTES && self.can_shrink() {
+            self.evict_to(self.bytes_max / IDLE_FRACTION);
+            self.appends.shrink_to(2 * self.appends.len());
+        }
+    }
+
+    fn evict_to(&mut self, bytes_max: usize) {
+        while self.bytes > bytes_max
             && let Some(append) = self.appends.pop_front()
         {
             self.bytes -= append.bytes;
@@ -76,6 +104,22 @@ mod tests {
             checksum: 0,
             payload: Bytes::from(vec![0; len]),
         }
+    }
+
+    #[test]
+    fn only_an_idle_window_shrinks_the_cache() {
+        let mut evictor = Evictor::new(IDLE_FRACTION * IDLE_BYTES);
+        for submission in 1..=3 {
+            evictor.written(GroupLog::for_tests(1), submission, IDLE_BYTES);
+            evictor.end_window();
+        }
+        assert_eq!(evictor.bytes, 3 * IDLE_BYTES);
+        evictor.end_window();
+        assert_eq!(
+            (evictor.bytes, evictor.appends[0].submission),
+            (IDLE_BYTES, 3)
+        );
+        assert!(!evictor.can_shrink());
     }
 
     #[test]

@@ -197,15 +197,19 @@ impl Writer {
         self.queue_work.notify_one();
     }
 
-    /// Waits until an item is queued. Returns `false` if the queue is empty and closed.
-    pub(crate) fn wait_for_items(&self) -> bool {
+    /// Waits for an item or the `deadline`, and may return earlier. Returns `false` if the queue is
+    /// empty and closed.
+    pub(crate) fn wait_for_items(&self, deadline: Option<Instant>) -> bool {
         let mut queue = self.queue.lock().unpoisoned();
-        while queue.items.is_empty() && !queue.closing {
+        if queue.items.is_empty() && !queue.closing {
             queue.writer_sleeps = true;
-            queue = self.queue_work.wait(queue).unpoisoned();
+            queue = match deadline.map(|at| at.saturating_duration_since(Instant::now())) {
+                Some(timeout) => self.queue_work.wait_timeout(queue, timeout).unpoisoned().0,
+                None => self.queue_work.wait(queue).unpoisoned(),
+            };
         }
         queue.writer_sleeps = false;
-        !queue.items.is_empty()
+        !queue.items.is_empty() || !queue.closing
     }
 
     /// Moves all queued items into `items`, which is empty.
