@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::clock::Clock;
 use super::producers::Counters;
 use drave_client::{
-    ClientError, Cluster, Consumer, ConsumerConfig, Fetched, LATEST, Record, last_stable_offsets,
-    list_offsets, records,
+    ClientError, Cluster, Consumer, ConsumerConfig, Fetched, LATEST, Record, available_offsets,
+    last_stable_offsets, list_offsets, records,
 };
 
 /// Pause before a failed consumer starts again.
@@ -184,6 +184,13 @@ pub(super) async fn read_back(
 ) -> Vec<FinalRead> {
     let ends = ends(cluster, topic, expected).await;
     let ends = &ends;
+    // An offline partition must not hide data loss in the other partitions.
+    let available = &match ends {
+        Ok(_) => BTreeMap::new(),
+        Err(_) => available_offsets(cluster, topic, LATEST)
+            .await
+            .unwrap_or_default(),
+    };
     let reads = (0..expected.len()).map(async |partition| {
         let seen = match ends {
             Ok(ends) => {
@@ -196,7 +203,12 @@ pub(super) async fn read_back(
                     ))
                 }
             }
-            Err(error) => Err(error.clone()),
+            Err(error) => match available.get(&(partition as i32)) {
+                Some(&end) => {
+                    read_partition(cluster, topic, partition as i32, end, only_from).await
+                }
+                None => Err(error.clone()),
+            },
         };
         FinalRead {
             from: from.to_owned(),
