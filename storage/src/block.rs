@@ -1,21 +1,35 @@
 //! [`Block`]: consecutive entries in one buffer that belongs to the reader.
 //!
-//! The reader can change the payloads in place and send them without a copy. An [`Entry`] allows
+//! The reader can change the payloads in place and send them without a copy. An [`crate::Entry`] allows
 //! neither, and costs a reference count per payload.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::journal::Buffer;
-use crate::log::Entry;
+use crate::slabs::Slab;
+
+/// Memory with a single owner.
+pub(crate) enum Buffer {
+    Slab(Slab),
+    Heap(Vec<u8>),
+}
+
+impl AsMut<[u8]> for Buffer {
+    fn as_mut(&mut self) -> &mut [u8] {
+        match self {
+            Buffer::Slab(slab) => slab.as_mut(),
+            Buffer::Heap(bytes) => bytes,
+        }
+    }
+}
 
 /// An entry of a [`Block`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockEntry {
-    /// See [`Entry::term`].
+    /// See [`crate::Entry::term`].
     pub term: u64,
-    /// See [`Entry::tag`].
+    /// See [`crate::Entry::tag`].
     pub tag: u8,
     /// The range of the buffer that holds the verified payload.
     pub payload: Range<usize>,
@@ -29,26 +43,6 @@ pub struct Block {
 }
 
 impl Block {
-    /// Copies consecutive entries.
-    pub fn copy_of(entries: &[Entry]) -> Block {
-        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        let mut buffer = Vec::with_capacity(bytes);
-        let entries = entries.iter().map(|entry| {
-            let start = buffer.len();
-            buffer.extend_from_slice(&entry.payload);
-            BlockEntry {
-                term: entry.term,
-                tag: entry.tag,
-                payload: start..buffer.len(),
-            }
-        });
-        Block {
-            entries: entries.collect(),
-            buffer: Buffer::Heap(buffer),
-            is_partial: false,
-        }
-    }
-
     /// The entries in index order, and the buffer. Bytes outside the payloads may belong to other
     /// logs and must not be served.
     pub fn parts(&mut self) -> (&[BlockEntry], &mut [u8]) {

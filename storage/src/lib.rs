@@ -30,6 +30,7 @@ mod poison;
 mod scrub;
 #[cfg(test)]
 mod simulation;
+mod slabs;
 mod store;
 
 pub use block::{Block, BlockEntry};

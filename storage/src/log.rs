@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::block::Block;
+use crate::block::{Block, BlockEntry, Buffer};
 use crate::error::StorageError;
 use crate::limits::RECORD_OVERHEAD_BYTES;
 
@@ -41,6 +41,28 @@ impl Entry {
     /// Bytes that the entry counts against every limit.
     pub fn weight(&self) -> usize {
         RECORD_OVERHEAD_BYTES + self.payload.len()
+    }
+}
+
+impl Block {
+    /// Copies consecutive entries.
+    pub fn copy_of(entries: &[Entry]) -> Block {
+        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
+        let mut buffer = Vec::with_capacity(bytes);
+        let entries = entries.iter().map(|entry| {
+            let start = buffer.len();
+            buffer.extend_from_slice(&entry.payload);
+            BlockEntry {
+                term: entry.term,
+                tag: entry.tag,
+                payload: start..buffer.len(),
+            }
+        });
+        Block {
+            entries: entries.collect(),
+            buffer: Buffer::Heap(buffer),
+            is_partial: false,
+        }
     }
 }
 

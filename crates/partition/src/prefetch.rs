@@ -18,6 +18,7 @@ use crate::Partition;
 use crate::fetch_budget::{BudgetPermit, FetchBudget};
 use crate::isolation::Isolation;
 use crate::log::ReadError;
+use crate::log::prefix::Prefix;
 use crate::log::read::{ReadRange, Records};
 
 /// A result that no fetch has taken is dropped after this time.
@@ -27,7 +28,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Identifies a read.
 struct Key {
     replica: Weak<Partition>,
-    /// A snapshot that is installed meanwhile invalidates the read.
+    /// A compaction or a snapshot invalidates the read.
+    prefix: Weak<Prefix>,
     restores: u64,
     offset: i64,
     isolation: Isolation,
@@ -37,6 +39,7 @@ impl Key {
     fn of(replica: &Arc<Partition>, range: ReadRange) -> Key {
         Key {
             replica: Arc::downgrade(replica),
+            prefix: Arc::downgrade(&replica.log.prefix()),
             restores: replica.view.read().restores,
             offset: range.offset,
             isolation: range.isolation,
@@ -47,7 +50,9 @@ impl Key {
 impl PartialEq for Key {
     fn eq(&self, other: &Key) -> bool {
         let fields = |key: &Key| (key.restores, key.offset, key.isolation);
-        self.replica.ptr_eq(&other.replica) && fields(self) == fields(other)
+        self.replica.ptr_eq(&other.replica)
+            && self.prefix.ptr_eq(&other.prefix)
+            && fields(self) == fields(other)
     }
 }
 
@@ -56,6 +61,8 @@ struct Prefetch {
     key: Key,
     bytes_max: usize,
     started: Instant,
+    /// The end offset of the log before the read.
+    end_offset: i64,
     result: oneshot::Receiver<(Records, BudgetPermit)>,
 }
 
@@ -183,9 +190,16 @@ impl Prefetcher {
     }
 
     fn prepare(&self, replica: &Arc<Partition>, range: ReadRange) -> Option<Read> {
+        if self.threads.available_permits() == 0 {
+            return None;
+        }
         Some(Read {
             permit: self.budget.try_take(range.bytes_max)?,
-            sender: self.register(Key::of(replica, range), range.bytes_max)?,
+            sender: self.register(
+                Key::of(replica, range),
+                range.bytes_max,
+                replica.view.end_offset(range.isolation),
+            )?,
             replica: Arc::clone(replica),
             range,
         })
@@ -208,6 +222,7 @@ impl Prefetcher {
         &self,
         key: Key,
         bytes_max: usize,
+        end_offset: i64,
     ) -> Option<oneshot::Sender<(Records, BudgetPermit)>> {
         let mut state = self.state.lock().unpoisoned();
         let prefetches = &mut state.prefetches;
@@ -218,6 +233,7 @@ impl Prefetcher {
         prefetches.push(Prefetch {
             key,
             bytes_max,
+            end_offset,
             started: Instant::now(),
             result,
         });
@@ -230,27 +246,31 @@ impl Prefetcher {
     /// Takes the records for `wanted`. Waits for a read in progress.
     pub async fn take(&self, replica: &Arc<Partition>, wanted: ReadRange) -> Prefetched {
         let key = Key::of(replica, wanted);
-        let result = {
+        let prefetch = {
             let prefetches = &mut self.state.lock().unpoisoned().prefetches;
             match prefetches.iter().position(|it| it.key == key) {
                 Some(at) if prefetches[at].bytes_max <= wanted.bytes_max => {
-                    prefetches.swap_remove(at).result
+                    prefetches.swap_remove(at)
                 }
                 Some(_) if !wanted.at_least_one => return Prefetched::TooLarge,
                 _ => return Prefetched::Missing,
             }
         };
-        let Ok((mut records, permit)) = result.await else {
+        let Ok((mut records, permit)) = prefetch.result.await else {
             return Prefetched::Missing;
         };
         if records.bytes > wanted.bytes_max && !wanted.at_least_one {
             // Only the first batch of a response may exceed the limits.
-            if let Some(sender) = self.register(key, wanted.bytes_max) {
+            if let Some(sender) = self.register(key, wanted.bytes_max, prefetch.end_offset) {
                 drop(sender.send((records, permit)));
             }
             return Prefetched::TooLarge;
         }
         if records.next_offset < Some(replica.view.end_offset(wanted.isolation)) {
+            if records.next_offset >= Some(prefetch.end_offset) {
+                // The read has stopped at the end of the log, which has grown since.
+                return Prefetched::Missing;
+            }
             records.deferred_bytes = wanted.bytes_max.saturating_sub(records.bytes);
         }
         Prefetched::Records(records, permit)

@@ -9,23 +9,9 @@ use super::direct::{self, ALIGNMENT, block_bytes};
 use super::disk_reads::{evict_probed, is_cached};
 use super::record::Place;
 use super::segments::Segments;
-use super::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN, Slab};
+use crate::block::Buffer;
 use crate::limits::DIRECT_READ_BYTES_MIN;
-
-/// Memory with a single owner.
-pub(crate) enum Buffer {
-    Slab(Slab),
-    Heap(Vec<u8>),
-}
-
-impl AsMut<[u8]> for Buffer {
-    fn as_mut(&mut self) -> &mut [u8] {
-        match self {
-            Buffer::Slab(slab) => slab.as_mut(),
-            Buffer::Heap(bytes) => bytes,
-        }
-    }
-}
+use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
 
 fn is_large(range: Place) -> bool {
     range.bytes as usize >= DIRECT_READ_BYTES_MIN
@@ -188,6 +174,24 @@ mod tests {
                 Segments::open(device, folder.path(), 16 << 20, 8)?.with_read_buffers(slabs);
             let mut writer = PackWriter::begin(&segments, 0, 16 << 20)?;
             let (start, segment) = (writer.append(content.clone())?, writer.segment());
+            if direct::open(&segments.get(segment).expect("a segment").path).is_ok() {
+                let range = Place {
+                    segment,
+                    offset: start + 7,
+                    bytes: LARGE,
+                };
+                let (source, mut memory) = (
+                    Source::Device { was_probed: true },
+                    vec![0; 1 + space(range)],
+                );
+                let at = segments.read_range(range, source, &mut memory, 1)?;
+                assert_eq!(
+                    memory[at..].as_ptr().addr() % ALIGNMENT,
+                    7,
+                    "no direct read"
+                );
+                assert!(memory[at..].starts_with(&content[7..][..LARGE as usize]));
+            }
             for bytes in [4_097, LARGE - 1, LARGE, LARGE + 1, SLAB_BYTES as u32 + 1] {
                 for gap in [0, 1, 4_095, 4_096, 4_097] {
                     let mut gather = Gather::default();
@@ -202,7 +206,7 @@ mod tests {
                         })
                         .collect();
                     assert!(offsets.len() == 1 || (1..=SLAB_BYTES).contains(&gather.bytes));
-                    // This selects direct I/O for large ranges.
+                    // This selects direct I/O for large ranges, while the device is fast.
                     segments.get(segment).expect("a segment").note_miss();
                     let mut read = segments.gather(&gather)?;
                     assert_eq!(read.starts.len(), offsets.len());

@@ -14,8 +14,8 @@ use super::read_buffers::Pending;
 use super::record::Place;
 use super::segment::Segment;
 use super::segments::Segments;
-use super::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
 use crate::limits::{DIRECT_READ_BYTES_MIN, READ_AHEAD_BYTES};
+use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
 
 /// When the places of a load are read.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -57,7 +57,6 @@ mod segment;
 mod segments;
 #[cfg(test)]
 pub(crate) mod simulated_device;
-mod slabs;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod tests;
@@ -72,7 +71,7 @@ use crate::planted_bugs::SKIP_HEADER_SYNC;
 pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
-pub(crate) use gather::{Buffer, Gather};
+pub(crate) use gather::Gather;
 pub(crate) use loading::Need;
 pub(crate) use occupancy::{Held, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;

@@ -13,9 +13,9 @@ use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
 use super::read_buffers::ReadBuffers;
 use super::segment::{Found, Segment};
-use super::slabs::Slabs;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
+use crate::slabs::Slabs;
 use crate::space::ledger::Pressure;
 
 const EXTENSION: &str = "journal";
@@ -235,7 +235,7 @@ impl Segments {
         let kept = match self.in_use.read().unpoisoned().len() {
             ..IN_USE_MIN => 0,
             _ if pressure > Pressure::None && !SPARE_FILES_COUNT_AS_FREE.is_planted() => 0,
-            count => count.div_ceil(IN_USE_FOR_SPARE),
+            count => (count / IN_USE_FOR_SPARE).max(1),
         };
         let mut spare = self.spare.lock().unpoisoned();
         spare.collect();

@@ -14,7 +14,7 @@ use drave_storage::Block;
 
 use super::batch::LogBatch;
 use super::position::{Offset, Position};
-use super::read::{ReadRange, Records};
+use super::records::{ReadRange, Records};
 use super::scan::Reach;
 
 /// The buffer for small batches starts with this size, unless the read is smaller.

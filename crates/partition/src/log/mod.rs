@@ -25,6 +25,7 @@ mod prefix_store;
 pub(crate) mod prefix_writer;
 pub(crate) mod raft_log;
 pub mod read;
+mod records;
 pub mod retained;
 pub(crate) mod scan;
 pub(crate) mod state;

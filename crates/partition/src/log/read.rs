@@ -1,58 +1,15 @@
 //! Reads committed records from a given offset, in the form that a Fetch response needs.
 
-use bytes::Bytes;
-use drave_base::scaled;
-use drave_protocol::fetch::AbortedTransaction;
 use drave_storage::StorageError;
 
 use super::collector::Collector;
 use super::position::Offset;
 use super::prefix::Prefix;
 use super::raft_log::RaftLog;
+pub use super::records::{ReadRange, Records};
 use super::scan::Reach;
 use super::{PartitionLog, ReadError};
 use crate::isolation::Isolation;
-
-/// See [`ReadRange::is_large`].
-const LARGE_BYTES_MIN: usize = scaled!(512 << 10, 16 << 10);
-
-/// The records to read.
-#[derive(Clone, Copy, Debug)]
-pub struct ReadRange {
-    /// Begin with the batch that has this offset.
-    pub offset: i64,
-    /// Maximum total size of the returned batches.
-    pub bytes_max: usize,
-    /// Return the first batch even if it exceeds `bytes_max`.
-    pub at_least_one: bool,
-    /// Whether to stop at the last stable offset or at the high watermark.
-    pub isolation: Isolation,
-}
-
-impl ReadRange {
-    /// A large read ends with a read from disk that has filled half of it. Filling the rest would
-    /// load and verify a pack or a large entry that the next fetch needs again.
-    pub fn is_large(&self) -> bool {
-        self.bytes_max >= LARGE_BYTES_MIN
-    }
-}
-
-/// Whole batches, ready for the wire.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Records {
-    /// The encoded batches, in offset order.
-    pub chunks: Vec<Bytes>,
-    /// Total bytes of the chunks.
-    pub bytes: usize,
-    /// The offset after the last batch, for records from the local log.
-    pub next_offset: Option<i64>,
-    /// The rest of `bytes_max`, if the read has ended early although more records are available.
-    pub deferred_bytes: usize,
-    /// Whether the read has ended at a corrupt entry, and so has started its repair.
-    pub ends_at_corruption: bool,
-    /// Transactions whose records a read_committed reader leaves out; none for others.
-    pub aborted: Vec<AbortedTransaction>,
-}
 
 impl<R: RaftLog> PartitionLog<R> {
     /// Reads from memory only, without waiting. After [`ReadError::NotInMemory`], use

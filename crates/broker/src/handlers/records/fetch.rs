@@ -226,7 +226,7 @@ struct Pass {
     recheck: Option<Duration>,
     /// Position of the last partition with records: the next fetch of the session starts after it.
     last: usize,
-    /// Position of the first partition that the limit on reads from disk has left out.
+    /// Position of the first partition that was left out, if a read from disk was skipped.
     skipped: Option<usize>,
     has_disk_reads: bool,
     /// Partitions to wait for, with the end offsets for this reader when they were read.
@@ -277,12 +277,20 @@ async fn read_all(
     let registry = partitions.registry();
     let mut pass = Pass::default();
     pass.answers.resize_with(reading.partitions.len(), || None);
+    // The first partition whose records did not fit, in memory or on disk.
+    let mut left_out = None;
     for step in 0..reading.partitions.len() {
         let position = (reading.first + step) % reading.partitions.len();
         let asked = &reading.partitions[position];
         let answer = read_one(partitions, &registry, consumer, asked, &mut limit).await;
+        let is_behind = |read: &PartitionRead| {
+            read.records.bytes == 0 && asked.partition.fetch_offset < read.end_offset
+        };
+        if !limit.at_least_one && answer.as_ref().is_ok_and(is_behind) {
+            left_out.get_or_insert(position);
+        }
         if limit.disk.has_skipped {
-            pass.skipped.get_or_insert(position);
+            pass.skipped.get_or_insert(left_out.unwrap_or(position));
         }
         match &answer {
             Ok(read) => {

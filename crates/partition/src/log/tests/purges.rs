@@ -209,7 +209,10 @@ fn a_purge_during_a_read_of_retained_records_does_not_shift_offsets() {
 fn a_consumer_that_continues_at_cursors_gets_each_offset_once_beside_purges() {
     const BYTES_MAX: usize = 512 << 10;
     // How far the log start offset stays behind the consumer.
-    for distance in [0, 1, 1_000] {
+    for (distance, is_in_place) in [0, 1, 1_000]
+        .into_iter()
+        .flat_map(|it| [(it, false), (it, true)])
+    {
         let mut replica = Replica::new();
         let mut checkpoints = Vec::new();
         for sequence in 0..1_000 {
@@ -227,11 +230,15 @@ fn a_consumer_that_continues_at_cursors_gets_each_offset_once_beside_purges() {
         replica.log.raft.tail_from = u64::MAX;
         let (mut next, mut cursors) = (0, 0);
         while next < 1_000 {
-            let records = replica
-                .log
-                .read(Replica::range(next, BYTES_MAX))
-                .expect("readable");
-            for (offset, _, sequence) in replica.batches(next, BYTES_MAX) {
+            let range = Replica::range(next, BYTES_MAX);
+            let read = if is_in_place {
+                replica.log.read_in_place(range)
+            } else {
+                replica.log.read(range)
+            };
+            let records = read.expect("readable");
+            assert!(records.chunks.concat() == replica.read(Replica::range(next, records.bytes)).0);
+            for (offset, _, sequence) in replica.batches(next, records.bytes) {
                 assert_eq!((offset, i64::from(sequence)), (next, next));
                 next += 1;
             }

@@ -369,15 +369,17 @@ impl Replica {
         let bytes = stored.chunks.concat();
         assert_eq!(stored.bytes, bytes.len());
         let in_place = self.log.read_in_place(range).expect("readable");
-        assert_eq!(
-            (
-                &in_place.chunks.concat(),
-                &in_place.aborted,
-                in_place.next_offset
-            ),
-            (&bytes, &stored.aborted, stored.next_offset),
-            "the read in place differs"
-        );
+        let found = in_place.chunks.concat();
+        if found.len() < bytes.len() && in_place.deferred_bytes > 0 {
+            // Only a read in place stays aligned after a dead batch or an entry without batches.
+            assert!(bytes.starts_with(&found) && found.len() >= range.bytes_max / 2);
+        } else {
+            assert_eq!(
+                (&found, &in_place.aborted, in_place.next_offset),
+                (&bytes, &stored.aborted, stored.next_offset),
+                "the read in place differs"
+            );
+        }
         (bytes, stored.aborted)
     }
 

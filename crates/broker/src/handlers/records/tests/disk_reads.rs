@@ -24,9 +24,13 @@ const MIB: i32 = 1 << 20;
 /// A broker without a tail cache, and a request for its partitions. Each partition has more than
 /// one response may read from disk.
 async fn cold_partitions() -> (TempDir, Cluster, FetchRequest) {
+    partitions_with_cache(0).await
+}
+
+async fn partitions_with_cache(tail_cache_bytes: usize) -> (TempDir, Cluster, FetchRequest) {
     let folder = tempfile::tempdir().expect("a folder");
     let options = EngineOptions {
-        tail_cache_bytes: 0,
+        tail_cache_bytes,
         ..EngineOptions::default()
     };
     let engine = Engine::open(folder.path(), options).expect("a store");
@@ -149,6 +153,16 @@ async fn the_skipped_partitions_are_prefetched_until_they_expire() {
         [0, 0]
     );
     let (prefetcher, third) = (&cluster.partitions.prefetcher, replica(&cluster, 2));
+    let remainder = ReadRange {
+        bytes_max: 1,
+        at_least_one: false,
+        ..first_mib()
+    };
+    let fourth = replica(&cluster, 3);
+    assert!(matches!(
+        prefetcher.take(&fourth, remainder).await,
+        Prefetched::TooLarge
+    ));
     let committed = ReadRange {
         isolation: Isolation::ReadCommitted,
         ..first_mib()
@@ -163,12 +177,6 @@ async fn the_skipped_partitions_are_prefetched_until_they_expire() {
     let expected = third.log.read(first_mib()).expect("readable");
     assert!(records.chunks.concat() == expected.chunks.concat());
 
-    let remainder = ReadRange {
-        bytes_max: 1,
-        at_least_one: false,
-        ..first_mib()
-    };
-    let fourth = replica(&cluster, 3);
     let expiry = async {
         while matches!(
             prefetcher.take(&fourth, remainder).await,
@@ -191,4 +199,18 @@ async fn a_prefetch_that_exceeds_the_rest_of_a_response_does_not_delay_it() {
     (cluster.partitions.prefetcher).start(vec![(&replica(&cluster, 1), first_mib())]);
     let response = timeout(Duration::from_secs(30), cluster.fetch(request)).await;
     assert!(response.expect("no wait").record_bytes() > 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_partition_does_not_starve_between_partitions_on_disk() {
+    let (_folder, cluster, mut request) = partitions_with_cache(2 * MIB as usize).await;
+    let produced = cluster
+        .produce("t1", batch(plain(now_ms(), 2 * RECORDS_PER_BATCH as usize)))
+        .await;
+    assert_eq!(produced.error_code, 0);
+    request.topics[1].partitions[0].fetch_offset = produced.base_offset;
+    request.max_bytes = MIB;
+    let context = client(FETCH);
+    assert_eq!(fetched(&cluster, &context, &request).await[1], 0);
+    assert!(fetched(&cluster, &context, &request).await[1] > 0);
 }

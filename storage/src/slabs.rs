@@ -10,12 +10,12 @@ use memmap2::{Advice, MmapMut};
 use crate::poison::Unpoisoned;
 
 /// The size of a huge page.
-pub(super) const SLAB_BYTES: usize = 2 << 20;
+pub(crate) const SLAB_BYTES: usize = 2 << 20;
 /// Smaller reads would waste most of a slab.
-pub(super) const SLAB_FILL_BYTES_MIN: usize = SLAB_BYTES / 4;
+pub(crate) const SLAB_FILL_BYTES_MIN: usize = SLAB_BYTES / 4;
 
 /// A bounded pool of slabs, which are mapped on demand.
-pub(super) struct Slabs(Arc<Mutex<Pool>>);
+pub(crate) struct Slabs(Arc<Mutex<Pool>>);
 
 struct Pool {
     free: Vec<MmapMut>,
@@ -32,7 +32,7 @@ pub(crate) struct Slab {
 }
 
 impl Slabs {
-    pub(super) fn new(bytes_max: usize) -> Slabs {
+    pub(crate) fn new(bytes_max: usize) -> Slabs {
         Slabs(Arc::new(Mutex::new(Pool {
             free: Vec::new(),
             available: bytes_max / SLAB_BYTES,
@@ -41,7 +41,7 @@ impl Slabs {
     }
 
     /// Returns `None` if all slabs are in use.
-    pub(super) fn take(&self) -> Option<Slab> {
+    pub(crate) fn take(&self) -> Option<Slab> {
         let mut pool = self.0.lock().unpoisoned();
         let available = pool.available.checked_sub(1)?;
         let memory = pool.free.pop().or_else(map)?;
@@ -53,7 +53,7 @@ impl Slabs {
     }
 
     /// Returns the unused slabs to the operating system, unless one was taken since the last call.
-    pub(super) fn shrink(&self) {
+    pub(crate) fn shrink(&self) {
         let mut pool = self.0.lock().unpoisoned();
         if !std::mem::take(&mut pool.is_active) {
             let free = std::mem::take(&mut pool.free);
