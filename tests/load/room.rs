@@ -59,7 +59,12 @@ fn quiet_topics_hold_no_room_of_busy_ones() {
 
     let retained = BUSY_PARTITIONS * BUSY_RETAINED + QUIET_RECORDS * RECORD_BYTES;
     let used = || {
-        let brokers = (1..=3).map(|id| disk_bytes(&cluster.node(id).data()));
+        let brokers = (1..=3).map(|id| {
+            let data = cluster.node(id).data();
+            // The ballast is reserved space of a fixed size, whatever the topics hold.
+            let ballast = data.join("store/ballast").metadata();
+            disk_bytes(&data) - ballast.map_or(0, |file| file.len())
+        });
         brokers.max().expect("three brokers")
     };
     let highest = used();
