@@ -195,7 +195,7 @@ async fn a_prefetch_that_exceeds_the_rest_of_a_response_does_not_delay_it() {
     let (_folder, cluster, mut request) = cold_partitions().await;
     let end = replica(&cluster, 0).view.high_watermark();
     request.topics[0].partitions[0].fetch_offset = end - 1;
-    (request.max_bytes, request.min_bytes, request.max_wait_ms) = (MIB, MIB / 2, 600_000);
+    (request.max_bytes, request.min_bytes, request.max_wait_ms) = (MIB, MIB, 600_000);
     (cluster.partitions.prefetcher).start(vec![(&replica(&cluster, 1), first_mib())]);
     let response = timeout(Duration::from_secs(30), cluster.fetch(request)).await;
     assert!(response.expect("no wait").record_bytes() > 0);
@@ -205,7 +205,7 @@ async fn a_prefetch_that_exceeds_the_rest_of_a_response_does_not_delay_it() {
 async fn a_cached_partition_does_not_starve_between_partitions_on_disk() {
     let (_folder, cluster, mut request) = partitions_with_cache(2 * MIB as usize).await;
     let produced = cluster
-        .produce("t1", batch(plain(now_ms(), 2 * RECORDS_PER_BATCH as usize)))
+        .produce("t1", batch(plain(now_ms(), RECORDS_PER_BATCH as usize)))
         .await;
     assert_eq!(produced.error_code, 0);
     request.topics[1].partitions[0].fetch_offset = produced.base_offset;
