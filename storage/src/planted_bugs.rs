@@ -5,7 +5,7 @@
 //! constant there. Each crate declares its own bugs in a file like this one. This crate's unit
 //! tests enable a bug for a single thread.
 
-/// Completes writes when the operating system has them, without a sync.
+/// Completes writes up to a second before they are synced.
 pub const ACKNOWLEDGE_BEFORE_SYNC: PlantedBug = PlantedBug::named("acknowledge-before-sync");
 
 /// A segment of the journal is used again as soon as some of a group's payloads in it are deleted.
@@ -52,6 +52,9 @@ pub(crate) const TRUNCATION_DROPS_PACK: PlantedBug = PlantedBug::named("truncati
 
 /// A repair deletes the entries of a pack that precede the repaired entry.
 pub(crate) const REPAIR_DROPS_PACK: PlantedBug = PlantedBug::named("repair-drops-pack");
+
+/// Journal records are not synced.
+pub(crate) const SKIP_RECORD_SYNC: PlantedBug = PlantedBug::named("skip-record-sync");
 
 /// The index refers to a pack before the pack is synced.
 pub(crate) const SKIP_PACK_SYNC: PlantedBug = PlantedBug::named("skip-pack-sync");

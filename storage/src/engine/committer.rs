@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rocksdb::WriteBatch;
 
@@ -62,6 +62,9 @@ impl Committer {
                 self.evictor.end_window();
                 window_start = Instant::now();
             }
+            if planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
+                self.acknowledge_early(shared);
+            }
             let deadline = self
                 .evictor
                 .can_shrink()
@@ -75,6 +78,20 @@ impl Committer {
                     fatal("updating the database", &error)
                 }
             }
+        }
+    }
+
+    /// A planted bug: completes the items of one second before they are written. Skipping the sync
+    /// would not do, because recovery detects the gaps in such a journal.
+    fn acknowledge_early(&mut self, shared: &Shared) {
+        if !self.items.is_empty() {
+            return;
+        }
+        let (deadline, mut taken) = (Instant::now() + Duration::from_secs(1), VecDeque::new());
+        while Instant::now() < deadline && shared.writer.wait_for_items(Some(deadline)) {
+            shared.writer.take(&mut taken);
+            complete(taken.iter_mut());
+            self.items.append(&mut taken);
         }
     }
 
@@ -115,7 +132,7 @@ impl Committer {
             if !batch.is_empty() {
                 self.journal.write(&record, batch.data())?;
                 last_step::WRITTEN.end_here();
-                if !planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
+                if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
                     let began = Instant::now();
                     self.journal.sync()?;
                     shared.writer.synced(began.elapsed());
@@ -129,10 +146,7 @@ impl Committer {
             complete(self.items.range_mut(..size.count));
         }
         // Before the database changes: a deletion that is visible there can be put under the watermark.
-        // With the planted bug, the watermark would make recovery refuse the data directory.
-        if !planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
-            shared.housekeeper.synced(self.journal.end(), size.bytes);
-        }
+        shared.housekeeper.synced(self.journal.end(), size.bytes);
         Ok(Synced {
             size,
             batch,

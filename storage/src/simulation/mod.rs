@@ -91,7 +91,7 @@ planted! {
     finds_the_early_reuse_of_segments: REUSE_SEGMENTS_EARLY,
     finds_a_replay_that_skips_a_record: SKIP_RECORDS,
     finds_a_replay_that_stops_early: STOP_REPLAY_EARLY,
-    finds_an_acknowledgement_before_the_sync: ACKNOWLEDGE_BEFORE_SYNC,
+    finds_an_unsynced_record: SKIP_RECORD_SYNC,
     finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
     finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,
