@@ -11,6 +11,7 @@ mod descriptors;
 mod lost_past;
 mod node;
 mod service_manager;
+mod shutdown;
 
 pub use drave_base::version;
 pub use drave_broker::metrics::SERIES;

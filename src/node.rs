@@ -48,6 +48,7 @@ use crate::data_directory;
 use crate::descriptors::{Shares, raise_limit};
 use crate::lost_past;
 use crate::service_manager;
+use crate::shutdown::with_deadlines;
 
 /// A running broker and its tasks.
 struct Running {
@@ -74,7 +75,9 @@ pub(crate) async fn run(config: Config, shutdown: impl Future<Output = ()>) -> a
     };
     info!("stopping");
     service_manager::stopping();
-    running.stop(&end).await;
+    let raft = running.broker.raft.clone();
+    with_deadlines(running.stop(&end), &raft, &data).await;
+    drop(raft);
     signs_of_life.abort();
     info!("stopped");
     match end {
@@ -179,6 +182,7 @@ async fn start(config: Arc<Config>) -> anyhow::Result<Running> {
         store.clone(),
     )
     .await?;
+    raft.set_flow_budget(memory.in_flight);
     let persist_cluster_id = {
         let directory = directory.clone();
         Box::new(move |cluster_id: uuid::Uuid| {

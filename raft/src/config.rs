@@ -11,12 +11,14 @@ use tokio::sync::oneshot;
 use crate::limits::{APPEND_ENTRIES_MAX, RAFT_APPLIES_QUEUED_MAX, RAFT_CALLS_QUEUED_MAX};
 use crate::log::entry::{LeaderId, LogEntry};
 use crate::machine::state_machine::AnyReply;
-use crate::replica::leadership::LEASE;
 use crate::runtime::Runtime;
 use crate::types::{RawCommand, ReplicaId};
 
-/// How long a vote may take, its fsync included.
-pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// openraft's leader lease never expires. With a finite lease, a leader rejects writes after a pause
+/// or a slow sync. No read relies on a lease, and `crate::replica::leadership` keeps its own.
+const OPENRAFT_LEASE: Duration = Duration::from_secs(20 * 365 * 24 * 3_600);
+/// How long a leader that was removed from its group waits for its successor before it steps down.
+const STEP_DOWN_WAIT_MS: u64 = 400;
 
 /// openraft's types for every group: it is compiled once for all kinds of state machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,13 +49,11 @@ impl openraft::RaftTypeConfig for Types {
 /// openraft's settings for a group. Its own timers are off, since liveness is per node
 /// (`crate::node::election_schedule`): a group at rest costs nothing.
 pub(crate) fn raft_config() -> Arc<openraft::Config> {
-    let lease_ms = LEASE.as_millis() as u64;
+    let lease_ms = OPENRAFT_LEASE.as_millis() as u64;
     Arc::new(openraft::Config {
         cluster_name: "drave".into(),
-        // How long a replica has to answer when a leader asks for its quorum. A later answer would extend a lease
-        // that is nearly over.
-        heartbeat_interval: lease_ms - 100,
-        election_timeout_min: lease_ms - 50,
+        heartbeat_interval: STEP_DOWN_WAIT_MS,
+        election_timeout_min: lease_ms - 1,
         election_timeout_max: lease_ms,
         enable_tick: false,
         enable_heartbeat: false,

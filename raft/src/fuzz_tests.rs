@@ -202,6 +202,7 @@ fn good_frames() -> Vec<Vec<u8>> {
         framed(FrameType::Reply, messages::encode_entries(9, &entries())),
     ];
     let heartbeat = Frame::heartbeat(&Heartbeat {
+        report: Bytes::new(),
         incarnation: 5,
         sync_age_ms: 258,
         wall_clock_ms: 259,

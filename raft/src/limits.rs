@@ -33,10 +33,6 @@ pub(crate) const FRAME_PREALLOCATED_BYTES_MAX: usize = MIB;
 pub(crate) const OUTBOX_BYTES_MAX: usize = 64 * MIB;
 /// Control frames may exceed [`OUTBOX_BYTES_MAX`] by this much, so that bulk frames can't shut them out.
 pub(crate) const OUTBOX_CONTROL_BYTES_EXTRA: usize = 8 * MIB;
-/// Bytes of large appends that are queued for one connection; more wait for their turn.
-pub(crate) const BACKLOG_BYTES_MAX: usize = 4 * APPEND_BYTES_MAX;
-/// Smaller appends don't wait for it.
-pub(crate) const BACKLOG_FRAME_BYTES_MIN: usize = APPEND_BYTES_MAX / 64;
 /// On a slower link, appends time out before they have arrived.
 pub(crate) const LINK_BYTES_PER_SECOND_MIN: usize = 100_000;
 /// A batch of frames is written once it has this many bytes: control frames wait for no more.
@@ -56,7 +52,6 @@ const _: () = assert!(FRAME_BYTES_MAX <= OUTBOX_BYTES_MAX);
 const _: () = assert!(SHARED_FRAME_BYTES_MAX + READ_BUFFER_FREE_BYTES_MIN <= READ_BUFFER_BYTES);
 const _: () = assert!(SHARED_FRAME_BYTES_MAX < FRAME_PREALLOCATED_BYTES_MAX);
 const _: () = assert!(WRITE_BATCH_BYTES <= OUTBOX_BYTES_MAX);
-const _: () = assert!(BACKLOG_BYTES_MAX <= OUTBOX_BYTES_MAX);
 
 // Replication.
 
@@ -71,10 +66,16 @@ pub(crate) const APPEND_BYTES_MAX: usize = if cfg!(feature = "simulation") {
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 1024;
 /// Append requests of one group that a leader has in flight to one follower.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 16;
-/// Bytes of entries on their way to the learners on one node: an append at a time.
-pub(crate) const LEARNER_BYTES_IN_FLIGHT_MAX: usize = APPEND_BYTES_MAX;
-/// Bytes of entries in one append request to a learner, so that what producers wait for soon has its turn again.
-pub(crate) const LEARNER_APPEND_BYTES: usize = APPEND_BYTES_MAX / 4;
+/// The size of append requests under the smallest window.
+pub(crate) const APPEND_BYTES_MIN: usize = APPEND_BYTES_MAX / 32;
+/// Default of the bytes in flight in all windows to a node, and in all windows from it.
+pub(crate) const FLOW_BUDGET_BYTES_DEFAULT: usize = 256 * APPEND_BYTES_MAX;
+/// Committed bytes that one replication stream may send as live traffic in a burst.
+pub(crate) const LIVE_ALLOWANCE_BYTES_MAX: usize = 32 * APPEND_BYTES_MAX;
+/// Smaller commands, such as transaction markers and deletions, are proposed without credit.
+pub(crate) const CONTROL_COMMAND_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
+/// Reads from disk that the groups of a node run at once, to replicate or to apply entries.
+pub(crate) const LOG_READS_MAX: usize = 8;
 /// Bytes of a snapshot in one message. The snapshot itself has no limit.
 pub(crate) const SNAPSHOT_PIECE_BYTES: usize = APPEND_BYTES_MAX;
 /// Pieces of one snapshot that a leader has in flight.
@@ -112,7 +113,7 @@ const _: () = assert!(APPENDS_IN_RAFT_MAX <= APPENDS_QUEUED_MAX);
 // Leadership.
 
 /// Groups of this node that stand for election at once; the others wait for their turn.
-pub(crate) const CAMPAIGNS_MAX: usize = 32;
+pub(crate) const CAMPAIGNS_MAX: usize = 128;
 /// Leaderships in one announcement; more take several messages.
 pub(crate) const LEADERSHIPS_PER_MESSAGE_MAX: usize = 4096;
 /// Leaderships won that wait for a slow receiver; it is told that it has missed older ones.

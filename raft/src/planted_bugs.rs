@@ -7,3 +7,12 @@ pub const FORGET_VOTE: PlantedBug = PlantedBug::named("forget-vote");
 
 /// A replica that comes back to a broker has the id that it had there before.
 pub const REUSE_REPLICA_ID: PlantedBug = PlantedBug::named("reuse-replica-id");
+
+/// Windows admit every write, so votes queue behind all waiting records.
+pub const UNBOUNDED_QUEUES: PlantedBug = PlantedBug::named("unbounded-queues");
+
+/// A broker with a hung disk keeps its leaderships.
+pub const IGNORE_STALLED_DISKS: PlantedBug = PlantedBug::named("ignore-stalled-disks");
+
+/// A purge waits for a live follower, however slow that follower is.
+pub const POSTPONE_PURGES: PlantedBug = PlantedBug::named("postpone-purges");

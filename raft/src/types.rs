@@ -1,10 +1,12 @@
 //! Types that this crate shares with its users.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::flow::window::Credit;
 use crate::planted_bugs;
 
 /// A replica in Raft's sense, or a node: a broker, on a data directory, since the entry that placed
@@ -126,12 +128,14 @@ impl Levels {
 }
 
 /// A [`crate::Command`] as openraft carries it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct RawCommand {
     pub(crate) tag: u8,
     /// Clock of the proposer, in ms since 1970.
     pub(crate) stamp: i64,
     pub(crate) payload: Bytes,
+    /// Held from the proposal until the entry is durable on the leader.
+    pub(crate) credit: Option<Arc<Credit>>,
 }
 
 impl fmt::Display for RawCommand {

@@ -38,6 +38,8 @@ pub struct Memory {
     pub remote_uploads: usize,
     /// All responses that are not sent yet.
     pub responses: usize,
+    /// Records in flight to this broker's disk, and those in flight to its followers.
+    pub in_flight: usize,
     /// Writes that are queued for the disk.
     pub store_queue: usize,
     /// The store's cache, and each of its memtables.
@@ -64,6 +66,7 @@ impl Memory {
             fetched: (share(4) - 3 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
+            in_flight: share(4),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
             store_cache: share(BYTES / STORE_CACHE_BYTES).clamp(4 << 20, 64 << 20),
         }

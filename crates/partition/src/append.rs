@@ -2,7 +2,8 @@
 //!
 //! Owned by a per-partition task that exists only while there is work. The task keeps a few entries
 //! in flight, so that one is replicated and synced while the next one fills. Replies are sent in
-//! append order. A batch that is alone in the queue is proposed immediately.
+//! append order. A batch that is alone in the queue is proposed immediately, unless the broker's disk
+//! is saturated: batches stay in the queue until flow control admits them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -14,7 +15,7 @@ use drave_base::limits::{
     APPENDS_IN_FLIGHT_MAX, APPENDS_IN_FLIGHT_PROMPT, APPENDS_IN_FLIGHT_PROMPT_BUSY,
     PARTITION_QUEUED_BYTES_MAX, PARTITIONS_BUSY_MIN,
 };
-use drave_raft::{Group, PendingProposal, ProposeError, Proposed};
+use drave_raft::{Credit, Group, PendingProposal, ProposeError, Proposed};
 use drave_storage::Unpoisoned;
 use tokio::sync::{Notify, oneshot};
 
@@ -113,7 +114,8 @@ pub(crate) struct Appender {
 }
 
 enum Next {
-    Send(Vec<QueuedBatch>),
+    /// Propose an entry of about this many bytes.
+    Send(usize),
     Wait,
     Done,
 }
@@ -208,28 +210,60 @@ impl Appender {
         let mut in_flight: VecDeque<InFlight> = VecDeque::new();
         loop {
             match self.next(in_flight.len()) {
-                Next::Send(batches) => match self.submit(Self::command_of(&batches)).await {
-                    Ok(proposal) => in_flight.push_back(InFlight { proposal, batches }),
-                    Err(error) => self.fail(batches, &error),
+                Next::Send(bytes) => match self.admit(bytes, &mut in_flight).await {
+                    Ok(credit) => in_flight.extend(self.send(credit).await),
+                    Err(error) => self.fail(Vec::new(), &error),
                 },
-                Next::Wait => {
-                    let Some(oldest) = in_flight.front_mut() else {
-                        continue;
-                    };
-                    tokio::select! {
-                        biased;
-                        outcome = &mut oldest.proposal => {
-                            if let Some(oldest) = in_flight.pop_front() {
-                                self.complete(oldest.batches, outcome);
-                            }
-                        }
-                        () = self.arrived.notified() => {}
-                    }
-                }
+                Next::Wait => tokio::select! {
+                    biased;
+                    () = self.complete_oldest(&mut in_flight) => {}
+                    () = self.arrived.notified() => {}
+                },
                 Next::Done => {
                     self.shared.busy_partitions.fetch_sub(1, Ordering::Relaxed);
                     return;
                 }
+            }
+        }
+    }
+
+    /// Waits for credit, and meanwhile answers the batches that are committed.
+    async fn admit(
+        &self,
+        bytes: usize,
+        in_flight: &mut VecDeque<InFlight>,
+    ) -> Result<Credit, ProposeError> {
+        let mut admitted = std::pin::pin!(self.group.admit(bytes));
+        loop {
+            tokio::select! {
+                biased;
+                credit = &mut admitted => return credit,
+                () = self.complete_oldest(in_flight), if !in_flight.is_empty() => {}
+            }
+        }
+    }
+
+    async fn complete_oldest(&self, in_flight: &mut VecDeque<InFlight>) {
+        let oldest = in_flight.front_mut().expect("an entry is in flight");
+        let outcome = (&mut oldest.proposal).await;
+        self.complete(std::mem::take(&mut oldest.batches), outcome);
+        in_flight.pop_front();
+    }
+
+    /// Proposes the first queued batches, if any are left.
+    async fn send(&self, credit: Credit) -> Option<InFlight> {
+        let batches = Some(self.take_batches()).filter(|it| !it.is_empty())?;
+        let submitted = if self.min_insync.prepare() {
+            let command = Self::command_of(&batches);
+            self.group.submit_admitted(command, credit).await
+        } else {
+            Err(ProposeError::NotLeader { leadership: None })
+        };
+        match submitted {
+            Ok(proposal) => Some(InFlight { proposal, batches }),
+            Err(error) => {
+                self.fail(batches, &error);
+                None
             }
         }
     }
@@ -260,6 +294,12 @@ impl Appender {
             queue.running = false;
             return Next::Done;
         }
+        Next::Send(queue.bytes.min(APPEND_ENTRY_BYTES_MAX))
+    }
+
+    /// Takes the batches of the next entry from the queue.
+    fn take_batches(&self) -> Vec<QueuedBatch> {
+        let mut queue = self.lock();
         let mut batches = Vec::new();
         let mut bytes = 0;
         while let Some(first) = queue.batches.front() {
@@ -276,12 +316,7 @@ impl Appender {
                 batches.push(first);
             }
         }
-        drop(queue);
-        if batches.is_empty() {
-            self.next(in_flight)
-        } else {
-            Next::Send(batches)
-        }
+        batches
     }
 
     fn complete(&self, batches: Vec<QueuedBatch>, outcome: Result<Proposed<Reply>, ProposeError>) {

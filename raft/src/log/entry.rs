@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drave_storage::Entry;
@@ -12,6 +13,7 @@ use openraft::{EntryPayload, LogId, Membership};
 use serde::{Deserialize, Serialize};
 
 use crate::codec;
+use crate::flow::window::Credit;
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN};
 use crate::types::{RawCommand, ReplicaId};
 
@@ -39,6 +41,8 @@ pub(crate) fn entry_id(term: u64, index: u64) -> EntryId {
 pub(crate) struct LogEntry {
     leader: CommittedLeaderId,
     stored: Entry,
+    /// See [`RawCommand::credit`].
+    credit: Option<Arc<Credit>>,
 }
 
 impl LogEntry {
@@ -53,6 +57,7 @@ impl LogEntry {
             tag: self.stored.tag,
             stamp: self.stored.stamp,
             payload: self.stored.payload.clone(),
+            credit: None,
         })
     }
 
@@ -70,6 +75,10 @@ impl LogEntry {
         self.stored.weight()
     }
 
+    pub(crate) fn take_credit(&mut self) -> Option<Credit> {
+        self.credit.take().and_then(Arc::into_inner)
+    }
+
     pub(crate) fn into_stored(self) -> Entry {
         self.stored
     }
@@ -84,6 +93,7 @@ impl From<Entry> for LogEntry {
         LogEntry {
             leader: CommittedLeaderId::new(stored.term),
             stored,
+            credit: None,
         }
     }
 }
@@ -106,21 +116,24 @@ impl RaftEntry for LogEntry {
     type Payload = EntryPayload<RawCommand, ReplicaId, EmptyNode>;
 
     fn new(id: EntryId, payload: Self::Payload) -> Self {
-        let (tag, stamp, payload) = match payload {
-            EntryPayload::Blank => (TAG_BLANK, 0, Bytes::new()),
+        let (tag, stamp, payload, credit) = match payload {
+            EntryPayload::Blank => (TAG_BLANK, 0, Bytes::new(), None),
             EntryPayload::Membership(membership) => {
-                (TAG_MEMBERSHIP, 0, encode_membership(&membership))
+                (TAG_MEMBERSHIP, 0, encode_membership(&membership), None)
             }
-            EntryPayload::Normal(command) => (command.tag, command.stamp, command.payload),
+            EntryPayload::Normal(command) => {
+                (command.tag, command.stamp, command.payload, command.credit)
+            }
         };
-        LogEntry::from(Entry {
+        let entry = LogEntry::from(Entry {
             index: id.index(),
             term: id.committed_leader_id().term,
             tag,
             stamp,
             checksum: crc_fast::crc32_iscsi(&payload),
             payload,
-        })
+        });
+        LogEntry { credit, ..entry }
     }
 
     fn log_id_parts(&self) -> (&Self::CommittedLeaderId, u64) {

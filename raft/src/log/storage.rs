@@ -13,10 +13,13 @@ use futures_util::Stream;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tracing::error;
 
 use crate::blocking;
 use crate::config::Types;
+use crate::flow::Flow;
+use crate::flow::gate::{Gate, Read};
 use crate::limits::{APPEND_BYTES_MAX, APPLY_READ_BYTES_MAX};
 use crate::log::activity::{Activity, Pulse};
 use crate::log::commit_notes::{self, CommitNote, CommitNotes};
@@ -25,10 +28,10 @@ use crate::log::lineage::TermHistory;
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::planted_bugs;
 use crate::replication::messages::{self, RaftVote};
-use crate::types::Leadership;
+use crate::types::{Leadership, ReplicaId};
 
 /// State of a log that is known without asking the store.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Head {
     /// Index after the last entry that is known to be committed.
     committed_end: u64,
@@ -40,6 +43,12 @@ struct Head {
     /// Index and term of the last entry.
     last: Option<(u64, u64)>,
     vote: Option<RaftVote>,
+    /// Whether a vote waits for its sync.
+    is_voting: bool,
+    /// When the last vote became durable.
+    voted_at: Option<Instant>,
+    /// Bytes that were appended since the log was opened.
+    appended_bytes: u64,
     lineage: TermHistory,
     /// Until the group is open: the memberships behind its newest checkpoint, unless one of them is damaged.
     memberships: Option<Vec<Entry>>,
@@ -68,6 +77,33 @@ impl Head {
     }
 }
 
+/// The ids of a leader's entries.
+pub(crate) struct LeaderOutline {
+    pub(crate) vote: RaftVote,
+    /// From the last purged entry to the last entry that a follower may have.
+    pub(crate) indexes: RangeInclusive<u64>,
+    purged: Option<(u64, u64)>,
+    terms: TermHistory,
+}
+
+impl LeaderOutline {
+    pub(crate) fn id_at(&self, index: u64) -> Option<EntryId> {
+        let term = match self.purged {
+            Some((purged, term)) if purged == index => term,
+            _ => self.terms.term_at(index)?,
+        };
+        Some(entry_id(term, index))
+    }
+}
+
+/// The parts of a node that all its logs use.
+pub(crate) struct LogServices {
+    pub(crate) repairs: Arc<Repairs>,
+    pub(crate) notes: Arc<CommitNotes>,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) flow: Arc<Flow>,
+}
+
 /// The log of one group; clones share it.
 #[derive(Clone)]
 pub(crate) struct LogStorage {
@@ -78,6 +114,7 @@ pub(crate) struct LogStorage {
     note: Arc<CommitNote>,
     notes: Arc<CommitNotes>,
     pulse: Arc<Pulse>,
+    flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
 }
 
@@ -86,10 +123,8 @@ impl LogStorage {
     pub(crate) fn new(
         group: GroupId,
         log: SharedLog,
-        repairs: Arc<Repairs>,
+        services: LogServices,
         lifecycle: Lifecycle,
-        notes: Arc<CommitNotes>,
-        activity: Arc<Activity>,
         state: &GroupState,
     ) -> Result<Self, String> {
         let vote = state
@@ -115,15 +150,17 @@ impl LogStorage {
             vote,
             lineage: TermHistory::read(&log, state)?,
             memberships: memberships_after(&log, checkpointed).ok(),
+            ..Head::default()
         };
         Ok(LogStorage {
             group,
             log,
-            repairs,
+            repairs: services.repairs,
             lifecycle,
             note,
-            notes,
-            pulse: Arc::new(Pulse::new(group, activity)),
+            notes: services.notes,
+            pulse: Arc::new(Pulse::new(group, services.activity)),
+            flow: services.flow,
             head: Arc::new(Mutex::new(head)),
         })
     }
@@ -157,24 +194,85 @@ impl LogStorage {
         })
     }
 
-    /// Reads entries of `from..to`, at most `bytes_max` but at least one. Waits until a damaged one
-    /// is repaired.
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
-        if from >= to {
-            return Ok(Vec::new());
-        }
-        loop {
-            if let Some(entries) = self.log.read_tail(from, to, bytes_max) {
-                return Ok(entries.into_iter().map(LogEntry::from).collect());
+    /// When this replica last took part in an election: now, if its vote is not durable yet.
+    pub(crate) fn voted_at(&self) -> Option<Instant> {
+        let head = self.head();
+        head.is_voting.then(Instant::now).or(head.voted_at)
+    }
+
+    /// The ids of the entries, if the vote says that `replica` leads.
+    pub(crate) fn leader_outline(&self, replica: ReplicaId) -> Option<LeaderOutline> {
+        let head = self.head();
+        let is_own = |vote: &RaftVote| vote.committed && vote.leader_id.voted_for == replica;
+        let (vote, (last, term)) = (head.vote.filter(is_own)?, head.last?);
+        let first = head.purged.map_or(0, |(index, _)| index);
+        // A new leader has not sent its first entry yet.
+        let is_new = term == vote.leader_id.term && head.lineage.term_start(last) == Some(last);
+        Some(LeaderOutline {
+            vote,
+            indexes: first..=last - u64::from(is_new && first < last),
+            purged: head.purged,
+            terms: head.lineage.clone(),
+        })
+    }
+
+    /// Reads entries of `from..to`, at most `bytes_max` but at least one.
+    async fn try_read(
+        &self,
+        from: u64,
+        to: u64,
+        bytes_max: usize,
+    ) -> io::Result<Result<Vec<LogEntry>, StorageError>> {
+        let read = if from >= to {
+            Ok(Vec::new())
+        } else if let Some(entries) = self.log.read_tail(from, to, bytes_max) {
+            Ok(entries)
+        } else {
+            let (_turn, log) = (self.flow.reads.acquire().await, self.log.clone());
+            blocking::run(log.never_blocks(), move || log.read(from, to, bytes_max)).await?
+        };
+        Ok(read.map(|entries| entries.into_iter().map(LogEntry::from).collect()))
+    }
+
+    /// Waits until a read that has failed may be repeated.
+    async fn recover(&self, error: StorageError) -> io::Result<()> {
+        match error {
+            StorageError::Corrupt { .. } => {
+                self.repairs.wait_repaired(&error, &self.lifecycle).await
             }
-            let log = self.log.clone();
-            let read = blocking::run(log.never_blocks(), move || log.read(from, to, bytes_max));
-            match read.await? {
-                Ok(entries) => return Ok(entries.into_iter().map(LogEntry::from).collect()),
-                Err(damage @ StorageError::Corrupt { .. }) => {
-                    self.repairs.wait_repaired(&damage, &self.lifecycle).await?;
+            error => Err(io::Error::other(error)),
+        }
+    }
+
+    /// As [`LogStorage::try_read`], but waits until a corrupt entry is repaired.
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<LogEntry>> {
+        loop {
+            match self.try_read(from, to, bytes_max).await? {
+                Ok(entries) => return Ok(entries),
+                Err(error) => self.recover(error).await?,
+            }
+        }
+    }
+
+    /// As [`LogStorage::read`], with credit from the follower behind `gate`.
+    async fn read_through(&self, gate: &Gate, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
+        loop {
+            let read = {
+                let head = self.head();
+                Read {
+                    log: &self.log,
+                    from,
+                    to,
+                    is_committed: from < head.committed_end,
+                    appended_bytes: head.appended_bytes,
                 }
-                Err(error) => return Err(io::Error::other(error)),
+            };
+            let admitted = gate.admit(read).await;
+            let read = self.try_read(from, to, admitted.bytes_max).await?;
+            gate.charge(admitted, read.iter().flatten().map(LogEntry::weight).sum());
+            match read {
+                Ok(entries) => return Ok(entries),
+                Err(error) => self.recover(error).await?,
             }
         }
     }
@@ -263,7 +361,10 @@ impl RaftLogReader<Types> for LogStorage {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        self.read(start, end, APPEND_BYTES_MAX).await
+        match Gate::current() {
+            Some(gate) => self.read_through(&gate, start, end).await,
+            None => self.read(start, end, APPEND_BYTES_MAX).await,
+        }
     }
 
     async fn get_key_log_ids(
@@ -304,17 +405,25 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        {
-            let stored = self.head().vote;
-            let is_older = stored.is_some_and(|stored| stored.leader_id.term > vote.leader_id.term);
-            assert!(!is_older, "{}: the vote's term decreased", self.group);
-        }
-        let (done, synced) = oneshot::channel();
+        let stored = self.head().vote.map(|stored| stored.leader_id);
+        let is_older = stored.is_some_and(|stored| stored.term > vote.leader_id.term);
+        assert!(!is_older, "{}: the vote's term decreased", self.group);
         let write = Write::Vote(messages::encode_vote(vote));
-        let done = Box::new(move |result| drop(done.send(result)));
-        blocking::submit(&self.log, write, Some(done)).await?;
-        synced.await.map_err(io::Error::other)??;
-        self.head().vote = Some(*vote);
+        if stored == Some(vote.leader_id) {
+            // The term and the candidate are durable, and only the outcome is new. Raft does not
+            // need it after a crash, and the store writes it before any entry of that leader.
+            blocking::submit(&self.log, write, None).await?;
+        } else {
+            self.head().is_voting = true;
+            let (metered, (done, synced)) = (self.flow.disk.begin(0), oneshot::channel());
+            let done = Box::new(move |result| drop((metered, done.send(result))));
+            blocking::submit(&self.log, write, Some(done)).await?;
+            synced.await.map_err(io::Error::other)??;
+        }
+        let mut head = self.head();
+        (head.vote, head.is_voting) = (Some(*vote), false);
+        // The election is over once it has a winner.
+        head.voted_at = (!vote.committed).then(Instant::now);
         Ok(())
     }
 
@@ -336,7 +445,13 @@ impl RaftLogStorage<Types> for LogStorage {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<_> = entries.into_iter().map(LogEntry::into_stored).collect();
+        let (mut credits, mut bytes) = (Vec::new(), 0);
+        let entries = entries.into_iter().map(|mut entry| {
+            credits.extend(entry.take_credit());
+            bytes += entry.weight();
+            entry.into_stored()
+        });
+        let entries: Vec<_> = entries.collect();
         let Some(first) = entries.first().map(|entry| entry.index) else {
             callback.io_completed(Ok(()));
             return Ok(());
@@ -357,8 +472,14 @@ impl RaftLogStorage<Types> for LogStorage {
                 self.group
             );
             (head.lineage).append(entries.iter().map(|entry| (entry.index, entry.term)));
+            head.appended_bytes += bytes as u64;
         }
-        let done = Box::new(move |result| callback.io_completed(result));
+        let metered = self.flow.disk.begin(bytes);
+        let done = Box::new(move |result| {
+            callback.io_completed(result);
+            (credits.into_iter()).for_each(|credit| credit.complete(metered.began.elapsed()));
+            drop(metered);
+        });
         let write = Write::Append(entries);
         blocking::submit(&self.log, write, Some(done)).await?;
         self.head().last = last;
@@ -417,7 +538,6 @@ mod tests {
 
     use super::*;
     use crate::log::entry::membership_entry;
-    use crate::types::ReplicaId;
 
     #[test]
     fn only_a_snapshot_may_replace_committed_entries() {
@@ -428,7 +548,7 @@ mod tests {
             last: Some((120, 3)),
             vote: None,
             lineage: TermHistory::default(),
-            memberships: None,
+            ..Head::default()
         };
         assert!(!head.loses_committed(100), "what follows was not committed");
         assert!(!head.loses_committed(50), "a snapshot has them");
@@ -452,6 +572,7 @@ mod tests {
             vote: None,
             lineage,
             memberships: Some(vec![membership]),
+            ..Head::default()
         };
         let outline = head.outline(1, 4).expect("all are known");
         let ids: Vec<_> = outline.iter().map(RaftEntry::log_id).collect();

@@ -1,4 +1,4 @@
-//! Announces this node's leaderships to the other nodes, and resumes replication to peers that come
+//! Announces this node's leaderships to the other nodes, and notifies the groups of peers that come
 //! back up.
 //!
 //! A new leadership is announced immediately to every live peer. A peer that may have missed
@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_storage::GroupId;
 use tokio::task::JoinSet;
 
 use crate::codec;
@@ -27,8 +28,8 @@ pub(crate) async fn run_resyncs(node: Arc<NodeInner>) {
         let (broker, came) = node.resyncs.next().await;
         node.send_all_leaderships(broker).await;
         node.resyncs.resynced().insert(broker);
-        if let Some(peer) = came {
-            node.resume_with(peer).await;
+        if came.is_some() {
+            node.resume().await;
         }
     }
 }
@@ -79,7 +80,9 @@ impl NodeInner {
             let mut voters = raft.voters.iter().filter(|voter| voter.broker == broker);
             if raft.leads && voters.any(|voter| self.is_replica_alive(*voter)) {
                 self.resyncs.unacknowledged().insert((id, broker));
-                group.raft.resend_commit().await;
+                if !self.flow.disk.times().is_hung() {
+                    group.raft.resend_commit().await;
+                }
             }
         }
     }
@@ -111,6 +114,13 @@ impl NodeInner {
             incarnation: leaderships.incarnation,
         };
         self.leaders.learn(leader, &leaderships.groups);
+        if self.flow.is_stalled(self.replica.broker) {
+            // openraft cannot store the new term, so it reports no change.
+            let groups = leaderships.groups.iter();
+            for group in groups.filter_map(|(id, _)| self.group(GroupId(*id))) {
+                group.step(Event::Changed);
+            }
+        }
         if from == leaderships.leader {
             // Brokers that the process can't reach hear of it from here.
             let apart = self.transport.disconnected_pairs().into_iter();
@@ -120,20 +130,13 @@ impl NodeInner {
         }
     }
 
-    /// Resumes with a peer that has come up: replicates to it, has groups without a leader check
-    /// for one, and asks a quorum for the groups that this node led without one.
-    async fn resume_with(&self, peer: ReplicaId) {
+    /// After a peer has come up, has groups without a leader check for one, and asks a quorum for
+    /// the groups that this node led without one.
+    async fn resume(&self) {
         let mut asked = JoinSet::new();
         for group in self.open_groups() {
-            for action in group.step(Event::PeerUp(peer)) {
-                match action {
-                    Action::Replicate(peer) => group.raft.replicate_to(peer).await,
-                    Action::AskQuorum => {
-                        let group = group.clone();
-                        asked.spawn(async move { group.reconfirm_quorum().await });
-                    }
-                    _ => {}
-                }
+            if group.step(Event::PeerUp).contains(&Action::AskQuorum) {
+                asked.spawn(async move { group.reconfirm_quorum().await });
             }
         }
         asked.join_all().await;

@@ -1,15 +1,16 @@
 //! Leadership transfer: to the preferred leader when it is back, to a replica with disk space when
 //! this node has none, to any voter when this node stops, and away from a replica that is blocked
-//! by a corrupt entry.
+//! by a corrupt entry or a stalled disk.
 //!
 //! Once openraft was asked to transfer leadership, this leader takes no more writes, whether the
 //! other replica takes over or not. So a transfer is repeated, to the live voter with the longest
-//! log, until this replica no longer leads.
+//! log, until this replica no longer leads. An optional transfer therefore begins only after the
+//! successor has proved that it keeps up.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
 use crate::limits::HAND_BACKS_PER_ROUND_MAX;
@@ -29,26 +30,52 @@ const BALANCE_CALM: Duration = Duration::from_secs(5);
 const BALANCE_LAG_ENTRIES: u64 = 16;
 /// How often a stopping node checks whether there still is a voter to take over.
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
-/// How long one voter has to take over.
-const ATTEMPT: Duration = Duration::from_millis(500);
+/// How long one voter has to take over, in addition to the measured latencies.
+pub(crate) const ATTEMPT: Duration = Duration::from_millis(500);
+/// A successor that has proved that it keeps up is asked this many times before another one.
+const PROVEN_ATTEMPTS: u32 = 4;
 
 /// Transfers the leadership of a group, to `to` if possible. Returns when this replica no longer
 /// leads, or at once if another task hands it over.
 pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
-    let mut actions = group.step(Event::HandOver(to));
+    let actions = group.step(Event::HandOver(to));
     if actions.iter().any(is_attempt) {
-        // A replica that has written nothing since its process began does not know how much of its
-        // log is on disk, and would refuse to lead, again and again: it is given an entry to write.
-        let written = timeout(ATTEMPT, group.write_blank()).await;
-        if !matches!(written, Ok(true)) {
-            debug!(
-                group = %group.id,
-                "failed to write a blank entry before the leadership transfer"
-            );
-        }
+        let is_proven = keeps_up(&group, to).await;
+        transfer(&node, &group, to, is_proven, actions).await;
     }
+}
+
+/// As [`hand_over`], but this replica continues to lead if `to` does not keep up.
+async fn offer(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
+    let term = group.leadership.ready_term();
+    if keeps_up(&group, to).await && group.leadership.ready_term() == term {
+        transfer(&node, &group, to, true, group.step(Event::HandOver(to))).await;
+    }
+}
+
+/// Writes a blank entry, and returns whether `follower` has synced it in time. Without a write, a
+/// restarted replica would not know how much of its log is durable, and would refuse to lead.
+async fn keeps_up(group: &ReplicaInner, follower: ReplicaId) -> bool {
+    let synced = async {
+        match group.write_blank().await {
+            Some(index) => group.raft.wait_synced(follower, index).await,
+            None => false,
+        }
+    };
+    let keeps_up = group.within_patience(ATTEMPT, synced).await == Some(true);
+    debug!(group = %group.id, %follower, keeps_up, "tested a successor");
+    keeps_up
+}
+
+async fn transfer(
+    node: &NodeInner,
+    group: &ReplicaInner,
+    to: ReplicaId,
+    is_proven: bool,
+    mut actions: Vec<Action>,
+) {
+    let mut attempts_left = if is_proven { PROVEN_ATTEMPTS } else { 1 };
     while let Some(attempt) = actions.into_iter().find(is_attempt) {
-        let deadline = Instant::now() + ATTEMPT;
         if let Action::TransferTo(successor) = attempt {
             debug!(group = %group.id, to = %successor, "transferring leadership");
             group.raft.transfer_to(successor).await;
@@ -59,9 +86,13 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
             group.raft.abort_transfer(to, last).await;
         }
         // After a time-out this replica still leads, and another one is asked.
-        drop(timeout_at(deadline, leads_no_more(&group)).await);
+        group.within_patience(ATTEMPT, leads_no_more(group)).await;
+        attempts_left = attempts_left.saturating_sub(1);
+        let is_usable =
+            |it| it == to && node.is_replica_alive(it) && !is_avoided(node, group, it.broker);
+        let again = group.successor(is_usable).filter(|_| attempts_left > 0);
         // The log no longer grows, so a voter that still lags may never catch up.
-        let next = successor_within(&node, &group, 0);
+        let next = again.or_else(|| successor_within(node, group, 0));
         actions = group.step(Event::TransferTimedOut(next));
     }
 }
@@ -82,10 +113,10 @@ pub(crate) async fn leads_no_more(group: &ReplicaInner) {
     }
 }
 
-/// Whether a broker should not lead a group for lack of disk space. Only groups with records, which
-/// their owner purges, are affected: the others accept writes on a full disk.
+/// Whether a broker should not lead a group because its disk is stalled or full. A full disk affects
+/// only groups with records, which their owner purges: the others still accept writes.
 pub(crate) fn is_avoided(node: &NodeInner, group: &ReplicaInner, broker: u32) -> bool {
-    group.purged_by_owner && node.disk_states.lacks_space(broker)
+    node.flow.is_stalled(broker) || (group.purged_by_owner && node.disk_states.lacks_space(broker))
 }
 
 /// The live voter with the longest log. A voter that lacks disk space is passed over if another
@@ -98,10 +129,11 @@ pub(crate) fn successor(node: &NodeInner, group: &ReplicaInner) -> Option<Replic
 fn successor_within(node: &NodeInner, group: &ReplicaInner, lag_max: u64) -> Option<ReplicaId> {
     let is_alive = |replica| node.is_replica_alive(replica);
     let has_space = |it: ReplicaId| is_alive(it) && !is_avoided(node, group, it.broker);
-    let with_space = group.raft.successor(has_space);
+    let with_space = group.successor(has_space);
     with_space
         .filter(|it| group.raft.lag_entries(*it) <= lag_max)
-        .or_else(|| group.raft.successor(is_alive))
+        .or_else(|| group.successor(|it| is_alive(it) && !node.flow.is_stalled(it.broker)))
+        .or_else(|| group.successor(is_alive))
 }
 
 /// Waits until no other voter of the group is alive.
@@ -134,7 +166,7 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
             groups => info!(groups, "transferring leadership to preferred replicas"),
         }
         for (successor, group) in due {
-            tokio::spawn(hand_over(node.clone(), group, successor));
+            tokio::spawn(offer(node.clone(), group, successor));
         }
     }
 }
@@ -143,7 +175,7 @@ pub(crate) async fn run_balance(node: Arc<NodeInner>) {
 /// that still serves waits for a successor that has caught up.
 fn transfer_blocked(node: &Arc<NodeInner>) {
     for group in node.blocked_leaders() {
-        let successor = group.raft.successor(|it| node.is_calm(it, BALANCE_CALM));
+        let successor = group.successor(|it| node.is_calm(it, BALANCE_CALM));
         let serves = group.leadership.ready_term().is_some();
         if let Some(successor) = successor.filter(|it| !serves || has_caught_up(node, &group, *it))
         {

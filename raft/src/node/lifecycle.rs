@@ -16,11 +16,10 @@ use tracing::{debug, warn};
 use crate::blocking;
 use crate::log::entry::membership_entry;
 use crate::log::owner::{self, StoredLog};
-use crate::log::storage::LogStorage;
+use crate::log::storage::{LogServices, LogStorage};
 use crate::machine::apply::{CheckpointPolicy, Driver};
 use crate::machine::checkpoint;
 use crate::machine::state_machine::AnyMachine;
-use crate::node::learner_pace::Learners;
 use crate::node::state::NodeInner;
 use crate::recovery::restoration;
 use crate::replica::handle::Replica;
@@ -32,6 +31,7 @@ use crate::replica::votes::Votes;
 use crate::replication::network::Network;
 use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
+use crate::replication::streams::Streams;
 use crate::runtime::Tasks;
 use crate::types::ReplicaId;
 
@@ -113,8 +113,13 @@ async fn open(
     };
     let purge_due = inner.purge_due.clone();
     let lifecycle = inner.repairs.opening(id);
-    let (repairs, log_lifecycle) = (inner.repairs.clone(), lifecycle.clone());
-    let (notes, activity) = (inner.commit_notes.clone(), inner.activity.clone());
+    let log_lifecycle = lifecycle.clone();
+    let services = LogServices {
+        repairs: inner.repairs.clone(),
+        notes: inner.commit_notes.clone(),
+        activity: inner.activity.clone(),
+        flow: inner.flow.clone(),
+    };
     let founders: BTreeSet<ReplicaId> = spec.voters.iter().copied().collect();
     let store = inner.store.clone();
     let opened = blocking::run(store.never_blocks(), move || {
@@ -143,15 +148,7 @@ async fn open(
             stored.submit(Write::Append(vec![first]), None);
             state = stored.state();
         }
-        let log = LogStorage::new(
-            id,
-            stored.clone(),
-            repairs,
-            log_lifecycle,
-            notes,
-            activity,
-            &state,
-        )?;
+        let log = LogStorage::new(id, stored.clone(), services, log_lifecycle, &state)?;
         let driver = Driver::open(id, stored.clone(), machine, policy, purge_due, &state)?;
         let floor = restoration::floor(&stored)?;
         Ok::<_, String>(Some((stored, log, driver, is_new, floor)))
@@ -168,29 +165,29 @@ async fn open(
     let progress = driver.progress();
     let stored_leadership = log.stored_leadership();
     let past = ReplicaHistory::new(log.clone(), inner.pasts.clone());
-    let learners = Arc::<Learners>::default();
-    let votes = Arc::<Votes>::default();
-    let serving_followers = Arc::<ServingFollowers>::default();
-    let network = Network {
-        resyncs: inner.resyncs.clone(),
+    let network = Arc::new(Network {
         group: id,
+        replica: spec.replica,
+        log: log.clone(),
+        has_records: spec.purge_behind_checkpoints.is_none(),
         transport: inner.transport.clone(),
+        flow: inner.flow.clone(),
         elections: inner.elections.clone(),
         commit_notice_wait: spec.commit_notice_wait,
-        serving_followers: serving_followers.clone(),
-        takes_turns: spec.purge_behind_checkpoints.is_none(),
-        learners: learners.clone(),
-        votes: votes.clone(),
-        pace: inner.learner_pace.clone(),
+        serving_followers: ServingFollowers::default(),
+        streams: Streams::default(),
+        voters: Arc::default(),
+        votes: Votes::default(),
         lifecycle: lifecycle.clone(),
-    };
+        resyncs: inner.resyncs.clone(),
+    });
     let replica = spec.replica;
     assert!(
         replica.is_on(inner.replica),
         "{id} is opened as a replica of another node"
     );
-    let opening = log.clone();
-    let raft = Raft::build(replica, inner.raft_config.clone(), network, log, driver).await;
+    let config = inner.raft_config.clone();
+    let raft = Raft::build(replica, config, network.clone(), log, driver).await;
     let raft = match raft {
         Ok(raft) => raft,
         Err(error) => {
@@ -198,7 +195,7 @@ async fn open(
             return Err(error.into());
         }
     };
-    opening.opened();
+    network.log.opened();
     let tasks = Tasks::default();
     if spec.purge_behind_checkpoints.is_none() {
         tasks.scope(async { raft.run() }).await;
@@ -221,10 +218,8 @@ async fn open(
         refused: None.into(),
         lacks_space: false.into(),
         floor,
-        learners,
-        pace: inner.learner_pace.clone(),
-        votes,
-        serving_followers,
+        network,
+        overtaken: Vec::new().into(),
         machine: machine_type,
         clock: inner.transport.clock(),
         purged_by_owner: spec.purge_behind_checkpoints.is_none(),

@@ -1,4 +1,5 @@
-//! Restarts replication that has stalled because openraft is waiting for a heartbeat.
+//! Watches lagging followers: restarts their stalled replication, and keeps them from blocking a
+//! purge (`crate::replication::streams`).
 //!
 //! After a replica has installed a snapshot, openraft's leader sometimes sends it nothing more
 //! until the next write or heartbeat. openraft's heartbeats are disabled (see
@@ -10,13 +11,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_storage::GroupId;
+use drave_storage::{GroupId, Unpoisoned};
 use futures_util::future::join_all;
 use tracing::{debug, info};
 
 use crate::limits::NUDGES_PER_ROUND_MAX;
 use crate::log::activity::Selection;
 use crate::node::state::NodeInner;
+use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
 use crate::types::ReplicaId;
 
@@ -30,6 +32,7 @@ const BLANK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Restarts stalled replication of the groups led here, for as long as the node runs.
 pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut before: HashMap<GroupId, u64> = HashMap::new();
+    let mut marks: HashMap<GroupId, Marks> = HashMap::new();
     // Also while this node does not serve them for a moment.
     let mut incomplete = HashSet::new();
     for round in 0u64.. {
@@ -43,24 +46,23 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
             node.activity.groups()
         };
         incomplete.retain(|group| node.group(*group).is_some());
+        let last_marks = std::mem::take(&mut marks);
         groups.add(incomplete.iter().copied());
         for group in node.led_groups(&groups) {
             if group.raft.slowest_follower(|_| true).is_none() {
                 incomplete.remove(&group.id);
+                group.overtaken.lock().unpoisoned().clear();
                 continue;
             }
             // Also for a replica that is dead now.
             incomplete.insert(group.id);
-            if node.learner_pace.has_waiting(group.id) {
-                continue;
-            }
+            let last = last_marks.get(&group.id).copied();
+            marks.insert(group.id, unblock_purge(&node, &group, last));
             let is_alive = |replica| node.is_replica_alive(replica);
             let Some(position) = group.raft.slowest_follower(is_alive) else {
                 continue;
             };
-            // Behind a link that is full, a replica may only wait for its turn.
-            let could_move =
-                |it: ReplicaId| is_alive(it) && !node.transport.is_backed_up(it.broker);
+            let could_move = |it| is_alive(it) && !is_held_back(&node, group.id, it);
             if before.get(&group.id) == Some(&position)
                 && group.raft.slowest_follower(could_move) == Some(position)
             {
@@ -76,10 +78,52 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     }
 }
 
+/// Whether flow control or a slow disk explains why a replica makes no progress.
+fn is_held_back(node: &NodeInner, group: GroupId, replica: ReplicaId) -> bool {
+    let (flow, broker) = (&node.flow, replica.broker);
+    broker == node.replica.broker
+        || flow.peer(broker).has_waiters()
+        || flow.throttles.applies_to((group, broker))
+        || flow.latency_of(broker) > CHECK_INTERVAL / 2
+}
+
+/// The state of a leader's log in one round.
+#[derive(Clone, Copy)]
+struct Marks {
+    /// The index after the last entry that is to be purged.
+    purge_end: u64,
+    applied: Option<u64>,
+}
+
+/// Interrupts the streams for which openraft postpones a purge. A live follower has one round to
+/// fetch the entries.
+fn unblock_purge(node: &NodeInner, group: &ReplicaInner, last: Option<Marks>) -> Marks {
+    let (purge, ends) = (group.raft.postponed_purge(), group.raft.follower_ends());
+    let is_overdue = last.is_some_and(|last| purge.start < last.purge_end)
+        && !planted_bugs::POSTPONE_PURGES.is_planted();
+    let mut overtaken = group.overtaken.lock().unpoisoned();
+    let before = std::mem::take(&mut *overtaken);
+    for (follower, end) in ends {
+        let is_alive = node.is_replica_alive(follower);
+        let is_overtaken = !purge.is_empty() && end < purge.end && (is_overdue || !is_alive);
+        if is_overtaken {
+            group.network.streams.interrupt(follower);
+        }
+        let lags = last.is_some_and(|last| Some(end) <= last.applied);
+        if is_alive && lags && (is_overtaken || before.contains(&follower)) {
+            overtaken.push(follower);
+        }
+    }
+    Marks {
+        purge_end: purge.end,
+        applied: group.progress.applied(),
+    }
+}
+
 async fn nudge(group: Arc<ReplicaInner>) {
     info!(group = %group.id, "replication to a live replica has stalled, writing a blank entry");
     let blank = tokio::time::timeout(BLANK_TIMEOUT, group.write_blank());
-    if !matches!(blank.await, Ok(true)) {
+    if !matches!(blank.await, Ok(Some(_))) {
         debug!(group = %group.id, "the blank entry is not committed yet");
     }
 }

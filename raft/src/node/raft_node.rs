@@ -17,6 +17,8 @@ use tracing::warn;
 use crate::address::HostPort;
 use crate::blocking;
 use crate::config::raft_config;
+use crate::flow::Flow;
+use crate::flow::throttle::Throttle;
 use crate::limits::PURGES_QUEUED_MAX;
 use crate::log::activity::Selection;
 use crate::log::owner::{self, StoredLog};
@@ -29,9 +31,9 @@ use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::hand_over::{
     hand_over, is_avoided, leads_no_more, no_successor, run_balance, successor,
 };
-use crate::node::learner_pace::Throttle;
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::nudge::run_nudges;
+use crate::node::stalled_disks::run_stalled_disks;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
 use crate::replica::handle::Replica;
@@ -113,6 +115,7 @@ impl RaftNode {
             }
             None => rand::random(),
         };
+        let store_path = config.directory.as_ref().map(|it| it.store_path());
         let transport_config = TransportConfig {
             local: config.replica,
             incarnation,
@@ -143,7 +146,7 @@ impl RaftNode {
                 transport,
                 elections: Arc::default(),
                 store,
-                learner_pace: Arc::default(),
+                flow: Flow::new(config.replica.broker),
                 groups: RwLock::default(),
                 open_groups_held: Arc::default(),
                 opening: (0..64).map(|_| tokio::sync::Mutex::new(())).collect(),
@@ -169,6 +172,10 @@ impl RaftNode {
         tasks.spawn(run_resyncs(inner.clone()));
         tasks.spawn(run_balance(inner.clone()));
         tasks.spawn(run_nudges(inner.clone()));
+        tasks.spawn(run_stalled_disks(
+            inner.clone(),
+            store_path.unwrap_or_default(),
+        ));
         tasks.spawn(inner.commit_notes.clone().run());
         tasks.spawn(inner.activity.clone().run());
         Ok(Arc::new(RaftNode {
@@ -423,17 +430,34 @@ impl RaftNode {
         (self.inner.disk_states).set(self.inner.replica.broker, states);
     }
 
-    /// Whether a broker is kept from leading a group for lack of disk space.
+    /// Whether a broker is kept from leading a group by a full or stalled disk.
     pub fn avoids_leadership_on(&self, group: GroupId, broker: u32) -> bool {
         match self.inner.group(group) {
             Some(group) => is_avoided(&self.inner, &group, broker),
-            None => self.inner.disk_states.lacks_space(broker),
+            None => self.inner.disk_states.lacks_space(broker) || self.is_disk_stalled(broker),
         }
     }
 
     /// Sets how fast replicas that catch up get entries from the groups that are led here.
     pub fn set_throttle(&self, throttle: Throttle) {
-        self.inner.learner_pace.set_throttle(throttle);
+        self.inner.flow.throttles.set(throttle);
+    }
+
+    /// Bounds the bytes of records that are in flight to this node's disk, and those to its peers.
+    pub fn set_flow_budget(&self, bytes: usize) {
+        self.inner.flow.set_budget(bytes);
+    }
+
+    /// The duration of the current or last sync, while this node's disk is stalled: hung, or far
+    /// slower than the disks of most peers.
+    pub fn disk_stall(&self) -> Option<Duration> {
+        let is_stalled = self.is_disk_stalled(self.inner.replica.broker);
+        is_stalled.then(|| self.inner.flow.disk.times().sync)
+    }
+
+    /// Whether a live broker reports that its disk is stalled.
+    pub fn is_disk_stalled(&self, broker: u32) -> bool {
+        self.inner.flow.is_stalled(broker)
     }
 
     /// Registers the handler of a service for [`RaftNode::call`].

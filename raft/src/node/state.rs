@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use crate::flow::Flow;
 use crate::log::activity::{Activity, Selection};
 use crate::log::commit_notes::CommitNotes;
 use crate::log::repairs::Repairs;
@@ -21,7 +22,6 @@ use crate::machine::side_data::SideDataSlot;
 use crate::node::disk_states::DiskStates;
 use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
-use crate::node::learner_pace::LearnerPace;
 use crate::node::resyncs::Resyncs;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
@@ -45,7 +45,7 @@ pub(crate) struct NodeInner {
     pub(crate) activity: Arc<Activity>,
     pub(crate) pasts: Arc<NodeHistories>,
     pub(crate) disk_states: DiskStates,
-    pub(crate) learner_pace: Arc<LearnerPace>,
+    pub(crate) flow: Arc<Flow>,
     pub(crate) groups: RwLock<HashMap<GroupId, Arc<ReplicaInner>>>,
     /// Counts the open groups; see [`crate::machine::apply::CheckpointPolicy`].
     pub(crate) open_groups_held: Arc<()>,
@@ -136,12 +136,16 @@ impl NodeInner {
         if let PeerEvent::Up { peer, incarnation } | PeerEvent::Restarted { peer, incarnation } =
             &event
         {
+            self.flow.on_peer(peer.broker, Some(*incarnation));
             self.pasts.peer_up(*peer, *incarnation);
             let mut up_since = self.up_since.lock().unpoisoned();
             up_since.insert(*peer, Instant::now());
         }
         match &event {
-            PeerEvent::Down { broker, .. } => self.node_gone(*broker, false),
+            PeerEvent::Down { broker, .. } => {
+                self.flow.on_peer(*broker, None);
+                self.node_gone(*broker, false);
+            }
             PeerEvent::Restarted { peer, .. } => {
                 self.node_gone(peer.broker, true);
                 self.resyncs.peer_up(*peer);

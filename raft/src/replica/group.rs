@@ -2,12 +2,14 @@
 
 use std::marker::PhantomData;
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use bytes::Bytes;
 
 use crate::config::Responder;
-use crate::limits::COMMAND_BYTES_MAX;
+use crate::flow::window::Credit;
+use crate::limits::{COMMAND_BYTES_MAX, CONTROL_COMMAND_BYTES_MAX};
 use crate::machine::state_machine::{COMMAND_TAG_MIN, Command, StateMachine};
 use crate::replica::handle::Replica;
 use crate::replica::leadership::{Action, Event};
@@ -53,29 +55,78 @@ impl<M: StateMachine> Group<M> {
         }
     }
 
-    /// Submits a command. Commands are appended in the order of these calls. Await the result for
-    /// the outcome.
+    /// Waits until this node's disk can take about `bytes` of records. Fails if the leadership
+    /// changes meanwhile.
+    pub async fn admit(&self, bytes: usize) -> Result<Credit, ProposeError> {
+        let inner = &self.replica.inner;
+        let term = self.ready_term();
+        let changed = async {
+            let mut leadership = self.watch_leadership();
+            while self.ready_term() == term && term.is_some() {
+                tokio::select! {
+                    _ = leadership.changed() => {}
+                    () = inner.closed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            credit = inner.network.flow.admit_proposal(bytes) => {
+                let is_same = term.is_none() || self.ready_term() == term;
+                is_same.then_some(credit).ok_or_else(|| inner.not_leader())
+            }
+            () = changed => Err(inner.not_leader()),
+        }
+    }
+
+    /// Submits a command. Commands are appended in the order in which these calls return. Await the
+    /// result for the outcome. In a group with records, a large command first waits for credit.
     pub async fn submit(
         &self,
         command: M::Command,
+    ) -> Result<PendingProposal<M::Reply>, ProposeError> {
+        let (tag, payload) = command.encode();
+        let mut credit = None;
+        if self.replica.inner.purged_by_owner && payload.len() > CONTROL_COMMAND_BYTES_MAX {
+            credit = Some(Box::pin(self.admit(payload.len())).await?);
+        }
+        self.submit_encoded(tag, payload, credit).await
+    }
+
+    /// As [`Group::submit`], with the credit from [`Group::admit`].
+    pub async fn submit_admitted(
+        &self,
+        command: M::Command,
+        mut credit: Credit,
+    ) -> Result<PendingProposal<M::Reply>, ProposeError> {
+        let (tag, payload) = command.encode();
+        credit.resize(payload.len());
+        self.submit_encoded(tag, payload, Some(credit)).await
+    }
+
+    async fn submit_encoded(
+        &self,
+        tag: u8,
+        payload: Bytes,
+        mut credit: Option<Credit>,
     ) -> Result<PendingProposal<M::Reply>, ProposeError> {
         let inner = &self.replica.inner;
         if inner.is_closed() {
             return Err(ProposeError::Closed);
         }
         // Registered before the quorum is checked, so that no loss in between is missed.
-        let mut lost_quorum = Box::pin(inner.leadership.lost_quorum());
-        if !inner.leadership.may_write() {
+        let lost_quorum = Box::pin(inner.leadership.lost_quorum());
+        if self.ready_term().is_none() {
             let actions = inner.step(Event::Write);
             if actions.contains(&Action::RefuseWrite) {
                 return Err(inner.not_leader());
             }
-            tokio::select! {
-                confirmed = inner.confirm_quorum() => confirmed?,
-                () = &mut lost_quorum => return Err(ProposeError::NotLeader { leadership: None }),
+            if actions.contains(&Action::AskQuorum) {
+                // Other groups must not wait for this quorum.
+                credit = None;
+                inner.confirm_quorum().await?;
             }
         }
-        let (tag, payload) = command.encode();
         assert!(tag >= COMMAND_TAG_MIN, "tag {tag} is reserved for Raft");
         if payload.len() > COMMAND_BYTES_MAX {
             // No later entry could be committed behind it.
@@ -85,11 +136,8 @@ impl<M: StateMachine> Group<M> {
             tag,
             stamp: inner.clock.now_ms(),
             payload,
+            credit: credit.map(Arc::new),
         };
-        if inner.purged_by_owner {
-            inner.pace.note_served();
-        }
-        let submitted = Instant::now();
         let (responder, outcome) = Responder::new();
         match inner
             .raft
@@ -101,7 +149,6 @@ impl<M: StateMachine> Group<M> {
                 outcome,
                 lost_quorum,
                 group: inner.clone(),
-                submitted,
                 reply: PhantomData,
             }),
             Err(_) => Err(ProposeError::Closed),

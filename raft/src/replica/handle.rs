@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_storage::{Block, Entry, GroupId, SharedLog, StorageError};
+use drave_storage::{Block, Entry, GroupId, SharedLog, StorageError, Unpoisoned};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::blocking;
 use crate::limits::APPLY_READ_BYTES_MAX;
@@ -122,18 +121,13 @@ impl Replica {
     /// Returns when a quorum has confirmed that this replica still leads, and everything that was
     /// committed before the call is applied.
     pub async fn read_barrier(&self, timeout: Duration) -> Result<(), ProposeError> {
-        if self.inner.is_closed() {
-            return Err(ProposeError::Closed);
-        }
-        let asked = Instant::now();
-        match tokio::time::timeout(timeout, self.inner.raft.ask_quorum()).await {
-            Ok(true) => {
-                self.inner.leadership.quorum_confirmed(asked);
-                Ok(())
-            }
-            Ok(false) => Err(self.inner.not_leader()),
-            Err(_) => Err(ProposeError::Unknown),
-        }
+        let confirmed = tokio::time::timeout(timeout, self.inner.confirm_quorum()).await;
+        confirmed.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// The live followers that a purge on this leader has overtaken, until they have caught up.
+    pub fn overtaken_followers(&self) -> Vec<ReplicaId> {
+        self.inner.overtaken.lock().unpoisoned().clone()
     }
 
     /// The log in the store. Entries on disk are to be read with [`Replica::read_blocking`], which
@@ -245,7 +239,7 @@ impl Replica {
 
     /// Sets the brokers whose followers serve reads. They get commit notices without delay.
     pub fn set_serving_followers(&self, brokers: impl Iterator<Item = u32>) {
-        self.inner.serving_followers.set(brokers);
+        self.inner.network.serving_followers.set(brokers);
     }
 
     /// Sets the placement of the group, the preferred leader first: the order in which replicas

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_storage::{GroupId, SharedLog, abort};
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -19,12 +20,10 @@ use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
 use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
-use crate::node::learner_pace::{LearnerPace, Learners};
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
-use crate::replica::votes::Votes;
-use crate::replication::notices::ServingFollowers;
+use crate::replication::network::Network;
 use crate::replication::past::ReplicaHistory;
 use crate::runtime::Tasks;
 use crate::transport::Transport;
@@ -32,6 +31,8 @@ use crate::types::{Leadership, ProposeError, ReplicaId};
 
 /// Within this time, a runtime that is dropped ends all of its tasks.
 const RUNTIME_END: Duration = Duration::from_millis(500);
+/// One step of an election or a transfer may take as long as this many durable writes.
+const PATIENCE_WRITES: u32 = 4;
 
 /// Shared by the handles and the tasks of a replica.
 pub(crate) struct ReplicaInner {
@@ -50,12 +51,9 @@ pub(crate) struct ReplicaInner {
     pub(crate) lacks_space: AtomicBool,
     /// Entry that a leader must have; see `crate::recovery::restoration`.
     pub(crate) floor: Option<EntryId>,
-    /// Replicas that catch up, while this one leads; none of a group whose learners are there to stay.
-    pub(crate) learners: Arc<Learners>,
-    pub(crate) pace: Arc<LearnerPace>,
-    /// What the others had when they elected this replica.
-    pub(crate) votes: Arc<Votes>,
-    pub(crate) serving_followers: Arc<ServingFollowers>,
+    pub(crate) network: Arc<Network>,
+    /// See [`crate::Replica::overtaken_followers`].
+    pub(crate) overtaken: std::sync::Mutex<Vec<ReplicaId>>,
     /// Type of the state machine; [`crate::Group`] checks it.
     pub(crate) machine: TypeId,
     /// Stamps the proposals.
@@ -87,6 +85,9 @@ impl ReplicaInner {
         let voters = view.raft.voters.iter();
         let here = voters.filter(|voter| voter.broker == self.replica.broker);
         (self.is_sole_voter_here).store(here.eq([&self.replica]), Ordering::Relaxed);
+        if **self.network.voters.load() != view.raft.voters {
+            self.network.voters.store(view.raft.voters.clone().into());
+        }
         let actions = record.step(event, &view, Instant::now());
         self.leadership.set_ready_term(record.ready_term());
         for action in &actions {
@@ -97,8 +98,14 @@ impl ReplicaInner {
 
     /// The group as openraft and the other nodes see it now.
     fn view(&self, placement: &[ReplicaId]) -> GroupView {
-        let raft = self.raft.view();
+        let mut raft = self.raft.view();
         let heard = self.leaders.get(self.id);
+        let is_deposed = raft.leads
+            && heard.is_some_and(|heard| heard.term > raft.term)
+            && self.network.flow.is_stalled(self.replica.broker);
+        if is_deposed {
+            (raft.leader, raft.leads) = (None, false);
+        }
         let heard = heard.filter(|heard| self.transport.is_process_alive(heard.leader));
         let heard = heard.map(|heard| {
             // Announced by its node, which other groups know by other ids.
@@ -120,14 +127,53 @@ impl ReplicaInner {
             }
         }
         alive.retain(|replica| self.transport.is_replica_alive(*replica));
+        let voters = raft.voters.iter().copied();
         GroupView {
             alive,
             applied_term: self.progress.applied_term(),
             heard,
             appended: self.leadership.appended(),
-            confirmed: self.leadership.confirmed(),
+            unfit: Vec::from_iter(voters.filter(|voter| self.is_unfit(*voter, &raft.voters))),
+            is_deposed,
+            voted: self.network.log.voted_at(),
+            patience: self.patience(),
             raft,
         }
+    }
+
+    /// Whether the replica's disk is stalled, and a majority of the voters has much faster disks.
+    pub(crate) fn is_unfit(&self, replica: ReplicaId, voters: &[ReplicaId]) -> bool {
+        let flow = &self.network.flow;
+        let faster = voters.iter().filter(|voter| {
+            flow.is_much_faster(voter.broker, replica.broker)
+                && self.transport.is_replica_alive(**voter)
+        });
+        flow.is_stalled(replica.broker) && faster.count() > voters.len() / 2
+    }
+
+    /// How long one step of an election or a transfer may take, at the voters' measured latency.
+    pub(crate) fn patience(&self) -> Duration {
+        let (flow, voters) = (&self.network.flow, self.network.voters.load());
+        let fit = voters.iter().filter(|it| !self.is_unfit(**it, &voters));
+        let latency = fit.map(|voter| flow.latency_of(voter.broker)).max();
+        latency.unwrap_or_default() * PATIENCE_WRITES
+    }
+
+    /// Runs `work` for at most `base` plus the patience, which grows while a sync takes long.
+    pub(crate) async fn within_patience<T>(
+        &self,
+        base: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let (began, mut work) = (Instant::now(), std::pin::pin!(work));
+        while let Some(left) = (base + self.patience()).checked_sub(began.elapsed())
+            && !left.is_zero()
+        {
+            if let Ok(output) = timeout(left.min(base), &mut work).await {
+                return Some(output);
+            }
+        }
+        None
     }
 
     /// Called under the lock of the record, so that the last leadership published is the record's.
@@ -154,7 +200,7 @@ impl ReplicaInner {
             Action::AskQuorum
             | Action::RefuseWrite
             | Action::DenyPreVote(_)
-            | Action::Replicate(_)
+            | Action::AwaitLease
             | Action::HandBack(_)
             | Action::TransferTo(_)
             | Action::AwaitSuccessor => {}
@@ -169,17 +215,17 @@ impl ReplicaInner {
         }
     }
 
+    /// The usable voter with the longest log, apart from this one. The placement breaks ties.
+    pub(crate) fn successor(&self, is_usable: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
+        let placement = self.leadership.lock().placement().to_vec();
+        self.raft.successor(&placement, is_usable)
+    }
+
     /// Reports changes of openraft's state to the record, until the replica is closed.
     pub(crate) async fn follow(&self) {
         let mut changes = self.raft.changes();
         loop {
             self.step(Event::Changed);
-            if self.purged_by_owner {
-                let members = self.raft.catching_up();
-                if **self.learners.load() != members {
-                    self.learners.store(Arc::new(members));
-                }
-            }
             let goes_on = tokio::select! {
                 changed = changes.next() => changed,
                 () = self.progress.raft_entry_applied() => true,
@@ -229,23 +275,30 @@ impl ReplicaInner {
         drop(closed.wait_for(|closed| *closed).await);
     }
 
-    /// Asks a quorum whether this replica still leads if the lease may have expired, as it does at
-    /// rest: openraft refuses writes without one.
-    pub(crate) async fn confirm_quorum(&self) -> Result<(), ProposeError> {
-        // openraft would log an error for each call after the end.
-        if self.is_closed() {
-            return Err(ProposeError::Closed);
-        }
-        if self.leadership.confirm(self.raft.ask_quorum()).await {
-            Ok(())
-        } else {
-            Err(self.not_leader())
-        }
+    /// Waits until a quorum has confirmed that this replica still leads, and all earlier commits
+    /// are applied. A slow quorum is no failure: the caller sets the deadline.
+    pub(crate) fn confirm_quorum(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async {
+            let mut lost_quorum = std::pin::pin!(self.leadership.lost_quorum());
+            let mut wait = LEASE + self.patience();
+            // openraft would log an error for each call after the end.
+            while !self.is_closed() {
+                let confirmed = tokio::select! {
+                    confirmed = self.raft.ask_quorum(wait) => confirmed,
+                    () = &mut lost_quorum => Some(false),
+                };
+                match confirmed {
+                    Some(true) => return Ok(()),
+                    None if !self.step(Event::Write).contains(&Action::RefuseWrite) => wait *= 2,
+                    _ => return Err(self.not_leader()),
+                }
+            }
+            Err(ProposeError::Closed)
+        })
     }
 
-    /// Asks a quorum whether this replica still leads, however fresh the lease is.
+    /// Asks a quorum whether this replica still leads, and reports that to the record.
     pub(crate) async fn reconfirm_quorum(&self) {
-        self.leadership.expire_quorum();
         let asked = timeout(LEASE, self.confirm_quorum()).await;
         if !matches!(asked, Ok(Ok(()))) {
             debug!(group = %self.id, "failed to confirm leadership with a quorum");
@@ -253,9 +306,12 @@ impl ReplicaInner {
         self.step(Event::QuorumAsked);
     }
 
-    /// Writes a blank entry. Returns whether it was committed.
-    pub(crate) async fn write_blank(&self) -> bool {
-        self.confirm_quorum().await.is_ok() && self.raft.write_blank().await
+    /// Writes a blank entry. Returns its index if it was committed.
+    pub(crate) async fn write_blank(&self) -> Option<u64> {
+        if self.leadership.ready_term().is_none() {
+            self.confirm_quorum().await.ok()?;
+        }
+        self.raft.write_blank().await
     }
 
     /// Error for a proposal that was not appended.

@@ -12,7 +12,7 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::replica::leadership::{Record, is_fresh};
+use crate::replica::leadership::Record;
 use crate::types::Leadership;
 
 /// A leadership record, and the state around it that needs no lock.
@@ -22,13 +22,9 @@ pub(crate) struct LeadershipCell {
     ready_term: AtomicU64,
     published: watch::Sender<Option<Leadership>>,
     lost_quorum: Arc<Notify>,
-    /// Held while a quorum is asked, so that one question serves all that wait.
-    asking: tokio::sync::Mutex<()>,
     epoch: Instant,
     /// When the last append of a leader arrived, in ms after `epoch`; 0: never.
     appended_ms: AtomicU64,
-    /// When a quorum is last known to have followed this leader, in ms after `epoch`; 0: unknown.
-    confirmed_ms: AtomicU64,
 }
 
 impl LeadershipCell {
@@ -38,10 +34,8 @@ impl LeadershipCell {
             ready_term: AtomicU64::new(0),
             published: watch::Sender::new(None),
             lost_quorum: Arc::default(),
-            asking: tokio::sync::Mutex::default(),
             epoch: Instant::now(),
             appended_ms: AtomicU64::new(0),
-            confirmed_ms: AtomicU64::new(0),
         }
     }
 
@@ -77,7 +71,6 @@ impl LeadershipCell {
 
     /// Resolves every [`LeadershipCell::lost_quorum`].
     pub(crate) fn end_commit_waits(&self) {
-        self.expire_quorum();
         self.lost_quorum.notify_waiters();
     }
 
@@ -104,50 +97,5 @@ impl LeadershipCell {
     /// When the last append of a leader arrived, rounded up to the next millisecond.
     pub(crate) fn appended(&self) -> Option<Instant> {
         self.at(&self.appended_ms)
-    }
-
-    /// Notes that a quorum followed this leader at `at`.
-    pub(crate) fn quorum_confirmed(&self, at: Instant) {
-        let at = self.since_epoch(at);
-        self.confirmed_ms.fetch_max(at, Ordering::Relaxed);
-    }
-
-    /// Forgets the last confirmation: openraft says that the lease has expired, or may be wrong in
-    /// saying that it has not.
-    pub(crate) fn expire_quorum(&self) {
-        self.confirmed_ms.store(0, Ordering::Relaxed);
-    }
-
-    /// When a quorum last followed this leader, to the millisecond.
-    pub(crate) fn confirmed(&self) -> Option<Instant> {
-        self.at(&self.confirmed_ms)
-    }
-
-    fn is_confirmed(&self) -> bool {
-        let confirmed = self.confirmed();
-        confirmed.is_some_and(|at| is_fresh(at, Instant::now()))
-    }
-
-    /// Returns whether a write can go ahead without asking the record.
-    pub(crate) fn may_write(&self) -> bool {
-        self.ready_term().is_some() && self.is_confirmed()
-    }
-
-    /// Returns whether a quorum has followed this leader lately. If that is not known, `ask_quorum`
-    /// finds out.
-    pub(crate) async fn confirm(&self, ask_quorum: impl Future<Output = bool>) -> bool {
-        if self.is_confirmed() {
-            return true;
-        }
-        let _one_at_a_time = self.asking.lock().await;
-        if self.is_confirmed() {
-            return true;
-        }
-        let began = Instant::now();
-        let follows = ask_quorum.await;
-        if follows {
-            self.quorum_confirmed(began);
-        }
-        follows
     }
 }

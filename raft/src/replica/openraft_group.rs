@@ -2,19 +2,21 @@
 //! openraft instance.
 
 use std::future::Future;
+use std::ops::Range;
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::LinearizableReadError;
 use openraft::metrics::RaftServerMetrics;
-use openraft::raft::VoteRequest;
+use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{Raft, ReadPolicy, ServerState};
+use openraft::{Raft, ServerState};
 use tracing::debug;
 
 use crate::config::Types;
 use crate::log::entry::EntryId;
 use crate::machine::apply::Driver;
-use crate::node::learner_pace::Members;
 use crate::replica::leadership::RaftView;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
@@ -34,6 +36,10 @@ impl Changes {
     pub(crate) async fn next(&mut self) -> bool {
         self.0.changed().await.is_ok()
     }
+}
+
+fn end_of(last: &Option<EntryId>) -> u64 {
+    last.as_ref().map_or(0, |id| id.index() + 1)
 }
 
 impl OpenraftGroup {
@@ -56,19 +62,6 @@ impl OpenraftGroup {
             leader: if leads { Some(self.replica) } else { other },
             leads,
             voters: metrics.membership_config.membership().voter_ids().collect(),
-        }
-    }
-
-    /// The members, if there are learners.
-    pub(crate) fn catching_up(&self) -> Members {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let learners: Vec<ReplicaId> = membership.learner_ids().collect();
-        let is_anybody = !learners.is_empty();
-        Members {
-            learners,
-            voters: (membership.voter_ids().filter(|_| is_anybody)).collect(),
         }
     }
 
@@ -116,21 +109,69 @@ impl OpenraftGroup {
 
     /// Stands for election, with a pre-vote first.
     pub(crate) async fn campaign(&self) {
-        self.request(self.core.trigger().elect(true)).await;
+        // A transfer to no replica ends openraft's lease on the last leader, which never expires.
+        let release = TransferLeaderRequest::new(self.vote(), ReplicaId::default(), None);
+        if self.core.handle_transfer_leader(release).await.is_ok() {
+            self.request(self.core.trigger().elect(true)).await;
+        }
     }
 
-    /// Asks a quorum whether this replica still leads. openraft steps down if it hears of another
-    /// leader.
-    pub(crate) fn ask_quorum(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async {
-            let asked = self.core.ensure_linearizable(ReadPolicy::ReadIndex);
-            asked.await.is_ok()
+    /// Answers a pre-vote as openraft would without its lease. Returns `None` if it has stopped.
+    pub(crate) async fn pre_vote(
+        &self,
+        request: VoteRequest<Types>,
+    ) -> Option<VoteResponse<Types>> {
+        let response = self.core.pre_vote(request.clone()).await.ok()?;
+        Some(VoteResponse {
+            vote_granted: request.vote >= response.vote
+                && request.last_log_id >= response.last_log_id,
+            ..response
         })
     }
 
-    /// Writes a blank entry. Returns whether it was committed.
-    pub(crate) async fn write_blank(&self) -> bool {
-        self.core.write_blank().await.is_ok()
+    /// Asks a quorum whether this replica still leads. openraft steps down if it hears of another
+    /// leader. Returns `None` if no quorum has responded within `wait`.
+    pub(crate) async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
+        let read_index = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(wait);
+        let asked = self.core.ensure_linearizable(read_index).await;
+        match asked.as_ref().map_err(|error| error.api_error()) {
+            Err(Some(LinearizableReadError::QuorumNotEnough(_))) => None,
+            asked => Some(asked.is_ok()),
+        }
+    }
+
+    /// Writes a blank entry. Returns its index if it was committed.
+    pub(crate) async fn write_blank(&self) -> Option<u64> {
+        Some(self.core.write_blank().await.ok()?.log_id.index())
+    }
+
+    /// Waits until `follower` has synced the entry at `index`. Returns `false` if this replica stops
+    /// replicating to it.
+    pub(crate) async fn wait_synced(&self, follower: ReplicaId, index: u64) -> bool {
+        let mut metrics = self.core.metrics();
+        loop {
+            match self.follower_ends().iter().find(|(it, _)| *it == follower) {
+                Some((_, end)) if *end > index => return true,
+                Some(_) if metrics.changed().await.is_ok() => {}
+                _ => return false,
+            }
+        }
+    }
+
+    /// The index after the last entry that each follower is known to have.
+    pub(crate) fn follower_ends(&self) -> Vec<(ReplicaId, u64)> {
+        let metrics = self.core.metrics();
+        let metrics = metrics.borrow_watched();
+        let replicas = metrics.replication.iter().flatten();
+        let followers = replicas.filter(|(replica, _)| **replica != self.replica);
+        (followers.map(|(replica, last)| (*replica, end_of(last)))).collect()
+    }
+
+    /// The entries that are in the snapshot, and that openraft has not purged yet.
+    pub(crate) fn postponed_purge(&self) -> Range<u64> {
+        let metrics = self.core.metrics();
+        let metrics = metrics.borrow_watched();
+        end_of(&metrics.purged)..end_of(&metrics.snapshot)
     }
 
     /// Asks another replica to take over. From then on, this leader takes no more writes.
@@ -174,24 +215,6 @@ impl OpenraftGroup {
         self.request(self.core.trigger().elect(false)).await;
     }
 
-    /// Replicates at once to the replica on a node that could not be reached, without waiting for
-    /// the backoff.
-    pub(crate) async fn replicate_to(&self, node: ReplicaId) {
-        if let Some(replica) = self.member_on(node) {
-            self.request(self.core.trigger().reset_backoff([replica]))
-                .await;
-        }
-    }
-
-    /// The member of the effective membership on that node.
-    fn member_on(&self, node: ReplicaId) -> Option<ReplicaId> {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let mut members = membership.voter_ids().chain(membership.learner_ids());
-        members.find(|member| member.is_on(node))
-    }
-
     /// Sends the commit index to all replicas again.
     pub(crate) async fn resend_commit(&self) {
         self.request(self.core.trigger().heartbeat()).await;
@@ -221,14 +244,21 @@ impl OpenraftGroup {
             .is_ok()
     }
 
-    /// The voter with the longest log among the other live ones.
-    pub(crate) fn successor(&self, is_alive: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
+    /// The voter with the longest log among the other live ones; of several, the first in `order`.
+    pub(crate) fn successor(
+        &self,
+        order: &[ReplicaId],
+        is_alive: impl Fn(ReplicaId) -> bool,
+    ) -> Option<ReplicaId> {
         let metrics = self.core.metrics();
         let metrics = metrics.borrow_watched();
         let matched = metrics.replication.as_ref();
         let voters = metrics.membership_config.membership().voter_ids();
         let others = voters.filter(|voter| *voter != self.replica && is_alive(*voter));
-        others.max_by_key(|voter| matched.and_then(|matched| matched.get(voter).cloned().flatten()))
+        others.max_by_key(|voter| {
+            let last = matched.and_then(|matched| matched.get(voter).cloned().flatten());
+            (last, order.iter().rev().position(|it| it == voter))
+        })
     }
 
     /// Number of entries that a replica lacks, as its leader knows.

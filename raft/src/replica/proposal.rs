@@ -5,11 +5,10 @@ use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::config::Types;
 use crate::replica::inner::ReplicaInner;
@@ -32,7 +31,6 @@ pub struct PendingProposal<R> {
     /// Resolves when this leader loses its quorum.
     pub(crate) lost_quorum: Pin<Box<OwnedNotified>>,
     pub(crate) group: std::sync::Arc<ReplicaInner>,
-    pub(crate) submitted: Instant,
     pub(crate) reply: PhantomData<fn() -> R>,
 }
 
@@ -49,7 +47,6 @@ impl<R: 'static> Future for PendingProposal<R> {
         };
         Poll::Ready(match outcome {
             Ok(Ok(response)) => {
-                self.group.leadership.quorum_confirmed(self.submitted);
                 // `Group` has checked the type of the state machine.
                 let reply = response.data.downcast();
                 Ok(Proposed {
@@ -58,12 +55,7 @@ impl<R: 'static> Future for PendingProposal<R> {
                     reply: *reply.expect("the reply has the state machine's reply type"),
                 })
             }
-            Ok(Err(ClientWriteError::ForwardToLeader(forward))) => {
-                if forward.reason == ForwardReason::LeaseExpired {
-                    self.group.leadership.expire_quorum();
-                }
-                Err(self.group.not_leader())
-            }
+            Ok(Err(ClientWriteError::ForwardToLeader(_))) => Err(self.group.not_leader()),
             Ok(Err(_)) => Err(ProposeError::Unknown),
             Err(_) => Err(ProposeError::Closed),
         })

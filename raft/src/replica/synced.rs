@@ -72,6 +72,6 @@ impl Replica {
         let metrics = self.inner.raft.core.metrics();
         let metrics = metrics.borrow_watched();
         let voters = metrics.membership_config.membership().voter_ids();
-        (self.inner.votes).never_common_from(term, count, voters)
+        (self.inner.network.votes).never_common_from(term, count, voters)
     }
 }

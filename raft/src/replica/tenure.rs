@@ -114,9 +114,8 @@ impl LeaderTerm {
         changed.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Repeats a change that openraft has refused or left half done because its lease had expired. A change of voters
-    /// takes two entries, and the lease counts from when the first one was sent: with a busy disk it is over by the time
-    /// that one is committed.
+    /// Repeats a change that openraft has refused or left half done because the new voters had not
+    /// responded yet.
     fn change_with_retry(
         &self,
         change: Change,
@@ -149,7 +148,6 @@ impl LeaderTerm {
             if forward != Some(ForwardReason::LeaseExpired) {
                 return Err(inner.not_leader());
             }
-            inner.leadership.expire_quorum();
         }
     }
 }

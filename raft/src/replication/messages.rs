@@ -210,6 +210,14 @@ fn join_entries(
 /// openraft's append.
 pub(crate) type Append = openraft::raft::AppendEntriesRequest<Types>;
 
+/// Removes a commit index of a later term than the append's. openraft lets a closing stream read
+/// the commit index of its replica's next leadership. The follower would then apply entries of the
+/// old term that the log has since replaced.
+pub(crate) fn drop_foreign_commit(append: &mut Append) {
+    let term = append.vote.leader_id.term;
+    (append.leader_commit).take_if(|commit| commit.committed_leader_id().term > term);
+}
+
 /// Encodes an append; payloads are handed over, not copied.
 pub(crate) fn encode_append(group: u64, to: ReplicaId, append: Append) -> Message {
     let (entries, payload) = split_entries(append.entries.iter().map(LogEntry::stored));

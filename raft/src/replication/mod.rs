@@ -1,13 +1,15 @@
 //! Replication: the messages between the replicas of a group, and their handling.
 
 mod admission;
+mod appends;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;
-pub(crate) mod parts;
 pub(crate) mod past;
 pub(crate) mod past_requests;
 pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;
+mod search;
 pub(crate) mod snapshot_pieces;
+pub(crate) mod streams;

@@ -1,108 +1,131 @@
 //! Implements openraft's network interface on the node's transport.
 //! `crate::replication::peer_requests` is the receiving side.
 //!
-//! There is one client per group and target replica. Appends are pipelined, with up to
-//! [`APPENDS_IN_FLIGHT_MAX`] in flight.
+//! There is one client per group, target replica and [`Purpose`]. `crate::replication::appends`
+//! sends the entries.
 
 use std::collections::VecDeque;
-use std::future::{Future, ready};
-use std::sync::Arc;
+use std::future::Future;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_storage::GroupId;
-use futures_util::future::Either;
-use futures_util::{FutureExt, Stream, StreamExt, stream};
-use openraft::base::{BoxFuture, BoxStream};
+use futures_util::FutureExt;
+use openraft::base::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::EmptyNode;
-use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
-};
+use openraft::network::{Backoff, NetBackoff, NetSnapshot, NetTransferLeader, NetVote, RPCOption};
 use openraft::raft::{
-    SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory};
 
 use crate::codec;
-use crate::config::{Types, VOTE_TIMEOUT};
+use crate::config::Types;
+use crate::flow::Flow;
+use crate::flow::gate::{Route, Voters};
 use crate::limits::{
-    APPENDS_IN_FLIGHT_MAX, FRAME_BYTES_MAX, LEARNER_APPEND_BYTES,
-    SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES, SNAPSHOT_PIECES_IN_FLIGHT_MAX,
+    FRAME_BYTES_MAX, SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN, SNAPSHOT_PIECE_BYTES,
+    SNAPSHOT_PIECES_IN_FLIGHT_MAX,
 };
 use crate::log::entry::{EntryId, encode_membership};
 use crate::log::repairs::Lifecycle;
+use crate::log::storage::LogStorage;
 use crate::node::election_schedule::Elections;
-use crate::node::learner_pace::{Gain, LearnerPace, Learners, OnItsWay};
 use crate::node::resyncs::Resyncs;
 use crate::replica::votes::Votes;
-use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
-use crate::replication::notices::{self, ServingFollowers};
-use crate::replication::parts::split;
+use crate::replication::messages::{self, RaftVote, kind};
+use crate::replication::notices::ServingFollowers;
 use crate::replication::snapshot_pieces;
+use crate::replication::streams::Streams;
 use crate::transport::{Message, Transport, TransportError};
 use crate::types::ReplicaId;
 
-/// An append that is not answered this long after it should have arrived is sent again.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for a snapshot or a piece of one, without the time to install it.
+/// How long a candidate listens for a vote. A late vote counts until the next election begins.
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A snapshot or a piece of one is sent again after this time, plus the time to install it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes the clients of one group.
 pub(crate) struct Network {
     pub(crate) group: GroupId,
+    pub(crate) replica: ReplicaId,
+    pub(crate) log: LogStorage,
+    /// See [`Route::has_records`].
+    pub(crate) has_records: bool,
     pub(crate) transport: Arc<Transport>,
+    pub(crate) flow: Arc<Flow>,
     pub(crate) elections: Arc<Elections>,
     pub(crate) commit_notice_wait: Duration,
-    pub(crate) serving_followers: Arc<ServingFollowers>,
-    /// Whether its appends wait for their turn on a full link. Those of a group with a short log don't: all others may depend on it.
-    pub(crate) takes_turns: bool,
-    pub(crate) learners: Arc<Learners>,
-    pub(crate) votes: Arc<Votes>,
-    pub(crate) pace: Arc<LearnerPace>,
+    pub(crate) serving_followers: ServingFollowers,
+    pub(crate) streams: Streams,
+    pub(crate) voters: Arc<Voters>,
+    pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,
     pub(crate) resyncs: Arc<Resyncs>,
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Client;
-
-    async fn new_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> Client {
+impl Network {
+    fn client(self: &Arc<Self>, target: ReplicaId, purpose: Purpose) -> Client {
         Client {
-            group: self.group,
-            target,
-            transport: self.transport.clone(),
-            elections: self.elections.clone(),
-            commit_notice_wait: self.commit_notice_wait,
-            serving_followers: self.serving_followers.clone(),
-            takes_turns: self.takes_turns,
-            learners: self.learners.clone(),
-            votes: self.votes.clone(),
-            pace: self.pace.clone(),
-            lifecycle: self.lifecycle.clone(),
-            resyncs: self.resyncs.clone(),
-            gain: Gain::default(),
+            network: self.clone(),
+            route: Arc::new(Route {
+                flow: self.flow.clone(),
+                peer: self.flow.peer(target.broker),
+                group: self.group,
+                target,
+                voters: self.voters.clone(),
+                has_records: self.has_records,
+            }),
+            purpose,
+            follower: Mutex::default(),
         }
     }
 }
 
+impl RaftNetworkFactory<Types> for Arc<Network> {
+    type Network = Client;
+
+    async fn new_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> Client {
+        self.client(target, Purpose::Log)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> Client {
+        self.client(target, Purpose::Heartbeats)
+    }
+
+    async fn new_snapshot_client(&mut self, target: ReplicaId, _node: &EmptyNode) -> Client {
+        self.client(target, Purpose::Snapshot)
+    }
+}
+
+/// What openraft uses a client for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The entries of one term, a vote request or a leadership transfer.
+    Log,
+    Heartbeats,
+    Snapshot,
+}
+
+/// What a client has learned about its follower.
+#[derive(Default)]
+pub(super) struct Follower {
+    /// The index after the last matching entry, as found by the search.
+    pub(super) end: Option<u64>,
+    /// Consecutive streams that have failed.
+    pub(super) failures: u32,
+}
+
 /// Sends to one replica of a group.
 pub(crate) struct Client {
-    group: GroupId,
-    target: ReplicaId,
-    transport: Arc<Transport>,
-    elections: Arc<Elections>,
-    commit_notice_wait: Duration,
-    serving_followers: Arc<ServingFollowers>,
-    takes_turns: bool,
-    learners: Arc<Learners>,
-    votes: Arc<Votes>,
-    pace: Arc<LearnerPace>,
-    lifecycle: Lifecycle,
-    resyncs: Arc<Resyncs>,
-    gain: Gain,
+    pub(super) network: Arc<Network>,
+    pub(super) route: Arc<Route>,
+    pub(super) purpose: Purpose,
+    pub(super) follower: Mutex<Follower>,
 }
 
 impl Client {
@@ -111,49 +134,27 @@ impl Client {
         message: Message,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + 'static {
-        self.transport.request(self.target.broker, message, timeout)
+        self.network
+            .transport
+            .request(self.route.target.broker, message, timeout)
     }
 
+    /// Queues a snapshot or a piece of one, once it has credit. The last message does not keep its
+    /// credit, because its response waits for the installation.
     async fn request_bulk(
         &self,
         message: Message,
+        is_last: bool,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
-        let (to, in_turn) = (self.target.broker, self.takes_turns);
-        self.transport
-            .request_bulk(to, message, in_turn, timeout)
-            .await
-    }
-
-    /// Waits until entries of so many bytes may be sent, which those for voters may at once.
-    async fn admit(&self, bytes: usize, entries: u64, committed: Option<u64>) -> Option<OnItsWay> {
-        if bytes == 0 || !self.is_learner() {
-            return None;
-        }
-        let has_gained = self.gain.is_enough(entries, committed);
-        let can_wait = || has_gained && self.is_in_no_hurry();
-        let to = (self.group, self.target.broker);
-        self.pace.admit(to, bytes, can_wait).await
-    }
-
-    fn notice_wait(&self) -> Duration {
-        if self.serving_followers.contains(self.target.broker) {
-            Duration::ZERO
-        } else {
-            self.commit_notice_wait
-        }
-    }
-
-    fn is_learner(&self) -> bool {
-        self.learners.load().learners.contains(&self.target)
-    }
-
-    /// Whether the replica is a learner and all voters are there, so that nobody depends on it.
-    fn is_in_no_hurry(&self) -> bool {
-        let members = self.learners.load();
-        let mut voters = members.voters.iter();
-        members.learners.contains(&self.target)
-            && voters.all(|voter| self.transport.is_replica_alive(*voter))
+        let window = self.route.peer.window(self.route.backlog_class());
+        let credit = window.acquire(Some(message.wire_bytes())).await;
+        let (to, credit) = (self.route.target.broker, (!is_last).then_some(credit));
+        (self
+            .network
+            .transport
+            .request_bulk(to, message, credit, timeout))
+        .await
     }
 
     async fn vote_request(
@@ -162,7 +163,7 @@ impl Client {
         request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let header = messages::VoteHeader {
-            to: self.target.directory,
+            to: self.route.target.directory,
             vote: (&request.vote).into(),
             last: request.last_log_id.as_ref().map(messages::id_record),
             transfer: request.leadership_transfer,
@@ -180,14 +181,14 @@ impl Client {
             Err(error) => Err(unreachable(error)),
         };
         if !reply.as_ref().is_ok_and(|reply| reply.granted) {
-            self.elections.vote_refused(self.group);
+            self.network.elections.vote_refused(self.network.group);
         }
         let reply = reply?;
         let last = reply.last.map(messages::id_from);
         if reply.granted && kind == kind::VOTE {
             let end = |last: Option<&EntryId>| last.map_or(0, |id| id.index() + 1);
             let (own, its) = (end(request.last_log_id.as_ref()), end(last.as_ref()));
-            (self.votes).granted(header.vote.term, own, self.target, its);
+            (self.network.votes).granted(header.vote.term, own, self.route.target, its);
         }
         Ok(VoteResponse::new(
             RaftVote::from(reply.vote),
@@ -205,9 +206,14 @@ impl Client {
         let installing = state.len() / SNAPSHOT_INSTALL_BYTES_PER_SECOND_MIN;
         let timeout = SNAPSHOT_TIMEOUT + Duration::from_secs(installing as u64);
         if state.len() > SNAPSHOT_PIECE_BYTES {
-            let mut pieces = snapshot_pieces::split(self.group, &header, &state).into_iter();
+            let mut pieces =
+                snapshot_pieces::split(self.network.group, &header, &state).into_iter();
             let first = pieces.next().expect("a large snapshot has pieces");
-            match self.request_bulk(first, SNAPSHOT_TIMEOUT).flatten().await {
+            match self
+                .request_bulk(first, false, SNAPSHOT_TIMEOUT)
+                .flatten()
+                .await
+            {
                 // Brokers up to feature level 7 know only whole snapshots that fit into a frame.
                 Err(TransportError::Refused) => {}
                 Err(error) => return Err(error),
@@ -219,24 +225,26 @@ impl Client {
         if message.wire_bytes() > FRAME_BYTES_MAX {
             return Err(TransportError::Full);
         }
-        self.request_bulk(message, timeout).flatten().await
+        self.request_bulk(message, true, timeout).flatten().await
     }
 
     /// Sends the remaining pieces of a snapshot, several at a time. Returns the last reply.
     async fn send_pieces(
         &self,
-        pieces: std::vec::IntoIter<Message>,
+        mut pieces: std::vec::IntoIter<Message>,
         timeout: Duration,
     ) -> Result<Message, TransportError> {
         let mut in_flight: VecDeque<BoxFuture<'static, Result<Message, TransportError>>> =
             VecDeque::new();
-        for piece in pieces {
+        while let Some(piece) = pieces.next() {
             if in_flight.len() == SNAPSHOT_PIECES_IN_FLIGHT_MAX
                 && let Some(oldest) = in_flight.pop_front()
             {
                 oldest.await?;
             }
-            in_flight.push_back(Box::pin(self.request_bulk(piece, timeout).await));
+            in_flight.push_back(Box::pin(
+                self.request_bulk(piece, pieces.len() == 0, timeout).await,
+            ));
         }
         let mut last = Message::default();
         for reply in in_flight {
@@ -248,89 +256,24 @@ impl Client {
     fn message(&self, kind: u8, header: Bytes) -> Message {
         Message {
             kind,
-            group: self.group.0,
+            group: self.network.group.0,
             header,
             payload: Vec::new(),
         }
     }
 }
 
-fn unreachable(error: TransportError) -> RPCError<Types> {
+pub(super) fn unreachable(error: TransportError) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(error))
 }
 
-fn malformed(reason: impl ToString) -> RPCError<Types> {
+pub(super) fn malformed(reason: impl ToString) -> RPCError<Types> {
     RPCError::Network(NetworkError::from_string(reason))
 }
 
-fn append_result(
-    reply: Result<Message, TransportError>,
-) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
-    let reply = reply.map_err(unreachable)?;
-    Ok(
-        match codec::decode_message(&reply.header).map_err(malformed)? {
-            AppendReply::Stored(id) => Ok(id.map(messages::id_from)),
-            AppendReply::Conflict(id) => Err(StreamAppendError::Conflict(messages::id_from(id))),
-            AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
-        },
-    )
-}
-
-impl NetStreamAppend<Types> for Client {
-    #[expect(
-        clippy::async_yields_async,
-        reason = "a request is queued in order, its reply is awaited later"
-    )]
-    fn stream_append<'s, S>(
-        &'s mut self,
-        input: S,
-        _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
-    >
-    where
-        S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
-    {
-        let client: &Client = self;
-        let replies = notices::coalesced(input, move || client.notice_wait())
-            .flat_map(move |append| {
-                if client.is_learner() {
-                    Either::Left(stream::iter(split(append, LEARNER_APPEND_BYTES)))
-                } else {
-                    Either::Right(stream::once(ready((append, true))))
-                }
-            })
-            .then(move |(append, is_last)| async move {
-                let entries = append.entries.len() as u64;
-                // A new leader may have one from an earlier time.
-                let term = append.vote.leader_id.term;
-                let committed = append.leader_commit.as_ref();
-                let committed = committed.filter(|id| id.committed_leader_id().term == term);
-                let committed = committed.map(EntryId::index);
-                let message = messages::encode_append(client.group.0, client.target, append);
-                let bytes = message.payload.iter().map(Bytes::len).sum();
-                let mut permit = client.admit(bytes, entries, committed).await;
-                // Queued here, in order; only the reply is awaited later.
-                let queued = client.request_bulk(message, APPEND_TIMEOUT);
-                let reply = OnItsWay::wait(&mut permit, queued).await;
-                async move {
-                    let reply = OnItsWay::wait(&mut permit, reply).await;
-                    if entries == 0 && reply.is_ok() {
-                        let acknowledged = (client.group, client.target.broker);
-                        client.resyncs.unacknowledged().remove(&acknowledged);
-                    }
-                    (append_result(reply), is_last)
-                }
-            })
-            .buffered(APPENDS_IN_FLIGHT_MAX)
-            // openraft takes the first answer for that to the whole append.
-            .filter_map(|(reply, is_last)| {
-                ready((is_last || !matches!(reply, Ok(Ok(_)))).then_some(reply))
-            });
-        let replies: BoxStream<'s, _> = Box::pin(replies);
-        Box::pin(std::future::ready(Ok(replies)))
-    }
+/// The pause after this many consecutive failures.
+pub(super) fn backoff_after(failures: u32) -> Duration {
+    Duration::from_millis(25 << failures.min(6)).min(Duration::from_secs(1))
 }
 
 impl NetVote<Types> for Client {
@@ -361,11 +304,11 @@ impl NetSnapshot<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        if !self.transport.is_replica_alive(self.target) {
+        if !self.network.transport.is_replica_alive(self.route.target) {
             // openraft reads a new snapshot for each attempt. Encoding a large state delays the
             // group's writes, so the next attempt waits until the replica is back.
             drop(snapshot);
-            let (mut peers, target) = (self.transport.watch_peers(), self.target);
+            let (mut peers, target) = (self.network.transport.watch_peers(), self.route.target);
             let is_back = peers.wait_for(|peers| peers.iter().any(|peer| peer.has_live(target)));
             return Err(tokio::select! {
                 () = is_back.map(drop) => {
@@ -376,7 +319,7 @@ impl NetSnapshot<Types> for Client {
         }
         let membership = &snapshot.meta.last_membership;
         let header = messages::SnapshotHeader {
-            to: self.target.directory,
+            to: self.route.target.directory,
             vote: (&vote).into(),
             last: snapshot.meta.last_log_id.as_ref().map(messages::id_record),
             membership_at: membership.log_id().as_ref().map(messages::id_record),
@@ -402,7 +345,7 @@ impl NetTransferLeader<Types> for Client {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         // A blocked leader may be unable to send its last entry, so the successor does not wait for it.
         let last = request.last_log_id().copied();
-        let last: Option<EntryId> = last.filter(|_| !self.lifecycle.is_blocked());
+        let last: Option<EntryId> = last.filter(|_| !self.network.lifecycle.is_blocked());
         let header = messages::TransferHeader {
             from: request.from_leader().into(),
             to: *request.to_node_id(),
@@ -425,18 +368,11 @@ impl NetTransferLeader<Types> for Client {
 }
 
 impl NetBackoff<Types> for Client {
-    /// Leaves a replica that is down alone until it is up again: `OpenraftGroup::replicate_to` then
-    /// ends the wait.
     fn backoff(&self) -> Option<Backoff> {
-        let (transport, target) = (self.transport.clone(), self.target);
-        let mut delay = Duration::from_millis(50);
-        Some(Backoff::new(std::iter::from_fn(move || {
-            if !transport.is_replica_alive(target) {
-                return Some(Duration::from_secs(2));
-            }
-            let now = delay;
-            delay = (delay * 2).min(Duration::from_secs(1));
-            Some(now)
-        })))
+        Some(match self.purpose {
+            // A replication stream waits before it reads.
+            Purpose::Log | Purpose::Heartbeats => Backoff::new(std::iter::repeat(Duration::ZERO)),
+            Purpose::Snapshot => Backoff::new((1..u32::MAX).map(backoff_after)),
+        })
     }
 }

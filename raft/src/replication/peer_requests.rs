@@ -14,17 +14,20 @@ use openraft::StoredMembership;
 use openraft::raft::{StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest};
 use openraft::storage::{Snapshot, SnapshotMeta};
 use openraft_rt::{MpscReceiver, MpscSender};
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use crate::codec;
 use crate::config::Types;
 use crate::limits::{APPENDS_IN_RAFT_MAX, APPENDS_QUEUED_MAX};
 use crate::log::entry::decode_membership;
+use crate::node::hand_over::ATTEMPT;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::replication::admission;
 use crate::replication::messages::{self, Append, AppendReply, kind};
+use crate::replication::network::VOTE_TIMEOUT;
 use crate::replication::past_requests::is_shared;
 use crate::replication::snapshot_pieces::Transfers;
 use crate::runtime::mpsc;
@@ -61,11 +64,13 @@ impl Receiver {
         message: &Message,
         reply: ReplySender,
     ) {
-        let append = match messages::decode_append(message) {
+        let mut append = match messages::decode_append(message) {
             Ok((to, append)) if to == group.replica.directory => append,
             Ok(_) => return debug!(%from, "append for another replica refused"),
             Err(reason) => return warn!(%from, group = %group.id, reason, "append refused"),
         };
+        // Earlier versions send such a commit index.
+        messages::drop_foreign_commit(&mut append);
         if !append.entries.is_empty() && !admission::admits(node, group, from, &append) {
             return;
         }
@@ -120,7 +125,7 @@ async fn next_or_end(
     key: FeedKey,
 ) -> Option<FeedItem> {
     loop {
-        if let Ok(item) = tokio::time::timeout(FEED_IDLE, items.recv()).await {
+        if let Ok(item) = timeout(FEED_IDLE, items.recv()).await {
             return item;
         }
         // Senders hold this lock, so an empty queue stays empty.
@@ -195,6 +200,10 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     if header.to != group.replica.directory {
         return;
     }
+    if message.kind == kind::PRE_VOTE && group.network.flow.disk.times().is_hung() {
+        // The vote itself could not be stored.
+        return;
+    }
     let last = header.last.map(messages::id_from);
     let lacks_entries = last < group.floor;
     if lacks_entries || message.kind == kind::PRE_VOTE && is_denied(&group, &header.vote).await {
@@ -214,13 +223,18 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     let request = VoteRequest::<Types> {
         vote: header.vote.into(),
         last_log_id: last,
-        leadership_transfer: header.transfer,
+        // Overrides openraft's lease. The candidate has passed a pre-vote, or was asked to lead.
+        leadership_transfer: true,
     };
-    let answer = match message.kind {
-        kind::VOTE => group.raft.core.vote(request).await,
-        _ => group.raft.core.pre_vote(request).await,
+    let answer = async {
+        match message.kind {
+            kind::VOTE => group.raft.core.vote(request).await.ok(),
+            _ => group.raft.pre_vote(request).await,
+        }
     };
-    let Ok(answer) = answer else { return };
+    let Ok(Some(answer)) = timeout(VOTE_TIMEOUT, answer).await else {
+        return;
+    };
     if answer.vote_granted {
         group.step(Event::VoteGranted);
     } else if answer.last_log_id > last {
@@ -248,6 +262,7 @@ async fn is_denied(group: &ReplicaInner, vote: &messages::VoteRecord) -> bool {
             debug!(group = %group.id, %candidate, leader = %live.leader, "pre-vote denied");
             true
         }
+        Action::AwaitLease => true,
         _ => false,
     })
 }
@@ -262,12 +277,9 @@ async fn on_transfer(group: Arc<ReplicaInner>, message: Message, reply: ReplySen
         return reply.send(header_only(kind::TRANSFER, &true));
     }
     let request = TransferLeaderRequest::new(from, header.to, last);
-    let accepted = group
-        .raft
-        .core
-        .handle_transfer_leader(request)
-        .await
-        .is_ok();
+    // The successor first syncs the leader's last entry.
+    let handled = group.raft.core.handle_transfer_leader(request);
+    let accepted = matches!(group.within_patience(ATTEMPT, handled).await, Some(Ok(_)));
     reply.send(header_only(kind::TRANSFER, &accepted));
 }
 
@@ -383,6 +395,23 @@ impl Inbound for Receiver {
     fn on_peer(&self, event: PeerEvent) {
         if let Some(node) = self.node.upgrade() {
             node.on_peer(event);
+        }
+    }
+
+    fn on_tick(&self, interval: Duration) {
+        if let Some(node) = self.node.upgrade() {
+            node.flow.tick(interval);
+        }
+    }
+
+    fn report_to(&self, broker: u32) -> Bytes {
+        let node = self.node.upgrade();
+        node.map_or_else(Bytes::new, |node| node.flow.report_to(broker))
+    }
+
+    fn on_report(&self, broker: u32, incarnation: u64, report: &[u8]) {
+        if let Some(node) = self.node.upgrade() {
+            node.flow.on_report(broker, incarnation, report);
         }
     }
 

@@ -19,6 +19,10 @@ use tokio::sync::oneshot;
 
 pub(crate) use tasks::Tasks;
 
+/// openraft abandons a heartbeat after a fixed time, which a slow disk exceeds. The network client
+/// sets the deadlines of requests instead.
+const TIMEOUT_MIN: Duration = Duration::from_secs(60);
+
 /// Why a task has no result.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
@@ -98,7 +102,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(duration.max(TIMEOUT_MIN), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

@@ -6,6 +6,7 @@
 //! aborted.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::io::{AsyncRead, AsyncWrite, split};
 use tokio::sync::watch;
@@ -125,11 +126,13 @@ async fn run_outgoing_split(
         identity,
         cluster_id,
         is_secured,
+        heard_ms: shared.now_ms().into(),
         outbox: Outbox::default(),
         pending: Pending::new(),
     });
     // The other side attaches the connection with the first heartbeat.
-    link.outbox.push_heartbeat(shared.heartbeat());
+    link.outbox
+        .push_heartbeat(shared.heartbeat_to(peer.broker, shared.reached()));
     let epoch = peer.attach_outgoing(&link, shared.now_ms());
     peer.on_handshake(hello.address, hello.levels);
     let attached = AttachedOutgoing(peer, link.clone());
@@ -149,7 +152,11 @@ async fn run_outgoing_split(
             unreachable!("the timer runs until it is aborted")
         }
     });
-    let heard = || peer.heard(epoch, shared.now_ms());
+    let heard = || {
+        let now_ms = shared.now_ms();
+        link.heard_ms.store(now_ms, Ordering::Relaxed);
+        peer.heard(epoch, now_ms);
+    };
     let mut reader = FrameReader::new(read);
     let read_replies = async {
         while let Some(frame) = reader.next(&heard).await? {
@@ -233,11 +240,12 @@ async fn run_incoming_split(
         identity,
         cluster_id,
         is_secured,
+        heard_ms: shared.now_ms().into(),
         outbox: outbox.clone(),
     });
     peer.on_handshake(hello.address, hello.levels);
     let epoch = peer.attach_incoming(&link, shared.now_ms());
-    let attached = AttachedIncoming(peer, link);
+    let attached = AttachedIncoming(peer, link.clone());
     shared.recheck_cluster(peer);
     shared.recheck.notify_one();
     let mut tasks = JoinSet::new();
@@ -245,7 +253,11 @@ async fn run_incoming_split(
         let outbox = outbox.clone();
         async move { WireError::Io(outbox.write_to(write).await) }
     });
-    let heard = || peer.heard(epoch, shared.now_ms());
+    let heard = || {
+        let now_ms = shared.now_ms();
+        link.heard_ms.store(now_ms, Ordering::Relaxed);
+        peer.heard(epoch, now_ms);
+    };
     let read_requests = async {
         while let Some(frame) = reader.next(&heard).await? {
             let to = match frame.frame_type {
@@ -308,6 +320,7 @@ fn take_heartbeat(
         let (said, expected) = (heartbeat.incarnation, identity.incarnation);
         return Err(WireError::Incarnation { said, expected });
     }
+    (shared.inbound).on_report(peer.broker, heartbeat.incarnation, &heartbeat.report);
     peer.on_heartbeat(heartbeat, &shared.clock);
     Ok(())
 }

@@ -10,8 +10,10 @@
 //!
 //! The header of a heartbeat is
 //! `incarnation u64 | sync age u64 (ms) | wall clock i64 (ms since 1970)`, followed by
-//! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Tags
-//! are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
+//! `broker u32 | directory u128 | incarnation u64` for each broker that the sender reaches. Its
+//! payload is optional (`crate::flow`). A sender of that payload has heartbeats on both connections.
+//!
+//! Tags are never reused. A change of the layout increments [`super::handshake::PROTOCOL_VERSION`].
 
 use std::sync::Arc;
 
@@ -73,6 +75,8 @@ pub(crate) struct Heartbeat {
     pub(crate) wall_clock_ms: i64,
     /// The other brokers that the sender reaches.
     pub(crate) reaches: Arc<[Identity]>,
+    /// See [`super::Inbound::report_to`].
+    pub(crate) report: Bytes,
 }
 
 /// Why the bytes of a peer are refused.
@@ -125,6 +129,7 @@ impl Frame {
         }
         let message = Message {
             header: header.freeze(),
+            payload: Vec::from_iter(Some(heartbeat.report.clone()).filter(|it| !it.is_empty())),
             ..Message::default()
         };
         Frame {
@@ -159,6 +164,7 @@ impl Frame {
             sync_age_ms,
             wall_clock_ms,
             reaches: reaches.collect(),
+            report: self.message.payload.first().cloned().unwrap_or_default(),
         })
     }
 
@@ -259,6 +265,7 @@ mod tests {
             directory: 4,
         };
         Heartbeat {
+            report: Bytes::new(),
             incarnation: 5,
             sync_age_ms: 258,
             wall_clock_ms: 259,

@@ -1,20 +1,24 @@
 //! The sending handles of the two connections between a pair of nodes.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use super::frames::{Frame, FrameType};
 use super::handshake::Identity;
-use super::outbox::{Outbox, Share};
+use super::outbox::Outbox;
 use super::pending::{Pending, ReplyReceiver};
 use super::{BULK_KIND_MIN, Message, TransportError};
-use crate::limits::{BACKLOG_FRAME_BYTES_MIN, LINK_BYTES_PER_SECOND_MIN};
+use crate::flow::window::Credit;
+use crate::limits::LINK_BYTES_PER_SECOND_MIN;
 
 /// A connection dialed from here: requests out, replies in.
 pub(crate) struct Outgoing {
     pub(crate) identity: Identity,
     pub(crate) cluster_id: Option<u128>,
     pub(crate) is_secured: bool,
+    /// When bytes last arrived on this connection.
+    pub(crate) heard_ms: AtomicU64,
     pub(crate) outbox: Outbox,
     pub(crate) pending: Pending,
 }
@@ -24,6 +28,8 @@ pub(crate) struct Incoming {
     pub(crate) identity: Identity,
     pub(crate) cluster_id: Option<u128>,
     pub(crate) is_secured: bool,
+    /// When bytes last arrived on this connection.
+    pub(crate) heard_ms: AtomicU64,
     pub(crate) outbox: Arc<Outbox>,
 }
 
@@ -32,17 +38,17 @@ impl Outgoing {
     pub(crate) fn request(
         &self,
         message: Message,
-        share: Share,
+        credit: Option<Credit>,
         timeout: Duration,
     ) -> Result<ReplyReceiver, TransportError> {
-        let (id, receiver) = self.pending.add(timeout)?;
+        let (id, receiver) = self.pending.add(timeout, credit)?;
         let control = message.kind < BULK_KIND_MIN;
         let frame = Frame {
             frame_type: FrameType::Request,
             id,
             message,
         };
-        if let Err(error) = self.outbox.push_with(frame, share, control) {
+        if let Err(error) = self.outbox.push(frame, control) {
             self.pending.resolve(id, Err(error));
         }
         Ok(receiver)
@@ -53,18 +59,14 @@ impl Outgoing {
     pub(crate) async fn request_bulk(
         &self,
         message: Message,
-        in_turn: bool,
+        credit: Option<Credit>,
         timeout: Duration,
     ) -> Result<ReplyReceiver, TransportError> {
         let bytes = message.wire_bytes();
-        let mut share = None;
-        if in_turn && bytes >= BACKLOG_FRAME_BYTES_MIN {
-            share = self.outbox.wait_for_turn(bytes).await;
-        }
         self.outbox.wait_for_room(bytes).await;
         let on_its_way = (self.outbox.bytes() + bytes) / LINK_BYTES_PER_SECOND_MIN;
         let timeout = timeout + Duration::from_secs(on_its_way as u64);
-        self.request(message, share, timeout)
+        self.request(message, credit, timeout)
     }
 
     pub(crate) fn close(&self) {

@@ -5,6 +5,9 @@
 //! heartbeat lists the brokers that its sender reaches. A broker that is partitioned only from this
 //! node is *down* here, since nothing can be sent to it, but it is still *present*.
 //!
+//! Each connection also has to prove its own liveness, because a firewall or a route can stall one
+//! of the two. A silent connection is closed and dialed again.
+//!
 //! Missed heartbeats count only while this node itself runs on time. After a local stall, peers get
 //! extra time before they are declared down.
 
@@ -25,13 +28,15 @@ use crate::node::clock::wall_clock_us;
 const STALL_MIN: Duration = Duration::from_millis(300);
 /// A peer that is heard but can't be sent to is reported after this time.
 const UNREACHED_MS_MAX: u64 = 300;
+/// One in this many heartbeats is also sent on the connection that the peer dialed.
+const INCOMING_ROUNDS: u64 = 3;
 
 /// The liveness task.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut reported: HashMap<u32, Identity> = HashMap::new();
     let mut known_disconnected: HashSet<(u32, Identity)> = HashSet::new();
     let mut patient_until = shared.now_ms();
-    let mut due = Instant::now();
+    let (mut due, mut round) = (Instant::now(), 0u64);
     loop {
         let on_time = tokio::select! {
             () = sleep_until(due) => true,
@@ -46,7 +51,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             patient_until = shared.now_ms() + shared.config.dead_after.as_millis() as u64 / 2;
         }
         if on_time {
-            send_heartbeats(&shared);
+            round += 1;
+            shared.inbound.on_tick(shared.config.heartbeat_every);
+            send_heartbeats(&shared, round.is_multiple_of(INCOMING_ROUNDS));
+            if shared.now_ms() >= patient_until {
+                close_silent_links(&shared);
+            }
             compare_clocks(&shared);
             due = Instant::now() + shared.config.heartbeat_every;
         }
@@ -140,13 +150,29 @@ fn judge(
 }
 
 /// Sends a heartbeat to every peer that is connected in either direction.
-fn send_heartbeats(shared: &Shared) {
-    let heartbeat = shared.heartbeat();
+fn send_heartbeats(shared: &Shared, on_both: bool) {
+    let reached = shared.reached();
     for peer in shared.peers.load().values() {
-        if let Some(link) = peer.outgoing.load().as_ref() {
-            link.outbox.push_heartbeat(heartbeat.clone());
-        } else if let Some(link) = peer.incoming() {
-            link.outbox.push_heartbeat(heartbeat.clone());
+        let heartbeat = || shared.heartbeat_to(peer.broker, reached.clone());
+        let outgoing = peer.outgoing.load();
+        if let Some(link) = outgoing.as_ref() {
+            link.outbox.push_heartbeat(heartbeat());
+        }
+        if (on_both || outgoing.is_none())
+            && let Some(link) = peer.incoming()
+        {
+            link.outbox.push_heartbeat(heartbeat());
+        }
+    }
+}
+
+fn close_silent_links(shared: &Shared) {
+    // Later than a silent peer is declared down, which closes both connections.
+    let silent = shared.config.dead_after + 2 * shared.config.heartbeat_every;
+    let since_ms = shared.now_ms().saturating_sub(silent.as_millis() as u64);
+    for peer in shared.peers.load().values() {
+        if peer.close_silent_links(since_ms) {
+            warn!(broker = peer.broker, "closed a stalled peer connection");
         }
     }
 }
@@ -163,15 +189,21 @@ fn compare_clocks(shared: &Shared) {
 }
 
 impl Shared {
-    /// The present heartbeat of this node.
-    pub(super) fn heartbeat(&self) -> Heartbeat {
+    /// The processes that this node reaches.
+    pub(super) fn reached(&self) -> Arc<[Identity]> {
         let peers = self.peers.load();
         let alive = peers.values().filter(|peer| peer.is_alive());
+        alive.filter_map(|peer| peer.identity()).collect()
+    }
+
+    /// The present heartbeat of this node to a broker.
+    pub(super) fn heartbeat_to(&self, broker: u32, reaches: Arc<[Identity]>) -> Heartbeat {
         Heartbeat {
             incarnation: self.config.incarnation,
             sync_age_ms: (self.sync_age_ms)(),
             wall_clock_ms: wall_clock_us() / 1_000,
-            reaches: alive.filter_map(|peer| peer.identity()).collect(),
+            reaches,
+            report: self.inbound.report_to(broker),
         }
     }
 

@@ -51,6 +51,7 @@ use self::pending::ReplyReceiver;
 use self::secured::Security;
 use self::sockets::TcpListener;
 use crate::address::HostPort;
+use crate::flow::window::Credit;
 use crate::node::clock::Clock;
 use crate::types::{Levels, ReplicaId};
 
@@ -112,6 +113,14 @@ pub trait Inbound: Send + Sync + 'static {
     /// A broker may have missed announcements: it has a new connection, or can't reach a third
     /// broker that this node reaches.
     fn on_resync_needed(&self, broker: u32);
+    /// Called before each round of heartbeats, with their interval.
+    fn on_tick(&self, _interval: Duration) {}
+    /// The payload of the next heartbeat to a broker.
+    fn report_to(&self, _broker: u32) -> Bytes {
+        Bytes::new()
+    }
+    /// Handles the payload of a heartbeat.
+    fn on_report(&self, _broker: u32, _incarnation: u64, _report: &[u8]) {}
 }
 
 /// A change of a peer. Each is reported once, and in order.
@@ -252,17 +261,17 @@ impl Transport {
     }
 
     /// Like [`Transport::request`], for traffic that can exceed the link's bandwidth. Resolves when
-    /// the request is queued; a large request with `in_turn` first waits behind all others of that
-    /// kind. The transmission time does not count towards `timeout`.
+    /// the request is queued. The `credit` is held until the response or the timeout, even if the
+    /// caller stops waiting. The transmission time does not count towards `timeout`.
     pub async fn request_bulk(
         &self,
         to: u32,
         message: Message,
-        in_turn: bool,
+        credit: Option<Credit>,
         timeout: Duration,
     ) -> impl Future<Output = Result<Message, TransportError>> + Send + use<> {
         reply(match self.outgoing(to) {
-            Ok(link) => link.request_bulk(message, in_turn, timeout).await,
+            Ok(link) => link.request_bulk(message, credit, timeout).await,
             Err(error) => Err(error),
         })
     }
@@ -290,10 +299,9 @@ impl Transport {
             .is_some_and(|link| link.outbox.push(frame, control).is_ok())
     }
 
-    /// Whether requests to the peer wait for their turn.
-    pub fn is_backed_up(&self, to: u32) -> bool {
-        self.outgoing(to)
-            .is_ok_and(|link| link.outbox.is_backed_up())
+    /// Whether requests can be sent to the peer.
+    pub(crate) fn is_connected(&self, to: u32) -> bool {
+        self.outgoing(to).is_ok()
     }
 
     /// Clock that the live nodes agree on.

@@ -3,35 +3,28 @@
 //! Any task can push frames, and one writer task takes them in batches. Frames are sent in FIFO
 //! order, except that control frames overtake bulk frames. The queue is bounded in bytes. A frame
 //! counts against the bound until it has been written to the socket.
-//!
-//! A large append first waits, in FIFO order, for a [`Share`] of a much smaller budget. Groups with
-//! a backlog therefore take turns on a saturated link, and little data is queued ahead of the small
-//! appends of other groups.
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
 
 use super::frames::{Frame, Heartbeat};
 use super::{TransportError, lock};
 use crate::limits::{
-    BACKLOG_BYTES_MAX, FRAME_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_CONTROL_BYTES_EXTRA,
-    WRITE_BATCH_BYTES, WRITE_BATCH_FRAMES_MAX, WRITE_COPY_BYTES_MAX, WRITE_SLICES_MAX,
+    FRAME_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_CONTROL_BYTES_EXTRA, WRITE_BATCH_BYTES,
+    WRITE_BATCH_FRAMES_MAX, WRITE_COPY_BYTES_MAX, WRITE_SLICES_MAX,
 };
-
-/// The part of [`BACKLOG_BYTES_MAX`] that a frame has, if any, until the socket has taken it.
-pub(crate) type Share = Option<OwnedSemaphorePermit>;
 
 #[derive(Default)]
 struct Queues {
     heartbeat: Option<Heartbeat>,
-    control: VecDeque<(Frame, Share)>,
-    bulk: VecDeque<(Frame, Share)>,
+    control: VecDeque<Frame>,
+    bulk: VecDeque<Frame>,
     bytes: usize,
     writer_waits: bool,
     /// Somebody waits for room.
@@ -40,41 +33,18 @@ struct Queues {
 }
 
 /// The queue of one connection.
+#[derive(Default)]
 pub(crate) struct Outbox {
     queues: Mutex<Queues>,
-    backlog: Arc<Semaphore>,
     wake: Notify,
     space: Notify,
     closed: AtomicBool,
     closing: Notify,
 }
 
-impl Default for Outbox {
-    fn default() -> Outbox {
-        Outbox {
-            queues: Mutex::default(),
-            backlog: Arc::new(Semaphore::new(BACKLOG_BYTES_MAX)),
-            wake: Notify::new(),
-            space: Notify::new(),
-            closed: AtomicBool::new(false),
-            closing: Notify::new(),
-        }
-    }
-}
-
 impl Outbox {
     /// Queues a frame. Fails if the connection is closed, the frame too large or the queue full.
     pub(crate) fn push(&self, frame: Frame, control: bool) -> Result<(), TransportError> {
-        self.push_with(frame, None, control)
-    }
-
-    /// As [`Outbox::push`], with the share that [`Outbox::wait_for_turn`] has given the frame.
-    pub(crate) fn push_with(
-        &self,
-        frame: Frame,
-        share: Share,
-        control: bool,
-    ) -> Result<(), TransportError> {
         let bytes = frame.wire_bytes();
         if bytes > FRAME_BYTES_MAX {
             return Err(TransportError::Full);
@@ -93,9 +63,9 @@ impl Outbox {
         }
         queues.bytes += bytes;
         if control {
-            queues.control.push_back((frame, share))
+            queues.control.push_back(frame)
         } else {
-            queues.bulk.push_back((frame, share))
+            queues.bulk.push_back(frame)
         }
         self.wake_writer(&mut queues);
         Ok(())
@@ -114,17 +84,6 @@ impl Outbox {
         if std::mem::take(&mut queues.writer_waits) {
             self.wake.notify_one();
         }
-    }
-
-    /// Waits until it is the turn of a frame of so many bytes, or the connection is closed.
-    pub(crate) async fn wait_for_turn(&self, bytes: usize) -> Share {
-        let bytes = bytes.min(BACKLOG_BYTES_MAX) as u32;
-        self.backlog.clone().acquire_many_owned(bytes).await.ok()
-    }
-
-    /// Whether frames wait for their turn: the first one that does has taken all that is free.
-    pub(crate) fn is_backed_up(&self) -> bool {
-        self.backlog.available_permits() == 0
     }
 
     /// Waits until `bytes` more fit into the queue, or the connection is closed.
@@ -164,7 +123,6 @@ impl Outbox {
             dropped
         };
         drop(dropped);
-        self.backlog.close();
         self.closed.store(true, Ordering::Release);
         self.closing.notify_waiters();
         self.space.notify_waiters();
@@ -179,12 +137,12 @@ impl Outbox {
         }
     }
 
-    /// Moves the next batch into `batch`, and returns its bytes and the shares of all its frames. Waits for the first frame.
-    async fn take_batch(&self, batch: &mut Vec<Frame>) -> (usize, Share) {
+    /// Moves the next batch into `batch`, and returns its bytes. Waits for the first frame.
+    async fn take_batch(&self, batch: &mut Vec<Frame>) -> usize {
         loop {
             {
                 let mut queues = lock(&self.queues);
-                let (mut bytes, mut shares): (usize, Share) = (0, None);
+                let mut bytes = 0;
                 if let Some(heartbeat) = queues.heartbeat.take() {
                     batch.push(Frame::heartbeat(&heartbeat));
                 }
@@ -193,17 +151,12 @@ impl Outbox {
                         Some(frame) => Some(frame),
                         None => queues.bulk.pop_front(),
                     };
-                    let Some((frame, share)) = next else { break };
-                    match (&mut shares, share) {
-                        (Some(shares), Some(share)) => shares.merge(share),
-                        (None, share) => shares = share,
-                        (_, None) => {}
-                    }
+                    let Some(frame) = next else { break };
                     bytes += frame.wire_bytes();
                     batch.push(frame);
                 }
                 if !batch.is_empty() {
-                    return (bytes, shares);
+                    return bytes;
                 }
                 queues.writer_waits = true;
             }
@@ -233,7 +186,7 @@ impl Outbox {
         let mut heads = BytesMut::new();
         let mut pieces = VecDeque::new();
         loop {
-            let (bytes, shares) = self.take_batch(&mut batch).await;
+            let bytes = self.take_batch(&mut batch).await;
             for frame in batch.drain(..) {
                 gather(frame, &mut heads, &mut pieces);
             }
@@ -244,7 +197,6 @@ impl Outbox {
                 return error;
             }
             self.written(bytes);
-            drop(shares);
         }
     }
 }

@@ -17,6 +17,7 @@ use super::handshake::Identity;
 use super::link::{Incoming, Outgoing};
 use super::lock;
 use crate::address::HostPort;
+use crate::limits::OUTBOX_BYTES_MAX;
 use crate::node::clock::Clock;
 use crate::types::{Levels, ReplicaId};
 
@@ -79,6 +80,8 @@ pub(crate) struct Peer {
     /// When this node started, by the peer's clock, in µs since 1970; `i64::MIN`: unknown.
     start_by_its_clock: AtomicI64,
     alive: AtomicBool,
+    /// Whether the peer also sends heartbeats on the connection that this node dialed.
+    beats_on_both: AtomicBool,
     /// Processes that it reaches, as it reports.
     reaches: ArcSwap<Arc<[Identity]>>,
     /// Process of the broker that is reached from here or from a live peer.
@@ -125,6 +128,7 @@ impl Peer {
             sync_age_ms: AtomicU64::new(0),
             start_by_its_clock: AtomicI64::new(i64::MIN),
             alive: AtomicBool::new(false),
+            beats_on_both: AtomicBool::new(false),
             reaches: ArcSwap::default(),
             present: ArcSwapOption::empty(),
         }
@@ -206,6 +210,7 @@ impl Peer {
         self.start_by_its_clock.store(start, Ordering::Relaxed);
         self.sync_age_ms
             .store(heartbeat.sync_age_ms, Ordering::Relaxed);
+        (self.beats_on_both).store(!heartbeat.report.is_empty(), Ordering::Relaxed);
         if **self.reaches.load() != heartbeat.reaches {
             self.reaches.store(Arc::new(heartbeat.reaches));
         }
@@ -344,6 +349,21 @@ impl Peer {
         self.epoch.fetch_add(1, Ordering::AcqRel);
         self.heard_ms.store(0, Ordering::Release);
         self.close_links(&mut state);
+    }
+
+    /// Closes each connection on which nothing has arrived since `since_ms`, so that it is dialed
+    /// again. Returns whether there was one.
+    pub(crate) fn close_silent_links(&self, since_ms: u64) -> bool {
+        let is_silent = |heard_ms: &AtomicU64| heard_ms.load(Ordering::Relaxed) < since_ms;
+        let expects_beats = self.beats_on_both.load(Ordering::Relaxed);
+        let outgoing = self.outgoing.load_full();
+        let outgoing = outgoing.filter(|link| expects_beats && is_silent(&link.heard_ms));
+        // This node stops reading while its replies fill half of the outbox.
+        let is_read = |link: &Incoming| link.outbox.bytes() < OUTBOX_BYTES_MAX / 2;
+        let incoming = self.incoming();
+        let incoming = incoming.filter(|link| is_silent(&link.heard_ms) && is_read(link));
+        let has_outgoing = outgoing.inspect(|link| link.close()).is_some();
+        incoming.inspect(|link| link.outbox.close()).is_some() || has_outgoing
     }
 
     fn close_links(&self, state: &mut State) {

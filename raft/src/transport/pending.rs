@@ -12,6 +12,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::{Message, TransportError, lock};
+use crate::flow::window::Credit;
 use crate::limits::REQUESTS_PENDING_MAX;
 
 const TICK: Duration = Duration::from_millis(10);
@@ -20,7 +21,22 @@ const NEVER: u64 = u64::MAX;
 
 /// Receives the reply to a request.
 pub(crate) type ReplyReceiver = oneshot::Receiver<Result<Message, TransportError>>;
-type Waiter = oneshot::Sender<Result<Message, TransportError>>;
+
+struct Waiter {
+    reply: oneshot::Sender<Result<Message, TransportError>>,
+    credit: Option<Credit>,
+    sent: Instant,
+}
+
+impl Waiter {
+    fn resolve(self, result: Result<Message, TransportError>) {
+        if let Some(credit) = self.credit.filter(|_| result.is_ok()) {
+            credit.complete(self.sent.elapsed());
+        }
+        // An error means that the requester has given up.
+        self.reply.send(result).ok();
+    }
+}
 
 struct Table {
     next_id: u64,
@@ -55,10 +71,15 @@ impl Pending {
     }
 
     /// Adds a request, and returns its id.
-    pub(crate) fn add(&self, timeout: Duration) -> Result<(u64, ReplyReceiver), TransportError> {
-        let due = self.started.elapsed() + timeout.min(TIMEOUT_MAX);
+    pub(crate) fn add(
+        &self,
+        timeout: Duration,
+        credit: Option<Credit>,
+    ) -> Result<(u64, ReplyReceiver), TransportError> {
+        let sent = Instant::now();
+        let due = sent - self.started + timeout.min(TIMEOUT_MAX);
         let tick = due.as_micros().div_ceil(TICK.as_micros()) as u64;
-        let (sender, receiver) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let mut table = lock(&self.table);
         if table.closed {
             return Err(TransportError::Unreachable);
@@ -68,7 +89,14 @@ impl Pending {
         }
         let id = table.next_id;
         table.next_id += 1;
-        table.waiting.insert(id, sender);
+        table.waiting.insert(
+            id,
+            Waiter {
+                reply,
+                credit,
+                sent,
+            },
+        );
         table.deadlines.entry(tick).or_default().push(id);
         if tick < table.armed {
             table.armed = tick;
@@ -81,8 +109,7 @@ impl Pending {
     pub(crate) fn resolve(&self, id: u64, result: Result<Message, TransportError>) {
         let waiter = lock(&self.table).waiting.remove(&id);
         if let Some(waiter) = waiter {
-            // An error means that the requester has given up.
-            waiter.send(result).ok();
+            waiter.resolve(result);
         }
     }
 
@@ -95,7 +122,7 @@ impl Pending {
             std::mem::take(&mut table.waiting)
         };
         for (_, waiter) in waiting {
-            waiter.send(Err(TransportError::Lost)).ok();
+            waiter.resolve(Err(TransportError::Lost));
         }
     }
 
@@ -104,7 +131,7 @@ impl Pending {
         loop {
             let (expired, next) = self.expire();
             for waiter in expired {
-                waiter.send(Err(TransportError::TimedOut)).ok();
+                waiter.resolve(Err(TransportError::TimedOut));
             }
             if next == NEVER {
                 self.rearm.notified().await;
@@ -153,9 +180,9 @@ mod tests {
             async move { pending.run_timer().await }
         });
         let started = Instant::now();
-        let (_, late) = pending.add(Duration::from_secs(3)).expect("added");
-        let (_, early) = pending.add(Duration::from_millis(50)).expect("added");
-        let (answered, reply) = pending.add(Duration::from_millis(20)).expect("added");
+        let (_, late) = pending.add(Duration::from_secs(3), None).expect("added");
+        let (_, early) = pending.add(Duration::from_millis(50), None).expect("added");
+        let (answered, reply) = pending.add(Duration::from_millis(20), None).expect("added");
         pending.resolve(
             answered,
             Ok(Message {
@@ -172,10 +199,10 @@ mod tests {
         );
         assert!(matches!(late.await, Ok(Err(TransportError::TimedOut))));
         assert!(started.elapsed() >= Duration::from_secs(3));
-        let (_, open) = pending.add(Duration::from_secs(5)).expect("added");
+        let (_, open) = pending.add(Duration::from_secs(5), None).expect("added");
         pending.close();
         assert!(matches!(open.await, Ok(Err(TransportError::Lost))));
-        assert!(pending.add(Duration::from_secs(5)).is_err());
+        assert!(pending.add(Duration::from_secs(5), None).is_err());
         timer.abort();
     }
 }

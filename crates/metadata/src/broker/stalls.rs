@@ -2,7 +2,8 @@
 //! 1 minute, or for twice `replica.lag.time.max.ms` if that is shorter.
 //!
 //! A stalled replica is not expected to recover unaided, so the leader's broker reports it in its
-//! log, in `/health` and in `drave cluster status`.
+//! log, in `/health` and in `drave cluster status`. The same applies to a replica that makes
+//! progress, but so slowly that retention has overtaken it.
 //!
 //! The task in [`crate::broker::follower_lag`] owns the [`StallDetector`]. It passes in
 //! the followers of every group that this broker leads: partitions, coordinators and the metadata
@@ -43,7 +44,11 @@ type ByBroker = BTreeMap<u32, Stalled>;
 
 /// The result of the last check.
 #[derive(Default)]
-pub(crate) struct Stalls(ArcSwap<ByBroker>);
+pub(crate) struct Stalls {
+    stalled: ArcSwap<ByBroker>,
+    /// The sorted groups of the overtaken replicas, by broker id.
+    overtaken: ArcSwap<BTreeMap<u32, Vec<GroupId>>>,
+}
 
 /// Remembers when each follower that lacks entries last stored one.
 pub(super) struct StallDetector {
@@ -83,7 +88,7 @@ impl StallDetector {
     /// Runs [`StallDetector::step`], publishes the result and logs changes.
     pub(super) fn check(&mut self, metadata: &Metadata, ends: Vec<(Follower, u64)>) {
         let stalled = self.step(ends, Instant::now());
-        let before = metadata.stalls.0.load_full();
+        let before = metadata.stalls.stalled.load_full();
         if *before == stalled {
             return;
         }
@@ -105,8 +110,27 @@ impl StallDetector {
                 "no more stalled replicas in the groups that this broker leads"
             );
         }
-        metadata.stalls.0.store(Arc::new(stalled));
+        metadata.stalls.stalled.store(Arc::new(stalled));
     }
+}
+
+/// Publishes the followers that retention has overtaken, and logs each newly affected broker.
+pub(super) fn set_overtaken(metadata: &Metadata, mut followers: Vec<Follower>) {
+    followers.sort();
+    let mut overtaken = BTreeMap::<u32, Vec<GroupId>>::new();
+    for (group, replica) in followers {
+        overtaken.entry(replica.broker).or_default().push(group);
+    }
+    let before = metadata.stalls.overtaken.load_full();
+    for (broker, groups) in overtaken.iter().filter(|(it, _)| !before.contains_key(it)) {
+        warn!(
+            broker,
+            groups = names(&metadata.image(), groups),
+            "replicas cannot keep up with retention: check the replication throttle, and the disk \
+             and the network of that broker"
+        );
+    }
+    metadata.stalls.overtaken.store(Arc::new(overtaken));
 }
 
 fn names(image: &Image, groups: &[GroupId]) -> String {
@@ -119,9 +143,10 @@ fn names(image: &Image, groups: &[GroupId]) -> String {
 }
 
 impl Metadata {
-    /// One sentence for each broker with stalled replicas in the groups that this broker leads.
+    /// One sentence for each broker with stalled or overtaken replicas in the groups that this
+    /// broker leads.
     pub fn stalled_replicas(&self) -> Vec<String> {
-        let (image, stalls) = (self.image(), self.stalls.0.load());
+        let (image, stalls) = (self.image(), self.stalls.stalled.load());
         let sentence = |(broker, stalled): (&u32, &Stalled)| {
             format!(
                 "replicas on broker {broker} have made no progress for {} s: {}",
@@ -129,7 +154,15 @@ impl Metadata {
                 names(&image, &stalled.groups)
             )
         };
-        stalls.iter().map(sentence).collect()
+        let overtaken = self.stalls.overtaken.load();
+        let overtaken = overtaken.iter().map(|(broker, groups)| {
+            format!(
+                "replicas on broker {broker} cannot keep up, so retention deletes records before \
+                 they are copied: {}",
+                names(&image, groups)
+            )
+        });
+        stalls.iter().map(sentence).chain(overtaken).collect()
     }
 }
 

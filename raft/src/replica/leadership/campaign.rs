@@ -56,6 +56,10 @@ impl Record {
         if is_campaigning {
             return vec![Action::CheckAt(now + CAMPAIGN_RETRY)];
         }
+        // A new campaign would void the votes that are still being synced.
+        if (self.granted.max(view.voted)).is_some_and(|at| now < at + view.patience) {
+            return vec![Action::CheckAt(now + RANK_DELAY + jitter)];
+        }
         let lease_end = view.lease_end(now);
         if lease_end > now {
             return vec![Action::CheckAt(lease_end)];
@@ -64,7 +68,7 @@ impl Record {
         if !voters.contains(&self.replica) {
             return Vec::new();
         }
-        if !view.reaches_quorum(None) {
+        if !view.reaches_quorum(None) || view.unfit.contains(&self.replica) {
             // A voter that comes up makes all its groups check at once.
             return vec![Action::CheckAt(now + NO_QUORUM_RETRY)];
         }
@@ -74,7 +78,7 @@ impl Record {
         vec![Action::Campaign { refusals_max }, Action::CheckAt(again)]
     }
 
-    /// The leader of the group, if the process that was elected is still alive.
+    /// The leader of the group, if the process that was elected is still alive and fit to lead.
     pub(super) fn live_leader(&self, view: &GroupView) -> Option<Leadership> {
         let here = view.leadership().filter(|_| !self.suspect);
         let known = here.into_iter().chain(view.heard);
@@ -93,7 +97,7 @@ impl Record {
         } else {
             view.alive.contains(&newest.leader)
         };
-        is_alive.then_some(newest)
+        (is_alive && !view.unfit.contains(&newest.leader)).then_some(newest)
     }
 
     /// Number of live replicas that stand for election before this one, in the order of the
@@ -108,7 +112,7 @@ impl Record {
         let order = order[first..].iter().chain(&order[..first]);
         let before = order.take_while(|replica| **replica != self.replica);
         before
-            .filter(|replica| view.alive.contains(replica))
+            .filter(|replica| view.alive.contains(replica) && !view.unfit.contains(replica))
             .count() as u32
     }
 }

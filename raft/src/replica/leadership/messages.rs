@@ -28,7 +28,9 @@ pub(crate) enum Event {
         orphans: u32,
     },
     /// A peer is up, for the first time or again.
-    PeerUp(ReplicaId),
+    PeerUp,
+    /// The disk of the leader's broker is stalled.
+    LeaderStalled,
     /// A quorum was asked whether this replica still leads, with whatever outcome.
     QuorumAsked,
     /// It is time to check whether the group has a leader.
@@ -83,8 +85,8 @@ pub(crate) enum Action {
     RefuseWrite,
     /// Deny the pre-vote, since this leader is alive.
     DenyPreVote(Leadership),
-    /// Replicate to that replica at once, without waiting for openraft's backoff.
-    Replicate(ReplicaId),
+    /// Deny the pre-vote, since a leader has sent an append within the lease.
+    AwaitLease,
     /// Hand leadership back to the preferred leader.
     HandBack(ReplicaId),
     /// Ask that replica to take over.

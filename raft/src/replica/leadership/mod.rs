@@ -21,8 +21,8 @@ pub(crate) use self::messages::{Action, Event};
 pub(crate) use self::view::{GroupView, RaftView};
 use crate::types::{Leadership, ReplicaId};
 
-/// How long a leader may rely on its last quorum, and a follower on its leader. Nobody else can win
-/// an election before it has expired.
+/// For this long after an append, a follower neither campaigns nor grants a pre-vote. The lease
+/// only prevents needless elections: no read or write relies on it.
 pub(crate) const LEASE: Duration = Duration::from_millis(500);
 /// Added to the lease, since the clocks of two nodes run at different speeds.
 const LEASE_MARGIN: Duration = Duration::from_millis(5);
@@ -54,6 +54,8 @@ pub(crate) struct Record {
     handing_over: Option<u64>,
     /// Campaigns since there was a leader or a peer came up.
     campaigns: u32,
+    /// When this replica last supported a candidate, unless a leader is known since.
+    granted: Option<Instant>,
 }
 
 impl Record {
@@ -74,6 +76,7 @@ impl Record {
             without_quorum: None,
             handing_over: None,
             campaigns: 0,
+            granted: None,
         }
     }
 
@@ -119,7 +122,8 @@ impl Record {
                 restarted,
                 orphans,
             } => self.node_down(broker, restarted, orphans, view, now),
-            Event::PeerUp(peer) => self.peer_up(peer, view, now),
+            Event::PeerUp => self.peer_up(view, now),
+            Event::LeaderStalled => vec![Action::CheckAt(now + RANK_DELAY * self.rank(view))],
             Event::QuorumAsked => {
                 self.without_quorum = self.without_quorum.filter(|_| !view.reaches_quorum(None));
                 Vec::new()
@@ -141,9 +145,12 @@ impl Record {
                 // the candidate has voted in a later term.
                 let live =
                     live.filter(|live| live.leader != candidate && self.handing_over.is_none());
-                live.map(Action::DenyPreVote).into_iter().collect()
+                let leased =
+                    (view.lease_end(now) > now + LEASE_MARGIN).then_some(Action::AwaitLease);
+                Vec::from_iter(live.map(Action::DenyPreVote).or(leased))
             }
             Event::VoteGranted => {
+                self.granted = Some(now);
                 let rank_delay = RANK_DELAY * self.rank(view);
                 vec![Action::CheckNotBefore(
                     now + CAMPAIGN_RETRY * 2 + rank_delay,
@@ -154,7 +161,7 @@ impl Record {
             Event::CandidateLacksEntries => {
                 vec![Action::CheckAt(now + RANK_DELAY / 3 * self.rank(view))]
             }
-            Event::Write => self.write(view, now),
+            Event::Write => self.write(view),
             Event::CaughtUp(replica) => self.hand_back(replica, view),
             Event::HandOver(to) => match (self.handing_over, view.leading_term()) {
                 (None, Some(term)) => {
@@ -186,10 +193,11 @@ impl Record {
         }
         self.published = known;
         let mut actions = vec![Action::Publish(known)];
+        actions.extend(view.is_deposed.then_some(Action::EndCommitWaits));
         match known {
             Some(known) => {
                 self.suspect &= Some(known) == self.stored;
-                self.campaigns = 0;
+                (self.campaigns, self.granted) = (0, None);
                 actions.push(Action::EndElection);
                 if known.leader == self.replica {
                     actions.push(Action::Announce(known.term));
@@ -230,11 +238,9 @@ impl Record {
             .collect()
     }
 
-    fn peer_up(&mut self, peer: ReplicaId, view: &GroupView, now: Instant) -> Vec<Action> {
+    fn peer_up(&mut self, view: &GroupView, now: Instant) -> Vec<Action> {
         let mut actions = Vec::new();
-        if view.raft.leads {
-            actions.push(Action::Replicate(peer));
-        } else if self.live_leader(view).is_none() {
+        if !view.raft.leads && self.live_leader(view).is_none() {
             // A live leader announces itself to this node after the handshake.
             let grace = if self.suspect {
                 OPEN_GRACE
@@ -250,13 +256,14 @@ impl Record {
         actions
     }
 
-    fn write(&self, view: &GroupView, now: Instant) -> Vec<Action> {
+    fn write(&self, view: &GroupView) -> Vec<Action> {
         if !view.raft.leads || self.without_quorum.is_some() {
             // The group may be at rest without a leader: the write wakes it.
             vec![Action::CheckSoon, Action::RefuseWrite]
-        } else if view.confirmed.is_some_and(|at| is_fresh(at, now)) {
+        } else if self.ready_term().is_some() {
             Vec::new()
         } else {
+            // openraft rejects writes until a quorum has responded to the new leader.
             vec![Action::AskQuorum]
         }
     }
@@ -271,9 +278,4 @@ impl Record {
             Vec::new()
         }
     }
-}
-
-/// Returns whether a leader that a quorum followed at `confirmed` may write without asking again.
-pub(crate) fn is_fresh(confirmed: Instant, now: Instant) -> bool {
-    now < confirmed + LEASE / 2
 }

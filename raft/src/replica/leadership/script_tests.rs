@@ -132,9 +132,21 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
             view.appended = Some(now);
             return None;
         }
-        ["a", "quorum", "follows"] => {
-            view.confirmed = Some(now);
+        ["stores", "a", "vote"] => {
+            view.voted = Some(now);
             return None;
+        }
+        ["has", "a", "patience", "of", ms] => {
+            view.patience = Duration::from_millis(ms.parse().expect("milliseconds"));
+            return None;
+        }
+        ["finds", "the", "disk", "of", stalled, "stalled"] => {
+            view.unfit.push(replica(stalled));
+            Event::LeaderStalled
+        }
+        ["is", "deposed"] => {
+            (view.raft.leader, view.raft.leads, view.is_deposed) = (None, false, true);
+            Event::Changed
         }
         ["hears", "that", leader, "leads", term] => {
             view.heard = Some(leadership(leader, term));
@@ -158,7 +170,7 @@ fn apply(words: &[&str], itself: ReplicaId, view: &mut GroupView, now: Instant) 
         }
         ["meets", peer] => {
             view.alive.push(replica(peer));
-            Event::PeerUp(replica(peer))
+            Event::PeerUp
         }
         ["checks", rest @ ..] => Event::CheckDue {
             is_campaigning: !rest.is_empty(),
@@ -221,7 +233,7 @@ fn describe(action: Action, began: Instant) -> String {
         Action::AskQuorum => "ask a quorum whether it still leads".to_owned(),
         Action::RefuseWrite => "refuse the write".to_owned(),
         Action::DenyPreVote(live) => format!("deny the pre-vote: {}", who(live)),
-        Action::Replicate(peer) => format!("replicate to {} at once", peer.broker),
+        Action::AwaitLease => "deny the pre-vote: the lease has not expired".to_owned(),
         Action::HandBack(successor) => format!("hand back to {}", successor.broker),
         Action::TransferTo(successor) => format!("ask {} to take over", successor.broker),
         Action::AwaitSuccessor => "wait for somebody to take over".to_owned(),

@@ -1,5 +1,7 @@
 //! A replica's view of its group, which is the input to one step of the leadership record.
 
+use std::time::Duration;
+
 use tokio::time::Instant;
 
 use super::{LEASE, LEASE_MARGIN};
@@ -30,8 +32,14 @@ pub(crate) struct GroupView {
     pub(crate) alive: Vec<ReplicaId>,
     /// When the last append of a leader arrived.
     pub(crate) appended: Option<Instant>,
-    /// When a quorum is last known to have followed this leader.
-    pub(crate) confirmed: Option<Instant>,
+    /// Live voters that should not lead: their disks are stalled, and a majority has faster ones.
+    pub(crate) unfit: Vec<ReplicaId>,
+    /// This replica has a successor, but its stalled disk keeps openraft from stepping down.
+    pub(crate) is_deposed: bool,
+    /// When this replica last voted in an election that has no known winner.
+    pub(crate) voted: Option<Instant>,
+    /// How long one step of an election may take, at the measured latency of the voters.
+    pub(crate) patience: Duration,
 }
 
 impl GroupView {
@@ -58,7 +66,11 @@ impl GroupView {
 
     /// When this replica may vote for another leader than the last one; at least `now`.
     pub(super) fn lease_end(&self, now: Instant) -> Instant {
-        let end = self.appended.map(|at| at + LEASE + LEASE_MARGIN);
+        let is_void = self.raft.leader.is_some_and(|it| self.unfit.contains(&it));
+        let end = self
+            .appended
+            .filter(|_| !is_void)
+            .map(|at| at + LEASE + LEASE_MARGIN);
         end.map_or(now, |end| end.max(now))
     }
 }

@@ -69,6 +69,7 @@ async fn dial(address: SocketAddr, hello: Hello) -> Result<TcpStream, HandshakeE
 
 async fn beat(stream: &mut TcpStream, incarnation: u64) {
     let frame = Frame::heartbeat(&Heartbeat {
+        report: Bytes::new(),
         reaches: Arc::default(),
         incarnation,
         sync_age_ms: 33,
@@ -397,7 +398,7 @@ async fn a_full_queue_refuses_bulk_and_control_frames_overtake_it() {
         );
     }
     let large = message(KIND_ECHO, 0, vec![0; 8 << 20]);
-    let ready = one.transport.request_bulk(2, large, true, SOON);
+    let ready = one.transport.request_bulk(2, large, None, SOON);
     let mut ready = std::pin::pin!(ready);
     assert!(
         timeout(Duration::from_millis(300), ready.as_mut())

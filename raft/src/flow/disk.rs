@@ -1,0 +1,131 @@
+//! [`DiskMeter`]: measures the local disk by the completions of appends and votes.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+use tokio::time::Instant;
+
+use crate::limits::APPEND_BYTES_MAX;
+
+/// A write measures the unloaded disk if it shared the queue with at most this many bytes.
+const UNLOADED_BYTES_MAX: u64 = APPEND_BYTES_MAX as u64 / 4;
+/// A lower sample replaces a peak after this time.
+const PEAK_HOLD: Duration = Duration::from_secs(1);
+/// The latency of the last write stops counting after this time.
+const LATENCY_EXPIRY: Duration = Duration::from_secs(5);
+
+/// The recent behaviour of a disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DiskTimes {
+    /// How long the current sync has taken; zero if no write is queued.
+    pub(crate) waiting: Duration,
+    /// The longest of the current sync and the last ones.
+    pub(crate) sync: Duration,
+    /// The highest recent latency of a write, including its time in the queue.
+    pub(crate) latency: Duration,
+    /// The latency of a write when the queue is short.
+    pub(crate) unloaded: Duration,
+}
+
+/// The highest recent sample.
+struct Peak {
+    value: Duration,
+    at: Instant,
+}
+
+impl Peak {
+    fn add(&mut self, value: Duration, at: Instant) {
+        if value >= self.value || at > self.at + PEAK_HOLD {
+            *self = Peak { value, at };
+        }
+    }
+}
+
+struct State {
+    pending: usize,
+    submitted_bytes: u64,
+    completed_bytes: u64,
+    /// When a write last completed, or entered an empty queue.
+    progressed: Instant,
+    sync: Peak,
+    latency: Peak,
+    unloaded: Duration,
+}
+
+/// Measures the writes of all groups.
+pub(crate) struct DiskMeter(Mutex<State>);
+
+impl DiskMeter {
+    pub(crate) fn new() -> Arc<DiskMeter> {
+        let (value, at) = (Duration::ZERO, Instant::now());
+        Arc::new(DiskMeter(Mutex::new(State {
+            pending: 0,
+            submitted_bytes: 0,
+            completed_bytes: 0,
+            progressed: at,
+            sync: Peak { value, at },
+            latency: Peak { value, at },
+            unloaded: Duration::ZERO,
+        })))
+    }
+
+    /// Counts a write as queued until the result is dropped.
+    pub(crate) fn begin(self: &Arc<Self>, bytes: usize) -> MeteredWrite {
+        let began = Instant::now();
+        let mut state = self.0.lock().unpoisoned();
+        if state.pending == 0 {
+            state.progressed = began;
+        }
+        state.pending += 1;
+        state.submitted_bytes += bytes as u64;
+        MeteredWrite {
+            meter: self.clone(),
+            began,
+            bytes: bytes as u64,
+            completed_bytes: state.completed_bytes,
+        }
+    }
+
+    pub(crate) fn times(&self) -> DiskTimes {
+        let state = self.0.lock().unpoisoned();
+        let waiting = match state.pending {
+            0 => Duration::ZERO,
+            _ => state.progressed.elapsed(),
+        };
+        let latency = Some(&state.latency).filter(|peak| peak.at.elapsed() < LATENCY_EXPIRY);
+        DiskTimes {
+            waiting,
+            sync: waiting.max(state.sync.value),
+            latency: latency.map_or(waiting, |peak| peak.value.max(waiting)),
+            unloaded: state.unloaded,
+        }
+    }
+}
+
+/// A write in the store's queue.
+pub(crate) struct MeteredWrite {
+    meter: Arc<DiskMeter>,
+    pub(crate) began: Instant,
+    bytes: u64,
+    /// The meter's count when the write began.
+    completed_bytes: u64,
+}
+
+impl Drop for MeteredWrite {
+    fn drop(&mut self) {
+        let now = Instant::now();
+        let mut state = self.meter.0.lock().unpoisoned();
+        let (latency, sync) = (now - self.began, now - state.progressed);
+        state.pending -= 1;
+        state.completed_bytes += self.bytes;
+        state.progressed = now;
+        state.sync.add(sync, now);
+        state.latency.add(latency, now);
+        // A loaded sample must not raise the estimate, or the windows would grow with their own queue.
+        if state.submitted_bytes - self.completed_bytes <= UNLOADED_BYTES_MAX {
+            state.unloaded = (state.unloaded * 7 + latency) / 8;
+        }
+        state.unloaded = state.unloaded.min(latency * 2);
+    }
+}

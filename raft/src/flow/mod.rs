@@ -1,0 +1,231 @@
+//! Flow control: keeps the queues of all disks and links short, whatever the load.
+//!
+//! The store and the connections are FIFO queues. Records enter them only with credit from a
+//! [`Window`], of which a node has one for its own disk, and one per peer and [`Class`]. Votes and
+//! other control writes need no credit, so they wait for about 100 ms of records at most. Records
+//! without credit stay where they are: in a client's request, or in the leader's log.
+//!
+//! Heartbeats carry each node's measurements ([`report`]). They set the targets of the windows and
+//! the deadlines of elections, and they reveal a stalled disk ([`stall`]). The liveness task calls
+//! [`Flow::tick`], which is the only place that configures windows.
+
+pub(crate) mod disk;
+pub(crate) mod gate;
+pub(crate) mod peer;
+mod report;
+mod stall;
+#[cfg(test)]
+mod tests;
+pub(crate) mod throttle;
+pub(crate) mod window;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use drave_storage::Unpoisoned;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
+
+use self::disk::{DiskMeter, DiskTimes};
+use self::peer::{Class, PeerFlow};
+use self::report::Report;
+use self::stall::StallDetector;
+use self::throttle::Throttles;
+use self::window::{Credit, Mode, Shape, Window};
+use crate::limits::{APPEND_BYTES_MAX, FLOW_BUDGET_BYTES_DEFAULT, LOG_READS_MAX};
+use crate::planted_bugs;
+
+/// How long proposals may queue for the local disk …
+const QUEUEING: Duration = Duration::from_millis(100);
+/// … and how long while followers wait for credit. A saturated disk then serves replication first,
+/// so that no replica falls behind. A disk with spare capacity is not affected.
+const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(25);
+/// Producers count as active for this long after a proposal.
+const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
+/// No deadline assumes a higher latency.
+const LATENCY_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+struct State {
+    detector: StallDetector,
+    proposed_at: Option<Instant>,
+}
+
+/// The flow control of one node.
+pub(crate) struct Flow {
+    broker: u32,
+    started: Instant,
+    budget_bytes: AtomicUsize,
+    /// The budget's share for each window.
+    window_bytes: AtomicUsize,
+    /// Whether records were proposed since the last tick.
+    has_proposed: AtomicBool,
+    proposals: Arc<Window>,
+    peers: RwLock<BTreeMap<u32, Arc<PeerFlow>>>,
+    state: Mutex<State>,
+    /// The live brokers whose disks are stalled or hung, this one included.
+    stalled: watch::Sender<BTreeSet<u32>>,
+    pub(crate) disk: Arc<DiskMeter>,
+    pub(crate) throttles: Throttles,
+    /// Bounds the threads and buffers with which groups read their logs from disk.
+    pub(crate) reads: Semaphore,
+}
+
+impl Flow {
+    pub(crate) fn new(broker: u32) -> Arc<Flow> {
+        Arc::new(Flow {
+            broker,
+            started: Instant::now(),
+            budget_bytes: FLOW_BUDGET_BYTES_DEFAULT.into(),
+            window_bytes: APPEND_BYTES_MAX.into(),
+            has_proposed: false.into(),
+            proposals: Window::new(Shape {
+                bytes_min: APPEND_BYTES_MAX / 8,
+                bytes_initial: 2 * APPEND_BYTES_MAX,
+                credits_min: 1,
+            }),
+            peers: RwLock::default(),
+            state: Mutex::default(),
+            stalled: watch::Sender::default(),
+            disk: DiskMeter::new(),
+            throttles: Throttles::default(),
+            reads: Semaphore::new(LOG_READS_MAX),
+        })
+    }
+
+    pub(crate) fn set_budget(&self, bytes: usize) {
+        self.budget_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn peer(&self, broker: u32) -> Arc<PeerFlow> {
+        let known = self.peers.read().unpoisoned().get(&broker).cloned();
+        known.unwrap_or_else(|| {
+            let mut peers = self.peers.write().unpoisoned();
+            peers.entry(broker).or_default().clone()
+        })
+    }
+
+    /// Waits until the local disk can take a proposal with records.
+    pub(crate) async fn admit_proposal(&self, bytes: usize) -> Credit {
+        if !self.has_proposed.load(Ordering::Relaxed) {
+            self.has_proposed.store(true, Ordering::Relaxed);
+        }
+        self.proposals.acquire(Some(bytes)).await
+    }
+
+    fn has_producers(&self) -> bool {
+        let proposed_at = self.state.lock().unpoisoned().proposed_at;
+        proposed_at.is_some_and(|at| at.elapsed() < PRODUCERS_ACTIVE)
+    }
+
+    /// The payload of a heartbeat to `broker`.
+    pub(crate) fn report_to(&self, broker: u32) -> Bytes {
+        let now = self.started.elapsed();
+        let report = Report {
+            sent: now,
+            echo: self.peer(broker).echo(now),
+            window_bytes: self.window_bytes.load(Ordering::Relaxed),
+            disk: self.disk.times(),
+            is_stalled: self.is_stalled(self.broker),
+        };
+        report.encode()
+    }
+
+    /// Takes the payload of a heartbeat.
+    pub(crate) fn on_report(&self, broker: u32, incarnation: u64, payload: &[u8]) {
+        if let Some(report) = Report::decode(payload) {
+            (self.peer(broker)).receive(incarnation, report, self.started.elapsed());
+        }
+    }
+
+    /// Notes which process of a broker is alive, if any. Called by the liveness task.
+    pub(crate) fn on_peer(&self, broker: u32, incarnation: Option<u64>) {
+        self.peer(broker).set_process(incarnation);
+        self.tick(Duration::ZERO);
+    }
+
+    /// Applies the newest measurements. `step` is the scheduled time since the last call.
+    pub(crate) fn tick(&self, step: Duration) {
+        let peers = self.peers.read().unpoisoned().clone();
+        let own = self.disk.times();
+        let (mut disks, mut stalled, mut has_backlog) = (Vec::new(), BTreeSet::new(), false);
+        for (broker, peer) in peers.iter().filter(|(_, peer)| peer.is_alive()) {
+            let report = peer.report();
+            disks.push(report.map(|it| it.disk));
+            if report.is_some_and(|it| it.is_stalled) {
+                stalled.insert(*broker);
+            } else {
+                has_backlog |= peer.window(Class::Live).has_waiters();
+            }
+        }
+        let mut state = self.state.lock().unpoisoned();
+        if self.has_proposed.swap(false, Ordering::Relaxed) {
+            state.proposed_at = Some(Instant::now());
+        }
+        if !planted_bugs::IGNORE_STALLED_DISKS.is_planted() {
+            state.detector.step(step, &own, &disks);
+            stalled.extend((state.detector.is_stalled() || own.is_hung()).then_some(self.broker));
+        }
+        let mode = if state.detector.is_outlier() {
+            // The followers commit without this disk.
+            Mode::Open
+        } else if has_backlog {
+            Mode::Target(2 * own.unloaded + QUEUEING_WITH_BACKLOG)
+        } else {
+            Mode::Target(2 * own.unloaded + QUEUEING)
+        };
+        drop(state);
+        let windows = Class::LIMITED * (disks.len() + 1);
+        let window_bytes = self.budget_bytes.load(Ordering::Relaxed) / windows;
+        self.window_bytes.store(window_bytes, Ordering::Relaxed);
+        self.proposals.configure(mode, 2 * window_bytes);
+        for peer in peers.values() {
+            peer.configure(window_bytes);
+        }
+        if *self.stalled.borrow() != stalled {
+            self.stalled.send_replace(stalled);
+        }
+    }
+
+    /// Follows the brokers whose disks are stalled or hung.
+    pub(crate) fn watch_stalled(&self) -> watch::Receiver<BTreeSet<u32>> {
+        self.stalled.subscribe()
+    }
+
+    /// Whether a live broker's disk is stalled or hung.
+    pub(crate) fn is_stalled(&self, broker: u32) -> bool {
+        self.stalled.borrow().contains(&broker)
+    }
+
+    /// Whether a broker is alive, and its disk is not stalled.
+    pub(crate) fn is_healthy(&self, broker: u32) -> bool {
+        (broker == self.broker || self.peer(broker).is_alive()) && !self.is_stalled(broker)
+    }
+
+    /// The disk of a live broker, if that broker reports it.
+    fn disk_of(&self, broker: u32) -> Option<DiskTimes> {
+        if broker == self.broker {
+            return Some(self.disk.times());
+        }
+        Some(self.peer(broker).report()?.disk)
+    }
+
+    /// Whether `broker` is healthy, and has a much faster disk than `slow`.
+    pub(crate) fn is_much_faster(&self, broker: u32, slow: u32) -> bool {
+        let disks = self.disk_of(broker).zip(self.disk_of(slow));
+        self.is_healthy(broker) && disks.is_some_and(|(disk, slow)| disk.is_much_faster_than(&slow))
+    }
+
+    /// How long a durable write on `broker` currently takes, including the round trip.
+    pub(crate) fn latency_of(&self, broker: u32) -> Duration {
+        let latency = match self.disk_of(broker) {
+            None => Duration::ZERO,
+            Some(disk) if broker == self.broker => disk.latency,
+            Some(disk) => disk.latency + self.peer(broker).round_trip(),
+        };
+        latency.min(LATENCY_MAX)
+    }
+}

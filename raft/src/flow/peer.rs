@@ -1,0 +1,188 @@
+//! [`PeerFlow`]: the windows to one peer, and the measurements that set their targets.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+
+use super::report::Report;
+use super::window::{Mode, Shape, Window};
+use crate::limits::APPEND_BYTES_MAX;
+
+/// The round-trip time is the lowest of this many samples.
+const ROUND_TRIP_SAMPLES: usize = 5;
+/// The unloaded latency that is assumed for a peer that sends no reports.
+const UNREPORTED_LATENCY: Duration = Duration::from_millis(200);
+
+/// The class of an append. Each class yields to those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// Raft's own entries, and the short logs of the metadata and the coordinators.
+    Control,
+    /// Entries that producers wait for, or that keep a replica from falling further behind.
+    Live,
+    /// The backlog of a replica.
+    Recovery,
+    /// The backlog of an additional replica of a healthy group, while producers are writing.
+    Reassignment,
+}
+
+impl Class {
+    const ALL: [Class; 4] = [
+        Class::Control,
+        Class::Live,
+        Class::Recovery,
+        Class::Reassignment,
+    ];
+    /// The classes whose windows count against the memory budget.
+    pub(crate) const LIMITED: usize = Class::ALL.len() - 1;
+
+    fn shape(self) -> Shape {
+        let (bytes_min, bytes_initial) = match self {
+            Class::Control => (usize::MAX / 2, usize::MAX / 2),
+            Class::Live => (APPEND_BYTES_MAX / 4, 2 * APPEND_BYTES_MAX),
+            Class::Recovery => (APPEND_BYTES_MAX / 4, APPEND_BYTES_MAX),
+            Class::Reassignment => (APPEND_BYTES_MAX / 8, APPEND_BYTES_MAX / 4),
+        };
+        Shape {
+            bytes_min,
+            bytes_initial,
+            credits_min: 2,
+        }
+    }
+
+    /// The mode of the class's window, if an append takes `unloaded` without a queue.
+    fn mode(self, unloaded: Duration) -> Mode {
+        let queueing = match self {
+            Class::Control => return Mode::Open,
+            Class::Live => Duration::from_millis(100).max(unloaded / 2),
+            Class::Recovery => Duration::from_millis(50).max(unloaded / 3),
+            Class::Reassignment => Duration::from_millis(10).max(unloaded / 4),
+        };
+        Mode::Target(unloaded + queueing)
+    }
+}
+
+/// A peer's newest report.
+#[derive(Clone, Copy)]
+struct Received {
+    incarnation: u64,
+    report: Report,
+    /// This node's clock when the report arrived.
+    at: Duration,
+}
+
+#[derive(Default)]
+struct State {
+    is_alive: bool,
+    received: Option<Received>,
+    round_trips: VecDeque<Duration>,
+}
+
+impl State {
+    fn round_trip(&self) -> Duration {
+        self.round_trips.iter().min().copied().unwrap_or_default()
+    }
+}
+
+/// The flow of appends to one broker.
+pub(crate) struct PeerFlow {
+    windows: [Arc<Window>; Class::ALL.len()],
+    state: Mutex<State>,
+}
+
+impl Default for PeerFlow {
+    fn default() -> PeerFlow {
+        PeerFlow {
+            windows: Class::ALL.map(|class| Window::new(class.shape())),
+            state: Mutex::default(),
+        }
+    }
+}
+
+impl PeerFlow {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unpoisoned()
+    }
+
+    pub(crate) fn window(&self, class: Class) -> &Arc<Window> {
+        &self.windows[class as usize]
+    }
+
+    /// Whether appends of any class wait for credit.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.windows.iter().any(|window| window.has_waiters())
+    }
+
+    /// Notes which process of the broker is alive, if any.
+    pub(super) fn set_process(&self, incarnation: Option<u64>) {
+        let mut state = self.lock();
+        state.is_alive = incarnation.is_some();
+        (state.received).take_if(|it| Some(it.incarnation) != incarnation);
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        self.lock().is_alive
+    }
+
+    /// The newest report of the live process.
+    pub(crate) fn report(&self) -> Option<Report> {
+        Some(self.lock().received?.report)
+    }
+
+    /// The round-trip time of the unloaded link.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.lock().round_trip()
+    }
+
+    /// [`Report::echo`] for this peer.
+    pub(super) fn echo(&self, now: Duration) -> Duration {
+        let received = self.lock().received;
+        received.map_or(Duration::ZERO, |it| {
+            it.report.sent + now.saturating_sub(it.at)
+        })
+    }
+
+    /// Stores a report, unless a newer one has overtaken it on the other connection.
+    pub(super) fn receive(&self, incarnation: u64, report: Report, now: Duration) {
+        let is_unloaded = self.windows.iter().all(|window| window.is_at_minimum());
+        let mut state = self.lock();
+        let is_newer = |it: Received| it.incarnation == incarnation && it.report.sent > report.sent;
+        if state.received.is_some_and(is_newer) {
+            return;
+        }
+        state.received = Some(Received {
+            incarnation,
+            report,
+            at: now,
+        });
+        // A loaded sample must not raise the estimate, or the windows would grow with their own queue.
+        if let Some(sample) = now.checked_sub(report.echo)
+            && !report.echo.is_zero()
+            && (is_unloaded || sample < state.round_trip() || state.round_trips.is_empty())
+        {
+            state.round_trips.push_front(sample);
+            state.round_trips.truncate(ROUND_TRIP_SAMPLES);
+        }
+    }
+
+    /// Updates the windows. A peer that is down or has a hung disk gets no credit.
+    pub(super) fn configure(&self, bytes_max: usize) {
+        let report = self.report();
+        let is_closed = !self.is_alive() || report.is_some_and(|it| it.disk.is_hung());
+        let granted = report.map_or(bytes_max, |it| it.window_bytes.min(bytes_max));
+        // A write waits for the sync that is running, and then for its own.
+        let unloaded = report.map_or(UNREPORTED_LATENCY, |it| {
+            self.round_trip() + 2 * it.disk.unloaded
+        });
+        for class in Class::ALL {
+            let (mode, bytes_max) = match class.mode(unloaded) {
+                _ if is_closed => (Mode::Closed, granted),
+                Mode::Open => (Mode::Open, usize::MAX),
+                mode => (mode, granted),
+            };
+            self.window(class).configure(mode, bytes_max);
+        }
+    }
+}

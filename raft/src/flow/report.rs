@@ -1,0 +1,64 @@
+//! [`Report`]: the flow control state that a heartbeat carries as its payload.
+//!
+//! ```text
+//! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
+//! flags u8 (1: the disk is stalled)
+//! ```
+//!
+//! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers without flow
+//! control send no payload, and ignore this one.
+
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::disk::DiskTimes;
+
+const REPORT_BYTES: usize = 57;
+const FLAG_STALLED: u8 = 1;
+
+/// One broker's report to another.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// The sender's clock: the time since it started.
+    pub(crate) sent: Duration,
+    /// `sent` of the receiver's last report, plus the time since it arrived; zero without one.
+    pub(crate) echo: Duration,
+    /// The bytes that the sender grants to each of the receiver's windows.
+    pub(crate) window_bytes: usize,
+    pub(crate) disk: DiskTimes,
+    pub(crate) is_stalled: bool,
+}
+
+impl Report {
+    pub(crate) fn encode(&self) -> Bytes {
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let mut out = Vec::with_capacity(REPORT_BYTES);
+        out.put_u64(micros(self.sent));
+        out.put_u64(micros(self.echo));
+        out.put_u64(self.window_bytes as u64);
+        let disk = &self.disk;
+        for time in [disk.waiting, disk.sync, disk.latency, disk.unloaded] {
+            out.put_u64(micros(time));
+        }
+        out.put_u8(if self.is_stalled { FLAG_STALLED } else { 0 });
+        out.into()
+    }
+
+    /// Returns `None` if the bytes are too few.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
+        let mut bytes = bytes.get(..REPORT_BYTES)?;
+        Some(Report {
+            sent: Duration::from_micros(bytes.get_u64()),
+            echo: Duration::from_micros(bytes.get_u64()),
+            window_bytes: usize::try_from(bytes.get_u64()).unwrap_or(usize::MAX),
+            disk: DiskTimes {
+                waiting: Duration::from_micros(bytes.get_u64()),
+                sync: Duration::from_micros(bytes.get_u64()),
+                latency: Duration::from_micros(bytes.get_u64()),
+                unloaded: Duration::from_micros(bytes.get_u64()),
+            },
+            is_stalled: bytes.get_u8() & FLAG_STALLED != 0,
+        })
+    }
+}

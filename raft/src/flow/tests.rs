@@ -1,0 +1,220 @@
+//! Tests of flow control with modelled devices. The simulations test it with real groups.
+
+use std::collections::VecDeque;
+
+use drave_storage::GroupId;
+use futures_util::FutureExt;
+
+use super::throttle::Throttle;
+use super::*;
+
+const MIB: usize = APPEND_BYTES_MAX;
+const TICK: Duration = ms(100);
+
+const fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+fn window(target: Duration) -> Arc<Window> {
+    let window = Window::new(Shape {
+        bytes_min: MIB / 8,
+        bytes_initial: MIB,
+        credits_min: 1,
+    });
+    window.configure(Mode::Target(target), 64 * MIB);
+    window
+}
+
+/// Saturates a FIFO device of `rate` MiB/s through each window. Returns each window's share of the
+/// device in the last 5 of 15 s, and the longest queue in that time.
+fn saturate(rate: u32, round_trip: Duration, targets: &[Duration]) -> (Vec<f64>, Duration) {
+    let windows: Vec<_> = targets.iter().copied().map(window).collect();
+    let (mut shares, mut queue_max) = (vec![0.0; targets.len()], Duration::ZERO);
+    let (mut now, mut idle_at, takes) = (Duration::ZERO, Duration::ZERO, ms(125) / rate);
+    let mut in_flight = VecDeque::new();
+    while now < ms(15_000) {
+        for (window, share) in windows.iter().zip(&mut shares) {
+            while let Some(credit) = window.try_acquire(Some(MIB / 8)) {
+                idle_at = now.max(idle_at) + takes;
+                in_flight.push_back((credit, now, idle_at + round_trip));
+                if now >= ms(10_000) {
+                    *share += takes.as_secs_f64() / 5.0;
+                    queue_max = queue_max.max(idle_at - now);
+                }
+            }
+        }
+        let (credit, began, done) = in_flight.pop_front().unwrap();
+        credit.complete(done - began);
+        now = done;
+    }
+    (shares, queue_max)
+}
+
+#[test]
+fn windows_fill_a_device_and_keep_its_queue_near_the_target() {
+    for (rate, round_trip) in [(15, ms(0)), (15, ms(70)), (200, ms(2)), (100, ms(70))] {
+        let (shares, queue) = saturate(rate, round_trip, &[round_trip + ms(100); 3]);
+        assert!(shares.iter().sum::<f64>() > 0.95, "{rate}: {shares:?}");
+        assert!(shares.iter().all(|it| *it > 0.2), "{rate}: {shares:?}");
+        assert!(queue < ms(160), "{rate}: {queue:?}");
+    }
+}
+
+#[test]
+fn the_window_with_the_lower_target_yields_down_to_its_minimum() {
+    let (shares, _) = saturate(50, ms(2), &[ms(100), ms(10)]);
+    assert!(shares[0] > 0.9 && shares[1] > 0.02, "{shares:?}");
+}
+
+#[tokio::test]
+async fn a_small_write_overtakes_large_ones_and_a_cancelled_write_takes_no_credit() {
+    let window = window(ms(100));
+    let full = window.try_acquire(Some(MIB));
+    let mut waiting = [MIB, MIB, 100].map(|bytes| Box::pin(window.acquire(Some(bytes))));
+    assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+    drop(full);
+    let [first, mut second, small] = waiting;
+    assert!(small.now_or_never().is_some());
+    assert!((&mut second).now_or_never().is_none());
+    drop(first);
+    assert!(second.now_or_never().is_some());
+}
+
+/// A disk `at_ms` after it began to write continuously with this sync time.
+fn disk(sync_ms: u64, at_ms: u64) -> DiskTimes {
+    DiskTimes {
+        waiting: ms(at_ms % sync_ms),
+        sync: ms(sync_ms.min(at_ms)),
+        ..DiskTimes::default()
+    }
+}
+
+/// Returns whether the first of three disks is stalled after `for_ms`.
+fn run(detector: &mut StallDetector, syncs_ms: [u64; 3], for_ms: u64) -> bool {
+    for at_ms in (100..=for_ms).step_by(100) {
+        let [own, peers @ ..] = syncs_ms.map(|sync_ms| disk(sync_ms, at_ms));
+        detector.step(TICK, &own, &peers.map(Some));
+    }
+    detector.is_stalled()
+}
+
+#[test]
+fn a_hung_or_slow_disk_is_stalled_until_it_has_been_sound_for_a_while() {
+    for sync_ms in [700, 3_000, 60_000] {
+        let detector = &mut StallDetector::default();
+        assert!(run(detector, [sync_ms, 20, 20], 6_500), "{sync_ms}");
+        assert!(run(detector, [20; 3], 8_000));
+        assert!(!run(detector, [20; 3], 3_000));
+    }
+}
+
+#[test]
+fn equally_slow_disks_and_a_single_slow_sync_are_not_stalled() {
+    let detector = &mut StallDetector::default();
+    for syncs_ms in [[600; 3], [5_000; 3], [5_000, 2_000, 20]] {
+        assert!(!run(detector, syncs_ms, 30_000));
+    }
+    assert!(!run(detector, [60_000, 20, 20], 5_000));
+    assert!(!run(detector, [20; 3], 3_000));
+}
+
+/// A node whose peer 2 has sent this report.
+fn node_with(report: &[u8]) -> Arc<Flow> {
+    let flow = Flow::new(1);
+    flow.on_report(2, 7, report);
+    flow.on_peer(2, Some(7));
+    flow
+}
+
+/// How many appends of 1/16 MiB may be in flight to peer 2, up to 100.
+fn credits(flow: &Flow, class: Class) -> usize {
+    let peer = flow.peer(2);
+    let credits = std::iter::from_fn(|| peer.window(class).try_acquire(Some(MIB / 16)));
+    Vec::from_iter(credits.take(100)).len()
+}
+
+#[test]
+fn a_peer_gets_what_it_grants_and_nothing_while_it_is_down_or_hung() {
+    let mut report = Report {
+        window_bytes: MIB / 2,
+        ..Report::default()
+    };
+    let flow = node_with(&report.encode());
+    assert_eq!(credits(&flow, Class::Live), 8);
+    assert_eq!(credits(&flow, Class::Control), 100);
+    flow.on_peer(2, None);
+    assert_eq!(credits(&flow, Class::Control), 0);
+    report.disk = disk(60_000, 9_000);
+    assert_eq!(credits(&node_with(&report.encode()), Class::Control), 0);
+    assert_eq!(credits(&node_with(&[]), Class::Live), 32, "no reports");
+}
+
+#[test]
+fn a_report_has_these_bytes_and_may_grow() {
+    let us = Duration::from_micros;
+    let report = Report {
+        sent: us(1),
+        echo: us(2),
+        window_bytes: 3,
+        disk: DiskTimes {
+            waiting: us(4),
+            sync: us(5),
+            latency: us(6),
+            unloaded: us(7),
+        },
+        is_stalled: true,
+    };
+    let bytes: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).chain([1, 99]).collect();
+    assert_eq!(report.encode(), bytes[..57]);
+    assert_eq!(Report::decode(&bytes), Some(report));
+    assert_eq!(Report::decode(&bytes[..56]), None);
+}
+
+#[test]
+fn extreme_values_in_a_report_are_bounded() {
+    let flow = node_with(&[0xff; 57]);
+    assert_eq!(flow.latency_of(2), LATENCY_MAX);
+    assert!(Report::decode(&flow.report_to(2)).is_some());
+}
+
+const REPLICA: (GroupId, u32) = (GroupId(1), 2);
+
+fn throttle(in_total: Option<u64>, to_broker: Option<u64>) -> Throttle {
+    Throttle {
+        in_total,
+        by_broker: to_broker.map(|rate| (2, rate)).into_iter().collect(),
+        replicas: [REPLICA].into(),
+    }
+}
+
+#[tokio::test]
+async fn the_lower_of_both_rates_limits_only_the_throttled_replicas() {
+    for (in_total, to_broker) in [(1_000, 9_000), (9_000, 1_000)] {
+        let (throttles, began) = (Throttles::default(), Instant::now());
+        throttles.set(throttle(Some(in_total), Some(to_broker)));
+        for _ in 0..=20 {
+            throttles.admit(REPLICA, MIB).await.settle(20);
+        }
+        assert!(began.elapsed() >= ms(400));
+        assert!(
+            throttles
+                .admit((GroupId(9), 2), MIB)
+                .now_or_never()
+                .is_some()
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_raised_or_removed_throttle_wakes_its_replicas_without_debt() {
+    for next in [Some(2_000), None] {
+        let throttles = Throttles::default();
+        throttles.set(throttle(Some(1_000), None));
+        throttles.admit(REPLICA, MIB).await.settle(MIB);
+        let mut waiting = Box::pin(throttles.admit(REPLICA, MIB));
+        throttles.set(throttle(Some(1_000), None));
+        assert!((&mut waiting).now_or_never().is_none());
+        throttles.set(throttle(next, None));
+        assert!(waiting.now_or_never().is_some());
+    }
+}

@@ -1,0 +1,160 @@
+//! The operator's replication throttles, as token buckets.
+//!
+//! A bucket belongs to one rate. A changed rate gets a new bucket and wakes all waiting replicas,
+//! so no debt survives the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use drave_storage::{GroupId, Unpoisoned};
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::time::{Instant, sleep_until};
+
+/// A bucket saves up the tokens of this time.
+const BURST: Duration = Duration::from_millis(100);
+/// A throttled append holds at most one in this many of a second's bytes.
+const APPENDS_PER_SECOND: u64 = 4;
+
+/// Rates for the replicas that catch up, in bytes per second.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Throttle {
+    /// For all throttled replicas together.
+    pub in_total: Option<u64>,
+    /// For the throttled replicas on one broker.
+    pub by_broker: BTreeMap<u32, u64>,
+    /// The throttled replicas: groups and brokers.
+    pub replicas: BTreeSet<(GroupId, u32)>,
+}
+
+struct Bucket {
+    rate: u64,
+    /// Serves the waiting replicas in order.
+    queue: Arc<tokio::sync::Mutex<()>>,
+    /// When all bytes so far are paid for.
+    paid_at: Mutex<Instant>,
+}
+
+impl Bucket {
+    /// Keeps the `old` bucket if it has this rate.
+    fn with_rate(old: Option<&Arc<Bucket>>, rate: u64) -> Arc<Bucket> {
+        let rate = rate.max(1);
+        let kept = old.filter(|old| old.rate == rate).cloned();
+        kept.unwrap_or_else(|| {
+            Arc::new(Bucket {
+                rate,
+                queue: Arc::default(),
+                paid_at: Mutex::new(Instant::now()),
+            })
+        })
+    }
+
+    fn paid_at(&self) -> Instant {
+        *self.paid_at.lock().unpoisoned()
+    }
+
+    fn cost(&self, bytes: usize) -> Duration {
+        Duration::from_secs_f64(bytes as f64 / self.rate as f64)
+    }
+
+    /// Waits for this caller's turn, and until the bucket has no debt.
+    async fn ready(&self) -> OwnedMutexGuard<()> {
+        let turn = self.queue.clone().lock_owned().await;
+        while self.paid_at() > Instant::now() {
+            sleep_until(self.paid_at()).await;
+        }
+        turn
+    }
+}
+
+#[derive(Default)]
+struct Buckets {
+    throttle: Throttle,
+    in_total: Option<Arc<Bucket>>,
+    by_broker: BTreeMap<u32, Arc<Bucket>>,
+}
+
+impl Buckets {
+    fn of(&self, replica @ (_, broker): (GroupId, u32)) -> Vec<Arc<Bucket>> {
+        if !self.throttle.replicas.contains(&replica) {
+            return Vec::new();
+        }
+        let to_broker = self.by_broker.get(&broker).into_iter();
+        to_broker.chain(&self.in_total).cloned().collect()
+    }
+}
+
+/// The throttles of all groups that a node leads.
+#[derive(Default)]
+pub(crate) struct Throttles(watch::Sender<Buckets>);
+
+impl Throttles {
+    pub(crate) fn set(&self, throttle: Throttle) {
+        self.0.send_if_modified(|old| {
+            if old.throttle == throttle {
+                return false;
+            }
+            // The debt of a finished or cancelled reassignment does not delay the next one.
+            if old.throttle.replicas.is_disjoint(&throttle.replicas) {
+                *old = Buckets::default();
+            }
+            let bucket = |broker, rate| Bucket::with_rate(old.by_broker.get(broker), rate);
+            let rates = throttle.by_broker.iter();
+            *old = Buckets {
+                by_broker: rates.map(|(id, rate)| (*id, bucket(id, *rate))).collect(),
+                in_total: (throttle.in_total)
+                    .map(|it| Bucket::with_rate(old.in_total.as_ref(), it)),
+                throttle,
+            };
+            true
+        });
+    }
+
+    /// Whether a rate applies to the replica of a group on a broker.
+    pub(crate) fn applies_to(&self, replica: (GroupId, u32)) -> bool {
+        !self.0.borrow().of(replica).is_empty()
+    }
+
+    /// Waits until the replica may be sent an append of at most `bytes_max`.
+    pub(crate) async fn admit(&self, replica: (GroupId, u32), bytes_max: usize) -> Tokens {
+        let mut changes = self.0.subscribe();
+        loop {
+            let buckets = changes.borrow_and_update().of(replica);
+            tokio::select! {
+                biased;
+                tokens = Tokens::take(buckets, bytes_max) => return tokens,
+                _ = changes.changed() => {}
+            }
+        }
+    }
+}
+
+/// The advance payment for one append.
+pub(crate) struct Tokens {
+    buckets: Vec<Arc<Bucket>>,
+    pub(crate) bytes: usize,
+}
+
+impl Tokens {
+    async fn take(buckets: Vec<Arc<Bucket>>, bytes_max: usize) -> Tokens {
+        let (mut turns, mut bytes) = (Vec::new(), bytes_max as u64);
+        for bucket in &buckets {
+            turns.push(bucket.ready().await);
+            bytes = bytes.min(bucket.rate.div_ceil(APPENDS_PER_SECOND));
+        }
+        let (now, bytes) = (Instant::now(), bytes as usize);
+        for bucket in &buckets {
+            let mut paid_at = bucket.paid_at.lock().unpoisoned();
+            *paid_at = now.checked_sub(BURST).unwrap_or(now).max(*paid_at) + bucket.cost(bytes);
+        }
+        Tokens { buckets, bytes }
+    }
+
+    /// Corrects the payment to the size of the append.
+    pub(crate) fn settle(self, bytes: usize) {
+        for bucket in &self.buckets {
+            let mut paid_at = bucket.paid_at.lock().unpoisoned();
+            *paid_at = *paid_at + bucket.cost(bytes) - bucket.cost(self.bytes);
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! [`Window`]: limits the bytes in flight to one disk, so that its queue stays short.
+//!
+//! A write takes a [`Credit`] before it is read or queued, and returns the credit when it is
+//! durable. The limit follows the measured latency: it shrinks while writes take longer than the
+//! target, and grows while they are faster. Windows that share a disk or a link therefore queue no
+//! more than the target in total. The window with the lower target yields, down to its minimum.
+//!
+//! Waiting writes are admitted by self-clocked fair queueing. Each group gets an equal share of the
+//! bytes, so a small write overtakes the large writes of other groups.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+use tokio::sync::oneshot;
+
+use crate::limits::{APPEND_BYTES_MAX, APPEND_BYTES_MIN};
+use crate::planted_bugs;
+
+/// A window is filled by at least this many appends, so that the link and the disk work at once.
+const APPENDS_PER_WINDOW: usize = 4;
+/// Each round trip adds this fraction of the minimum, so that competing windows become equal.
+const GROWTH_DIVISOR: f64 = 8.0;
+
+/// The fixed parameters of a window.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Shape {
+    /// The minimum share: the limit never falls below it.
+    pub(crate) bytes_min: usize,
+    /// The first limit. A window returns to it even if it is not filled.
+    pub(crate) bytes_initial: usize,
+    /// Credits that may be in flight whatever their size.
+    pub(crate) credits_min: usize,
+}
+
+/// How a window admits writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// Up to the limit at which writes have this latency.
+    Target(Duration),
+    /// Up to the memory bound.
+    Open,
+    /// Not at all.
+    Closed,
+}
+
+/// The virtual finish time of a waiting write, and a number that makes the key unique.
+type Turn = (u64, u64);
+
+#[derive(Debug)]
+struct State {
+    shape: Shape,
+    mode: Mode,
+    limit: f64,
+    bytes_max: usize,
+    bytes: usize,
+    credits: usize,
+    /// Size of the last append if one entry exceeded the suggested size, else 0.
+    oversize_bytes: usize,
+    /// The virtual finish time of the last admitted waiter.
+    clock: u64,
+    turns: u64,
+    waiters: BTreeMap<Turn, (usize, oneshot::Sender<Credit>)>,
+}
+
+impl State {
+    fn limit(&self) -> usize {
+        match self.mode {
+            Mode::Target(_) => self.bytes_max.min(self.limit as usize),
+            Mode::Open | Mode::Closed => self.bytes_max,
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.mode != Mode::Closed
+            && (self.bytes < self.limit()
+                || self.credits < self.shape.credits_min
+                || planted_bugs::UNBOUNDED_QUEUES.is_planted())
+    }
+
+    fn append_bytes(&self) -> usize {
+        (self.limit() / APPENDS_PER_WINDOW).clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX)
+    }
+
+    fn expected_bytes(&self) -> usize {
+        self.append_bytes().max(self.oversize_bytes)
+    }
+
+    /// Adapts the limit to a write that is still counted. One round trip of such writes scales the
+    /// limit by about `target / latency`, and at most doubles it.
+    fn adapt(&mut self, bytes: usize, latency: Duration) {
+        let Mode::Target(target) = self.mode else {
+            return;
+        };
+        let (bytes_min, bytes) = (self.shape.bytes_min as f64, self.limit.min(bytes as f64));
+        let may_grow = !self.waiters.is_empty()
+            || self.limit < self.shape.bytes_initial.max(2 * self.bytes) as f64;
+        let growth = bytes_min / GROWTH_DIVISOR / self.limit;
+        let change = match latency.div_duration_f64(target) {
+            load if load > 1.0 => growth + 1.0 / load - 1.0,
+            load if may_grow => growth + 1.0 - load,
+            _ => 0.0,
+        };
+        let limit = self.limit + bytes * change;
+        self.limit = limit.min(self.bytes_max as f64).max(bytes_min);
+    }
+}
+
+/// The bytes in flight to one disk, for one class of traffic.
+#[derive(Debug)]
+pub(crate) struct Window(Mutex<State>);
+
+impl Window {
+    /// A window that is open up to its initial limit until it is configured.
+    pub(crate) fn new(shape: Shape) -> Arc<Window> {
+        Arc::new(Window(Mutex::new(State {
+            shape,
+            mode: Mode::Open,
+            limit: shape.bytes_initial as f64,
+            bytes_max: shape.bytes_initial,
+            bytes: 0,
+            credits: 0,
+            oversize_bytes: 0,
+            clock: 0,
+            turns: 0,
+            waiters: BTreeMap::new(),
+        })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unpoisoned()
+    }
+
+    /// Sets the mode and the memory bound.
+    pub(crate) fn configure(self: &Arc<Self>, mode: Mode, bytes_max: usize) {
+        let mut state = self.lock();
+        (state.mode, state.bytes_max) = (mode, bytes_max);
+        self.admit_waiters(state);
+    }
+
+    /// The size that an append should have.
+    pub(crate) fn append_bytes(&self) -> usize {
+        self.lock().append_bytes()
+    }
+
+    /// Whether writes wait for credit.
+    pub(crate) fn has_waiters(&self) -> bool {
+        !self.lock().waiters.is_empty()
+    }
+
+    /// Whether the window cannot shorten the queue any further.
+    pub(crate) fn is_at_minimum(&self) -> bool {
+        let state = self.lock();
+        state.bytes.min(state.limit()) <= state.shape.bytes_min / 2 * 3
+    }
+
+    /// Takes a credit if no waiting is needed. Without `bytes`, it has the size of an append.
+    pub(crate) fn try_acquire(self: &Arc<Self>, bytes: Option<usize>) -> Option<Credit> {
+        let mut state = self.lock();
+        let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
+        // While writes wait, there is no room.
+        state.has_room().then(|| self.issue(&mut state, bytes))
+    }
+
+    /// Waits for a credit.
+    pub(crate) async fn acquire(self: &Arc<Self>, bytes: Option<usize>) -> Credit {
+        let (_waiter, admitted) = {
+            let mut state = self.lock();
+            let bytes = bytes.unwrap_or_else(|| state.expected_bytes());
+            if state.has_room() {
+                return self.issue(&mut state, bytes);
+            }
+            state.turns += 1;
+            let turn = (state.clock + bytes as u64, state.turns);
+            let (sender, admitted) = oneshot::channel();
+            state.waiters.insert(turn, (bytes, sender));
+            (Waiter(self, turn), admitted)
+        };
+        admitted.await.expect("only an admission removes a waiter")
+    }
+
+    fn issue(self: &Arc<Self>, state: &mut State, bytes: usize) -> Credit {
+        state.bytes += bytes;
+        state.credits += 1;
+        Credit {
+            window: self.clone(),
+            bytes,
+            append_bytes: state.append_bytes(),
+            latency: None,
+        }
+    }
+
+    fn admit_waiters(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        let mut admitted = Vec::new();
+        while state.has_room()
+            && let Some(((finish, _), (bytes, waiter))) = state.waiters.pop_first()
+        {
+            state.clock = finish;
+            admitted.push((waiter, self.issue(&mut state, bytes)));
+        }
+        // The credit of a cancelled waiter is dropped, which takes the lock.
+        drop(state);
+        for (waiter, credit) in admitted {
+            drop(waiter.send(credit));
+        }
+    }
+}
+
+/// Removes a cancelled write from the queue.
+struct Waiter<'a>(&'a Window, Turn);
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.0.lock().waiters.remove(&self.1);
+    }
+}
+
+/// The permission to have one write in flight. Dropping it returns its bytes to the window.
+#[derive(Debug)]
+pub struct Credit {
+    window: Arc<Window>,
+    bytes: usize,
+    append_bytes: usize,
+    latency: Option<Duration>,
+}
+
+impl Credit {
+    /// The size that the append should have.
+    pub(crate) fn append_bytes(&self) -> usize {
+        self.append_bytes
+    }
+
+    /// Replaces the estimated size by the actual one.
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        if bytes == self.bytes {
+            return;
+        }
+        let mut state = self.window.lock();
+        state.bytes = state.bytes - self.bytes + bytes;
+        state.oversize_bytes = if bytes > self.append_bytes { bytes } else { 0 };
+        self.bytes = bytes;
+        self.window.admit_waiters(state);
+    }
+
+    /// Returns the credit of a write that has become durable.
+    pub(crate) fn complete(mut self, latency: Duration) {
+        self.latency = Some(latency);
+    }
+}
+
+impl Drop for Credit {
+    fn drop(&mut self) {
+        let mut state = self.window.lock();
+        if let Some(latency) = self.latency {
+            state.adapt(self.bytes, latency);
+        }
+        state.bytes -= self.bytes;
+        state.credits -= 1;
+        self.window.admit_waiters(state);
+    }
+}

@@ -1,0 +1,68 @@
+//! Moves leadership away from brokers whose disks are stalled (`crate::flow`).
+//!
+//! The stalled broker transfers its leaderships, which needs no write to its disk. If its replica
+//! cannot even do that, the other voters elect a leader without it. Neither happens unless the
+//! group has a majority on much faster disks.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::{error, info, warn};
+
+use crate::node::hand_over::{hand_over, successor};
+use crate::node::state::NodeInner;
+use crate::replica::leadership::Event;
+
+/// Time between two rounds while a disk is stalled. Its broker has the first round to itself.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// Runs for as long as the node does. `store` names this node's disk in the log.
+pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
+    let (here, store) = (node.replica.broker, store.display());
+    let mut changes = node.flow.watch_stalled();
+    let mut before = BTreeSet::new();
+    loop {
+        let stalled = changes.borrow_and_update().clone();
+        for &broker in stalled.symmetric_difference(&before) {
+            match (broker == here, stalled.contains(&broker)) {
+                (true, true) => error!(
+                    %store,
+                    sync_ms = node.flow.disk.times().sync.as_millis() as u64,
+                    "the disk is stalled, other brokers take over where they can: check the device"
+                ),
+                (true, false) => info!(%store, "the disk is no longer stalled"),
+                (false, true) => warn!(broker, "the disk of a peer is stalled"),
+                (false, false) => info!(broker, "a peer no longer reports a stalled disk"),
+            }
+        }
+        if stalled.is_empty() {
+            // The node owns the sender.
+            drop(changes.changed().await);
+        } else {
+            relieve(&node, &before);
+            tokio::time::sleep(ROUND).await;
+        }
+        before = stalled;
+    }
+}
+
+/// Transfers the groups that this node is unfit to lead, and checks those led by `overdue` brokers.
+fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
+    for group in node.open_groups() {
+        let raft = group.raft.view();
+        let heard = node.leaders.get(group.id).map(|it| it.leader.replica);
+        let mut leaders = raft.leader.iter().chain(&heard);
+        if raft.leads && node.flow.is_stalled(node.replica.broker) {
+            group.step(Event::Changed);
+            if group.is_unfit(group.replica, &raft.voters)
+                && let Some(to) = successor(node, &group)
+            {
+                tokio::spawn(hand_over(node.clone(), group, to));
+            }
+        } else if leaders.any(|leader| overdue.contains(&leader.broker)) {
+            group.step(Event::LeaderStalled);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Sends a leader's appends to one follower.
+//!
+//! Appends are pipelined, with up to [`APPENDS_IN_FLIGHT_MAX`] in flight. A replication stream
+//! first waits until the follower is reachable, then finds the end of the follower's log
+//! (`crate::replication::search`), and reads each append only with credit (`crate::flow`).
+
+use std::future::{Future, ready};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use drave_storage::Unpoisoned;
+use futures_util::stream::Abortable;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{RPCError, Unreachable};
+use openraft::network::{NetStreamAppend, RPCOption};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
+use tokio::time::{sleep, timeout};
+
+use crate::codec;
+use crate::config::Types;
+use crate::flow::gate::Gate;
+use crate::flow::window::Credit;
+use crate::limits::APPENDS_IN_FLIGHT_MAX;
+use crate::replication::messages::{self, Append, AppendReply};
+use crate::replication::network::{Client, Purpose, backoff_after, malformed, unreachable};
+use crate::replication::notices;
+use crate::replication::search::Search;
+use crate::transport::{Message, TransportError};
+
+/// An append is sent again if it has no response after this time. A lost connection fails it at
+/// once, so this only has to exceed the latency of the slowest usable disk.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
+
+type Reply = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+fn decode_reply(reply: Result<Message, TransportError>) -> Reply {
+    let reply = reply.map_err(unreachable)?;
+    Ok(
+        match codec::decode_message(&reply.header).map_err(malformed)? {
+            AppendReply::Stored(id) => Ok(id.map(messages::id_from)),
+            AppendReply::Conflict(id) => Err(StreamAppendError::Conflict(messages::id_from(id))),
+            AppendReply::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+        },
+    )
+}
+
+fn stopped(reason: &'static str) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::from_string(reason))
+}
+
+impl Client {
+    /// Queues an append. The returned future resolves with the response.
+    async fn send(
+        &self,
+        mut append: Append,
+        credit: Option<Credit>,
+    ) -> impl Future<Output = Reply> + Send + '_ {
+        let (network, target) = (&self.network, self.route.target);
+        messages::drop_foreign_commit(&mut append);
+        let is_notice = append.entries.is_empty() && append.leader_commit.is_some();
+        let message = messages::encode_append(network.group.0, target, append);
+        let queued =
+            (network.transport).request_bulk(target.broker, message, credit, APPEND_TIMEOUT);
+        queued.await.map(move |reply| {
+            if is_notice && reply.is_ok() {
+                (network.resyncs.unacknowledged()).remove(&(network.group, target.broker));
+            }
+            decode_reply(reply)
+        })
+    }
+
+    fn notice_wait(&self) -> Duration {
+        let network = &self.network;
+        if network.serving_followers.contains(self.route.target.broker) {
+            Duration::ZERO
+        } else {
+            network.commit_notice_wait
+        }
+    }
+
+    /// Waits out the backoff after a failure, and until the follower is connected. openraft's own
+    /// backoff comes after the read, so it would hold entries and credit.
+    async fn wait_for_follower(&self) {
+        let (transport, target) = (&self.network.transport, self.route.target);
+        let mut peers = transport.watch_peers();
+        let failures = self.follower.lock().unpoisoned().failures;
+        if failures > 0 {
+            drop(timeout(backoff_after(failures), peers.changed()).await);
+        }
+        for attempt in 1.. {
+            if !transport.is_replica_alive(target) {
+                // The transport owns the sender.
+                drop(peers.changed().await);
+                self.follower.lock().unpoisoned().failures = 0;
+            } else if transport.is_connected(target.broker) {
+                return;
+            } else {
+                sleep(backoff_after(attempt)).await;
+            }
+        }
+    }
+
+    /// Answers openraft's probe with the end of the follower's log. A follower that lacks entries
+    /// needs two calls: the first reports the conflict, and the second the entry before it.
+    async fn search(&self) -> Reply {
+        let outline = self.network.log.leader_outline(self.network.replica);
+        let outline = outline.ok_or_else(|| stopped("this replica no longer leads"))?;
+        let id = |index| (outline.id_at(index)).ok_or_else(|| stopped("the entry is purged"));
+        let known_end = self.follower.lock().unpoisoned().end;
+        let mut search = Search::new(match known_end {
+            // The follower must respond again, because openraft counts that towards read barriers.
+            Some(end) => end - 1..=end - 1,
+            None => outline.indexes.clone(),
+        });
+        while let Some(index) = search.next_index() {
+            let append = Append {
+                vote: outline.vote,
+                prev_log_id: Some(id(index)?),
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            match self.send(append, None).await.await? {
+                higher @ Err(StreamAppendError::HigherVote(_)) => return Ok(higher),
+                response => search.record(index, response.is_ok()),
+            }
+        }
+        let (matching, conflicting) = search.result();
+        self.follower.lock().unpoisoned().end = Some(matching.map_or(0, |index| index + 1));
+        Ok(match conflicting {
+            Some(index) => Err(StreamAppendError::Conflict(id(index)?)),
+            None => Ok(matching.map(id).transpose()?),
+        })
+    }
+
+    /// The responses to `requests`, which are read and sent with credit.
+    fn pipeline<S>(&self, mut requests: S) -> impl Stream<Item = Reply> + Send + '_
+    where
+        S: Stream<Item = Append> + Send + Unpin + 'static,
+    {
+        let known_end = self.follower.lock().unpoisoned().end;
+        let gate = Gate::new(self.route.clone(), known_end.unwrap_or(u64::MAX));
+        let (reading, sending) = (Arc::clone(&gate), Arc::clone(&gate));
+        let requests = stream::poll_fn(move |context| {
+            match reading.enter(|| requests.poll_next_unpin(context)) {
+                Poll::Pending if reading.has_skipped() => Poll::Ready(None),
+                polled => polled,
+            }
+        });
+        let searched = stream::once(ready(gate))
+            .filter(|gate| ready(gate.has_skipped()))
+            .then(move |_| Box::pin(self.search()));
+        notices::coalesced(requests, move || self.notice_wait())
+            .then(move |append| {
+                let has_entries = !append.entries.is_empty();
+                self.send(append, has_entries.then(|| sending.take_credit()).flatten())
+            })
+            .buffered(APPENDS_IN_FLIGHT_MAX)
+            .chain(searched)
+            .inspect(move |reply| {
+                let failures = &mut self.follower.lock().unpoisoned().failures;
+                *failures = reply.as_ref().map_or(failures.saturating_add(1), |_| 0);
+            })
+    }
+
+    fn replicate<S>(&self, requests: S) -> BoxStream<'_, Reply>
+    where
+        S: Stream<Item = Append> + Send + Unpin + 'static,
+    {
+        let registration = self.network.streams.register(self.route.target);
+        let interrupted = stream::once(ready(registration.handle()))
+            .filter(|handle| ready(handle.is_aborted()))
+            .map(|_| Err(stopped("a purge has overtaken the follower")));
+        let replies = self.wait_for_follower().map(|()| self.pipeline(requests));
+        Box::pin(Abortable::new(replies.flatten_stream(), registration).chain(interrupted))
+    }
+}
+
+impl NetStreamAppend<Types> for Client {
+    fn stream_append<'s, S>(
+        &'s mut self,
+        requests: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Reply>, RPCError<Types>>>
+    where
+        S: Stream<Item = Append> + OptionalSend + Unpin + 'static,
+    {
+        let client: &Client = self;
+        Box::pin(ready(Ok(match client.purpose {
+            Purpose::Log => client.replicate(requests),
+            Purpose::Heartbeats | Purpose::Snapshot => {
+                Box::pin(requests.then(|heartbeat| client.send(heartbeat, None).flatten()))
+            }
+        })))
+    }
+}
