@@ -30,7 +30,7 @@ async fn a_leader_that_cannot_apply_a_corrupt_entry_transfers_its_leadership() {
     for at in 0..3 {
         groups.push(cluster.open(at, GROUP, None).await);
     }
-    let mut expected = vec!["corrupt on node 0. ".repeat(100)];
+    let mut expected = vec!["corrupt on node 0. ".repeat(40)];
     cluster.write(GROUP, &expected[0]).await;
     for (at, group) in groups.iter().enumerate() {
         cluster.expect(at, &expected).await;
@@ -43,6 +43,8 @@ async fn a_leader_that_cannot_apply_a_corrupt_entry_transfers_its_leadership() {
             sleep(Duration::from_millis(20)).await;
         }
     }
+    let state = groups[0].log().state();
+    assert!(state.checkpoints.last() < state.last.map(|(index, _)| index).as_ref());
     drop(groups);
 
     // The copy is what a crash leaves: it has no checkpoint after the entry.
