@@ -17,6 +17,7 @@ pub(crate) mod recovery;
 #[cfg(test)]
 mod runs_tests;
 pub(crate) mod shared;
+mod sync_probe;
 pub(crate) mod tail_cache;
 pub(crate) mod watermark;
 pub(crate) mod writer;
@@ -362,6 +363,10 @@ impl LogStore for Engine {
 
     fn scrub(&self, cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
         self.shared.scrub(cursor)
+    }
+
+    fn sync_floor(&self) -> Duration {
+        self.shared.writer.sync_floor()
     }
 
     fn last_sync_age_ms(&self) -> u64 {

@@ -41,6 +41,11 @@ pub trait LogStore: Send + Sync + 'static {
     /// Milliseconds since the last completed sync. Heartbeats carry it to the peers.
     fn last_sync_age_ms(&self) -> u64;
 
+    /// How long a sync takes without data, if slow syncs have made the store measure that; else zero.
+    fn sync_floor(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns the current load.
     fn activity(&self) -> StoreActivity;
 

@@ -51,6 +51,7 @@ struct State {
     sync: Peak,
     latency: Peak,
     unloaded: Duration,
+    sync_floor: Duration,
 }
 
 /// Measures the writes of all groups.
@@ -67,6 +68,7 @@ impl DiskMeter {
             sync: Peak { value, at },
             latency: Peak { value, at },
             unloaded: Duration::ZERO,
+            sync_floor: Duration::ZERO,
         })))
     }
 
@@ -87,6 +89,11 @@ impl DiskMeter {
         }
     }
 
+    /// Takes the store's own measurement, which does not need a short queue.
+    pub(crate) fn set_sync_floor(&self, sync_floor: Duration) {
+        self.0.lock().unpoisoned().sync_floor = sync_floor;
+    }
+
     pub(crate) fn times(&self) -> DiskTimes {
         let state = self.0.lock().unpoisoned();
         let waiting = match state.pending {
@@ -98,7 +105,7 @@ impl DiskMeter {
             waiting,
             sync: waiting.max(state.sync.value),
             latency: latency.map_or(waiting, |peak| peak.value.max(waiting)),
-            unloaded: state.unloaded,
+            unloaded: state.unloaded.max(state.sync_floor),
         }
     }
 }

@@ -6,8 +6,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, Guard};
 use drave_storage::{Entry, GroupId, SharedLog, Unpoisoned};
+use tokio::sync::Notify;
 
 use super::Flow;
 use super::peer::{Class, PeerFlow};
@@ -22,7 +23,24 @@ tokio::task_local! {
 }
 
 /// The voters of a group's effective membership.
-pub(crate) type Voters = ArcSwap<Vec<ReplicaId>>;
+#[derive(Default)]
+pub(crate) struct Voters {
+    voters: ArcSwap<Vec<ReplicaId>>,
+    changed: Notify,
+}
+
+impl Voters {
+    pub(crate) fn load(&self) -> Guard<Arc<Vec<ReplicaId>>> {
+        self.voters.load()
+    }
+
+    pub(crate) fn set(&self, voters: &[ReplicaId]) {
+        if **self.load() != voters {
+            self.voters.store(voters.to_vec().into());
+            self.changed.notify_waiters();
+        }
+    }
+}
 
 /// The way from a leader to one of its followers.
 pub(crate) struct Route {
@@ -141,8 +159,25 @@ impl Gate {
             self.lock().has_skipped = true;
             return std::future::pending().await;
         }
+        // A change of the voters or of their health can change the class, and lift the throttle.
+        loop {
+            let route = &self.route;
+            let (voters, health) = (
+                route.voters.changed.notified(),
+                route.flow.health_changed.notified(),
+            );
+            tokio::select! {
+                biased;
+                admitted = self.admit_in_class(&read) => return admitted,
+                () = voters => {}
+                () = health => {}
+            }
+        }
+    }
+
+    async fn admit_in_class(&self, read: &Read<'_>) -> Admitted {
         let route = &self.route;
-        let mut class = self.class_of(&read);
+        let mut class = self.class_of(read);
         let mut tokens = None;
         if route.has_records && route.is_learner() {
             let bytes = route.peer.window(class).append_bytes();

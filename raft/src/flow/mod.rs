@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_storage::Unpoisoned;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
 use self::disk::{DiskMeter, DiskTimes};
@@ -68,6 +68,8 @@ pub(crate) struct Flow {
     state: Mutex<State>,
     /// The live brokers whose disks are stalled or hung, this one included.
     stalled: watch::Sender<BTreeSet<u32>>,
+    /// Notified when [`Flow::is_healthy`] may have changed.
+    health_changed: Notify,
     pub(crate) disk: Arc<DiskMeter>,
     pub(crate) throttles: Throttles,
     /// Bounds the threads and buffers with which groups read their logs from disk.
@@ -90,6 +92,7 @@ impl Flow {
             peers: RwLock::default(),
             state: Mutex::default(),
             stalled: watch::Sender::default(),
+            health_changed: Notify::new(),
             disk: DiskMeter::new(),
             throttles: Throttles::default(),
             reads: Semaphore::new(LOG_READS_MAX),
@@ -145,6 +148,7 @@ impl Flow {
     pub(crate) fn on_peer(&self, broker: u32, incarnation: Option<u64>) {
         self.peer(broker).set_process(incarnation);
         self.tick(Duration::ZERO);
+        self.health_changed.notify_waiters();
     }
 
     /// Applies the newest measurements. `step` is the scheduled time since the last call.
@@ -187,6 +191,7 @@ impl Flow {
         }
         if *self.stalled.borrow() != stalled {
             self.stalled.send_replace(stalled);
+            self.health_changed.notify_waiters();
         }
     }
 
@@ -215,8 +220,11 @@ impl Flow {
 
     /// Whether `broker` is healthy, and has a much faster disk than `slow`.
     pub(crate) fn is_much_faster(&self, broker: u32, slow: u32) -> bool {
-        let disks = self.disk_of(broker).zip(self.disk_of(slow));
-        self.is_healthy(broker) && disks.is_some_and(|(disk, slow)| disk.is_much_faster_than(&slow))
+        let is_faster = |slow: DiskTimes| match self.disk_of(broker) {
+            Some(disk) => disk.is_much_faster_than(&slow),
+            None => slow.is_hung(),
+        };
+        self.is_healthy(broker) && self.disk_of(slow).is_some_and(is_faster)
     }
 
     /// How long a durable write on `broker` currently takes, including the round trip.

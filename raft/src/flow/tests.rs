@@ -2,11 +2,14 @@
 
 use std::collections::VecDeque;
 
-use drave_storage::GroupId;
+use drave_storage::memory::Sync;
+use drave_storage::{GroupId, LogStore, MemoryDisk};
 use futures_util::FutureExt;
 
+use super::gate::{Gate, Read, Route};
 use super::throttle::Throttle;
 use super::*;
+use crate::types::ReplicaId;
 
 const MIB: usize = APPEND_BYTES_MAX;
 const TICK: Duration = ms(100);
@@ -216,5 +219,54 @@ async fn a_raised_or_removed_throttle_wakes_its_replicas_without_debt() {
         assert!((&mut waiting).now_or_never().is_none());
         throttles.set(throttle(next, None));
         assert!(waiting.now_or_never().is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_learner_that_becomes_a_voter_leaves_the_queue_of_the_throttle() {
+    let flow = node_with(&[]);
+    flow.throttles.set(throttle(Some(1_000), None));
+    flow.throttles.admit(REPLICA, MIB).await.settle(MIB);
+    let [leader, target] = [1, 2].map(|broker| ReplicaId {
+        broker,
+        directory: 1,
+    });
+    let route = Arc::new(Route {
+        flow: flow.clone(),
+        peer: flow.peer(2),
+        group: REPLICA.0,
+        target,
+        voters: Arc::default(),
+        has_records: true,
+    });
+    let log = &MemoryDisk::new(Sync::Always).log(REPLICA.0).unwrap();
+    let gate = Gate::new(route.clone(), 0);
+    let mut waiting = Box::pin(gate.admit(Read {
+        log,
+        from: 0,
+        to: 1,
+        is_committed: false,
+        appended_bytes: 0,
+    }));
+    assert!(!flow.throttles.has_waiters(REPLICA));
+    assert!((&mut waiting).now_or_never().is_none());
+    assert!(flow.throttles.has_waiters(REPLICA));
+    route.voters.set(&[leader, target]);
+    assert!(waiting.now_or_never().is_some());
+}
+
+#[test]
+fn a_peer_without_reports_is_faster_only_than_a_hung_disk() {
+    for (at_ms, is_faster) in [(6_000, false), (9_000, true)] {
+        let disk = disk(60_000, at_ms);
+        let flow = node_with(
+            &Report {
+                disk,
+                ..Report::default()
+            }
+            .encode(),
+        );
+        flow.on_peer(3, Some(1));
+        assert_eq!(flow.is_much_faster(3, 2), is_faster);
     }
 }

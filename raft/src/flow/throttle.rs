@@ -110,9 +110,10 @@ impl Throttles {
         });
     }
 
-    /// Whether a rate applies to the replica of a group on a broker.
-    pub(crate) fn applies_to(&self, replica: (GroupId, u32)) -> bool {
-        !self.0.borrow().of(replica).is_empty()
+    /// Whether appends wait for a rate that applies to the replica of a group on a broker.
+    pub(crate) fn has_waiters(&self, replica: (GroupId, u32)) -> bool {
+        let buckets = self.0.borrow().of(replica);
+        buckets.iter().any(|it| it.queue.try_lock().is_err())
     }
 
     /// Waits until the replica may be sent an append of at most `bytes_max`.

@@ -48,7 +48,9 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
 /// As [`hand_over`], but this replica continues to lead if `to` does not keep up.
 async fn offer(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to: ReplicaId) {
     let term = group.leadership.ready_term();
-    if keeps_up(&group, to).await && group.leadership.ready_term() == term {
+    // A slow successor extends its own deadline.
+    let is_slow = || node.flow.is_much_faster(node.replica.broker, to.broker);
+    if keeps_up(&group, to).await && !is_slow() && group.leadership.ready_term() == term {
         transfer(&node, &group, to, true, group.step(Event::HandOver(to))).await;
     }
 }

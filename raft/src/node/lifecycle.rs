@@ -28,6 +28,7 @@ use crate::replica::leadership::{Event, Record};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
+use crate::replication::confirmations::Confirmations;
 use crate::replication::network::Network;
 use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
@@ -175,6 +176,7 @@ async fn open(
         elections: inner.elections.clone(),
         commit_notice_wait: spec.commit_notice_wait,
         serving_followers: ServingFollowers::default(),
+        confirmations: Confirmations::default(),
         streams: Streams::default(),
         voters: Arc::default(),
         votes: Votes::default(),

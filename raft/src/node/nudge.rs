@@ -83,7 +83,7 @@ fn is_held_back(node: &NodeInner, group: GroupId, replica: ReplicaId) -> bool {
     let (flow, broker) = (&node.flow, replica.broker);
     broker == node.replica.broker
         || flow.peer(broker).has_waiters()
-        || flow.throttles.applies_to((group, broker))
+        || flow.throttles.has_waiters((group, broker))
         || flow.latency_of(broker) > CHECK_INTERVAL / 2
 }
 
@@ -101,11 +101,21 @@ fn unblock_purge(node: &NodeInner, group: &ReplicaInner, last: Option<Marks>) ->
     let (purge, ends) = (group.raft.postponed_purge(), group.raft.follower_ends());
     let is_overdue = last.is_some_and(|last| purge.start < last.purge_end)
         && !planted_bugs::POSTPONE_PURGES.is_planted();
+    // A follower that has passed the last boundary is spared, unless it alone blocks the purge.
+    let blocks = |boundary: &u64| {
+        ends.iter()
+            .any(|(_, end)| (purge.start..*boundary).contains(end))
+    };
+    let overdue_end = last
+        .map(|last| last.purge_end)
+        .filter(blocks)
+        .unwrap_or(purge.end);
     let mut overtaken = group.overtaken.lock().unpoisoned();
     let before = std::mem::take(&mut *overtaken);
     for (follower, end) in ends {
         let is_alive = node.is_replica_alive(follower);
-        let is_overtaken = !purge.is_empty() && end < purge.end && (is_overdue || !is_alive);
+        let is_overtaken =
+            !purge.is_empty() && end < purge.end && (!is_alive || is_overdue && end < overdue_end);
         if is_overtaken {
             group.network.streams.interrupt(follower);
         }

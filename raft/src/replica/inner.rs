@@ -85,9 +85,7 @@ impl ReplicaInner {
         let voters = view.raft.voters.iter();
         let here = voters.filter(|voter| voter.broker == self.replica.broker);
         (self.is_sole_voter_here).store(here.eq([&self.replica]), Ordering::Relaxed);
-        if **self.network.voters.load() != view.raft.voters {
-            self.network.voters.store(view.raft.voters.clone().into());
-        }
+        self.network.voters.set(&view.raft.voters);
         let actions = record.step(event, &view, Instant::now());
         self.leadership.set_ready_term(record.ready_term());
         for action in &actions {
@@ -284,7 +282,7 @@ impl ReplicaInner {
             // openraft would log an error for each call after the end.
             while !self.is_closed() {
                 let confirmed = tokio::select! {
-                    confirmed = self.raft.ask_quorum(wait) => confirmed,
+                    confirmed = self.ask_quorum(wait) => confirmed,
                     () = &mut lost_quorum => Some(false),
                 };
                 match confirmed {
@@ -295,6 +293,21 @@ impl ReplicaInner {
             }
             Err(ProposeError::Closed)
         })
+    }
+
+    /// One attempt of [`ReplicaInner::confirm_quorum`]; `None` without a quorum within `wait`.
+    async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
+        let Some(term) = self.raft.leading_term() else {
+            return Some(false);
+        };
+        let confirmations = &self.network.confirmations;
+        let round = confirmations.begin(term);
+        if !self.raft.ask_quorum(wait).await? {
+            return Some(false);
+        }
+        let sets = self.raft.voter_sets();
+        let confirmed = timeout(wait, confirmations.wait(round, self.replica, &sets));
+        confirmed.await.ok().map(|()| true)
     }
 
     /// Asks a quorum whether this replica still leads, and reports that to the record.

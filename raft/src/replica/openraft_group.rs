@@ -1,6 +1,7 @@
 //! [`OpenraftGroup`]: wraps the leadership queries and commands that this crate sends to a group's
 //! openraft instance.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::ops::Range;
 use std::time::Duration;
@@ -63,6 +64,17 @@ impl OpenraftGroup {
             leads,
             voters: metrics.membership_config.membership().voter_ids().collect(),
         }
+    }
+
+    /// The voters: one set, or two during a change.
+    pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<ReplicaId>> {
+        let metrics = self.core.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics
+            .membership_config
+            .membership()
+            .get_joint_config()
+            .clone()
     }
 
     /// Whether the group is between its old voters and new ones.

@@ -72,6 +72,16 @@ impl Client {
         })
     }
 
+    async fn send_heartbeat(&self, heartbeat: Append) -> Reply {
+        let confirmations = &self.network.confirmations;
+        let round = confirmations.current(heartbeat.vote.leader_id.term);
+        let response = self.send(heartbeat, None).await.await?;
+        if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
+            confirmations.accepted(self.route.target, round);
+        }
+        Ok(response)
+    }
+
     fn notice_wait(&self) -> Duration {
         let network = &self.network;
         if network.serving_followers.contains(self.route.target.broker) {
@@ -111,7 +121,7 @@ impl Client {
         let id = |index| (outline.id_at(index)).ok_or_else(|| stopped("the entry is purged"));
         let known_end = self.follower.lock().unpoisoned().end;
         let mut search = Search::new(match known_end {
-            // The follower must respond again, because openraft counts that towards read barriers.
+            // The follower must respond again, because openraft takes the result for a response.
             Some(end) => end - 1..=end - 1,
             None => outline.indexes.clone(),
         });
@@ -191,7 +201,7 @@ impl NetStreamAppend<Types> for Client {
         Box::pin(ready(Ok(match client.purpose {
             Purpose::Log => client.replicate(requests),
             Purpose::Heartbeats | Purpose::Snapshot => {
-                Box::pin(requests.then(|heartbeat| client.send(heartbeat, None).flatten()))
+                Box::pin(requests.then(|heartbeat| client.send_heartbeat(heartbeat)))
             }
         })))
     }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod appends;
+pub(crate) mod confirmations;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod notices;

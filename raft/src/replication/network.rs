@@ -37,6 +37,7 @@ use crate::log::storage::LogStorage;
 use crate::node::election_schedule::Elections;
 use crate::node::resyncs::Resyncs;
 use crate::replica::votes::Votes;
+use crate::replication::confirmations::Confirmations;
 use crate::replication::messages::{self, RaftVote, kind};
 use crate::replication::notices::ServingFollowers;
 use crate::replication::snapshot_pieces;
@@ -62,6 +63,7 @@ pub(crate) struct Network {
     pub(crate) commit_notice_wait: Duration,
     pub(crate) serving_followers: ServingFollowers,
     pub(crate) streams: Streams,
+    pub(crate) confirmations: Confirmations,
     pub(crate) voters: Arc<Voters>,
     pub(crate) votes: Votes,
     pub(crate) lifecycle: Lifecycle,

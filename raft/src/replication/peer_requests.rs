@@ -400,6 +400,7 @@ impl Inbound for Receiver {
 
     fn on_tick(&self, interval: Duration) {
         if let Some(node) = self.node.upgrade() {
+            node.flow.disk.set_sync_floor(node.store.sync_floor());
             node.flow.tick(interval);
         }
     }

@@ -18,6 +18,7 @@ use rocksdb::WriteBatch;
 
 use crate::engine::evictor::{Evictor, IDLE_WINDOW};
 use crate::engine::shared::Shared;
+use crate::engine::sync_probe::{SyncProbe, time_sync};
 use crate::engine::writer::Item;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
@@ -35,6 +36,8 @@ pub(crate) struct Committer {
     items: VecDeque<Item>,
     /// The first items, if they are durable and not yet in the database.
     synced: Option<Synced>,
+    /// The bytes and the duration of the last sync, until the probe has seen them.
+    last_sync: Option<(usize, Duration)>,
 }
 
 struct Synced {
@@ -50,6 +53,7 @@ impl Committer {
             evictor: Evictor::new(tail_cache_bytes),
             items: VecDeque::new(),
             synced: None,
+            last_sync: None,
         }
     }
 
@@ -57,7 +61,12 @@ impl Committer {
     pub(crate) fn run(mut self, shared: &Shared, on_damage: fn(&StorageError)) {
         let _guard = AbortOnPanic;
         let mut window_start = Instant::now();
+        let mut probe = SyncProbe::default();
+        let probe_path = shared.index.db.path().with_file_name("probe");
         loop {
+            if let Some(sync) = self.last_sync.take_if(|_| self.synced.is_none()) {
+                (shared.writer).set_sync_floor(probe.update(sync, || time_sync(&probe_path)));
+            }
             if window_start.elapsed() >= IDLE_WINDOW {
                 self.evictor.end_window();
                 window_start = Instant::now();
@@ -135,7 +144,9 @@ impl Committer {
                 if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
                     let began = Instant::now();
                     self.journal.sync()?;
-                    shared.writer.synced(began.elapsed());
+                    let duration = began.elapsed();
+                    shared.writer.synced(duration);
+                    self.last_sync = Some((size.bytes, duration));
                 }
                 last_step::SYNCED.end_here();
             }

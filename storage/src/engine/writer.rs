@@ -54,6 +54,7 @@ pub(crate) struct Writer {
     unsynced_bytes: AtomicUsize,
     started: Instant,
     synced_at_ms: AtomicU64,
+    sync_floor_us: AtomicU64,
     syncs: DurationHistogram,
     /// In the simulation, a caller that would wait runs a step of the committer instead.
     #[cfg(test)]
@@ -72,6 +73,7 @@ impl Writer {
             unsynced_bytes: AtomicUsize::new(0),
             started: Instant::now(),
             synced_at_ms: AtomicU64::new(0),
+            sync_floor_us: AtomicU64::new(0),
             syncs: DurationHistogram::default(),
             #[cfg(test)]
             step: std::sync::OnceLock::new(),
@@ -176,6 +178,14 @@ impl Writer {
     pub(crate) fn last_sync_age_ms(&self) -> u64 {
         self.now_ms()
             .saturating_sub(self.synced_at_ms.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn sync_floor(&self) -> Duration {
+        Duration::from_micros(self.sync_floor_us.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_sync_floor(&self, floor: Duration) {
+        (self.sync_floor_us).store(floor.as_micros() as u64, Ordering::Relaxed);
     }
 
     pub(crate) fn activity(&self) -> StoreActivity {
