@@ -210,6 +210,33 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value }} corrupt log entries or tables that it cannot repair"
           runbook_url: docs/RUNBOOKS.md#dravecorruptionunrepaired
 
+      - alert: DraveDiskStalled
+        expr: drave_disk_stalled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} is hung or very slow"
+          runbook_url: docs/RUNBOOKS.md#dravediskstalled
+
+      - alert: DraveDiskUnreadable
+        expr: drave_storage_unreadable > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} cannot read a table, and the broker cannot be rebuilt automatically"
+          runbook_url: docs/RUNBOOKS.md#dravediskunreadable
+
+      - alert: DraveTaskStuck
+        expr: drave_tasks_stuck > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Background tasks keep failing on {{ $labels.instance }}"
+          runbook_url: docs/RUNBOOKS.md#dravetaskstuck
+
       - alert: DraveCorruptionFound
         expr: increase(drave_scrub_corruptions_total[6h]) > 0
         labels:

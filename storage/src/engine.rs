@@ -399,6 +399,11 @@ impl LogStore for Engine {
         std::mem::take(&mut self.shared.corrupt.lock().unpoisoned())
     }
 
+    fn unreadable_tables(&self) -> Vec<StorageError> {
+        let index = &self.shared.index;
+        index.unreadable.check(index.db.path())
+    }
+
     fn flush_tables(&self) -> Result<(), StorageError> {
         let index = &self.shared.index;
         (index.flush()).map_err(|error| io_error(index.db.path(), "writing tables", error))

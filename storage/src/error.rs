@@ -2,6 +2,8 @@
 
 use std::io;
 
+use rustix::io::Errno;
+
 use crate::group_id::GroupId;
 
 /// An error that makes a store, or a part of it, unusable.
@@ -72,6 +74,11 @@ impl StorageError {
         brokers, then delete the old directory; if a majority of the replicas is lost, see \
         `drave recover` instead";
 
+    /// Whether the device failed to read a table: see [`crate::LogStore::unreadable_tables`].
+    pub fn is_unreadable_table(&self) -> bool {
+        matches!(self, StorageError::Io { source, .. } if unreadable_table(&source.to_string()).is_some())
+    }
+
     /// Describes the corruption if it requires [`StorageError::RECOVERY_ADVICE`].
     pub fn unrecoverable_damage(&self) -> Option<String> {
         match self {
@@ -89,28 +96,93 @@ pub(crate) fn wrong_checksum(found: u32, expected: u32) -> String {
     format!("its checksum is {found:08x}, not {expected:08x}")
 }
 
-/// Whether an error of RocksDB proves that something in the database is damaged or gone. A quota, too little memory or
-/// a disk that does not answer prove nothing, though RocksDB may call the consequence corruption.
-pub(crate) fn proves_damage(error: &str) -> bool {
-    if error.contains("IO error") {
-        return error.contains("No such file or directory");
+/// What a failed read implies about the stored data, in the journal and in RocksDB alike.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadFailure {
+    /// The data is wrong or missing.
+    Corrupt,
+    /// The device or the file system cannot return the data. It is lost if the failure repeats.
+    Unreadable,
+    /// The failure is unrelated to the data, such as a lack of memory or of file descriptors.
+    Transient,
+}
+
+impl ReadFailure {
+    /// File systems with checksums report a mismatch as EIO, EBADMSG or EUCLEAN.
+    const BY_CODE: [(Errno, ReadFailure); 4] = [
+        (Errno::NOENT, ReadFailure::Corrupt),
+        (Errno::IO, ReadFailure::Unreadable),
+        (Errno::BADMSG, ReadFailure::Unreadable),
+        (Errno::UCLEAN, ReadFailure::Unreadable),
+    ];
+
+    fn by_code(is_code: impl Fn(Errno) -> bool) -> ReadFailure {
+        let found = Self::BY_CODE.into_iter().find(|(code, _)| is_code(*code));
+        found.map_or(ReadFailure::Transient, |(_, failure)| failure)
     }
-    error.starts_with("Corruption") || error.contains("create_if_missing is false")
+
+    pub(crate) fn of(error: &io::Error) -> ReadFailure {
+        match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof => ReadFailure::Corrupt,
+            _ => Self::by_code(|code| Errno::from_io_error(error) == Some(code)),
+        }
+    }
+
+    /// RocksDB returns only the text of an error code, and may call any I/O error corruption.
+    pub(crate) fn of_rocksdb(message: &str) -> ReadFailure {
+        if message.contains("IO error") {
+            Self::by_code(|code| {
+                // The text depends on the C library.
+                let text = io::Error::from(code).to_string();
+                message.contains(text.split(" (os error").next().unwrap_or(&text))
+            })
+        } else if message.starts_with("Corruption")
+            || message.contains("create_if_missing is false")
+        {
+            ReadFailure::Corrupt
+        } else {
+            ReadFailure::Transient
+        }
+    }
+}
+
+/// The number of the table that an error of RocksDB reports as unreadable.
+pub(crate) fn unreadable_table(message: &str) -> Option<u64> {
+    let (path, _) = message.rsplit_once(".sst")?;
+    let number = path.rsplit('/').next()?.parse().ok()?;
+    (ReadFailure::of_rocksdb(message) == ReadFailure::Unreadable).then_some(number)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::proves_damage;
+    use super::*;
 
     #[test]
-    fn only_what_is_wrong_or_gone_is_damage() {
+    fn an_error_code_has_the_same_class_in_the_journal_and_in_rocksdb() {
+        for error in (1..134).map(io::Error::from_raw_os_error) {
+            let message = format!("IO error: While pread offset 0 len 53: /d/000012.sst: {error}");
+            assert_eq!(
+                ReadFailure::of_rocksdb(&message),
+                ReadFailure::of(&error),
+                "{error}"
+            );
+        }
+        assert_eq!(ReadFailure::of(&Errno::IO.into()), ReadFailure::Unreadable);
+    }
+
+    #[test]
+    fn only_corrupt_or_missing_files_count_as_corruption() {
         for damage in [
             "Corruption: block checksum mismatch: stored = 1, computed = 2 in /d/000012.sst offset 0 size 9",
             "Corruption: Can't access /000012.sst: IO error: No such file or directory: while stat a file for size: /d/000012.sst: No such file or directory",
             "IO error: No such file or directory: While open a file for random read: /d/000012.sst: No such file or directory",
             "Invalid argument: /d/CURRENT: does not exist (create_if_missing is false)",
         ] {
-            assert!(proves_damage(damage), "{damage}");
+            assert_eq!(
+                ReadFailure::of_rocksdb(damage),
+                ReadFailure::Corrupt,
+                "{damage}"
+            );
         }
         for passing in [
             "Corruption: Can't access /000012.sst: IO error: while stat a file for size: /d/000012.sst: Stale file handle",
@@ -121,7 +193,11 @@ mod tests {
             "Invalid argument: Column families not opened: newer",
             "Not implemented: a record of a newer version",
         ] {
-            assert!(!proves_damage(passing), "{passing}");
+            assert_ne!(
+                ReadFailure::of_rocksdb(passing),
+                ReadFailure::Corrupt,
+                "{passing}"
+            );
         }
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod piece;
 pub(crate) mod reader;
 pub(crate) mod run_reader;
 pub(crate) mod run_table;
+pub(crate) mod unreadable;
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -38,6 +39,7 @@ use crate::space::sizes::Sizes;
 pub(crate) struct Index {
     pub(crate) db: DB,
     pub(crate) segments: Arc<Segments>,
+    pub(crate) unreadable: unreadable::UnreadableTables,
     occupancy: Mutex<Occupancy>,
     /// Held during a flush.
     flushing: Mutex<()>,
@@ -65,6 +67,7 @@ impl Index {
         Index {
             db,
             segments,
+            unreadable: Default::default(),
             occupancy: Mutex::new(occupancy),
             flushing: Mutex::default(),
             flushed_segment: AtomicU32::new(flushed.segment),

@@ -69,15 +69,20 @@ pub trait LogStore: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Reads the tables again for which the device has returned an I/O error. Returns a
+    /// [`StorageError::Damaged`] for each one that is still unreadable. May block.
+    fn unreadable_tables(&self) -> Vec<StorageError> {
+        Vec::new()
+    }
+
     /// Whether no call ever waits for a device or another thread. Callers then need no thread of
     /// their own for those that may block.
     fn never_blocks(&self) -> bool {
         false
     }
 
-    /// Reads a few MiB from the device at `cursor` and verifies them. Corruption of anything but an
-    /// entry's payload is returned as [`StorageError::Damaged`], and the store stays open. A store
-    /// without a device has nothing to read. May block.
+    /// Reads a few MiB from the device at `cursor` and verifies them. Corruption is part of the
+    /// result, and the store stays open. A store without a device has nothing to read. May block.
     fn scrub(&self, _cursor: &ScrubCursor) -> Result<ScrubStep, StorageError> {
         Ok(ScrubStep::default())
     }

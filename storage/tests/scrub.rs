@@ -30,15 +30,17 @@ fn pass(
     mut between: impl FnMut(),
 ) -> Result<(u64, Vec<(GroupId, u64)>), StorageError> {
     let (mut cursor, mut bytes, mut corrupt) = (ScrubCursor::default(), 0, Vec::new());
+    let mut failed_table = None;
     for _ in 0..STEPS_MAX {
-        let step = store.scrub(&cursor)?;
+        let step = store.scrub(&cursor).unwrap();
         bytes += step.bytes;
+        failed_table = failed_table.or(step.failed_table);
         corrupt.extend(step.corrupt.into_iter().map(|error| match error {
             StorageError::Corrupt { group, index, .. } => (group, index),
             other => panic!("not a corrupt entry: {other}"),
         }));
         let Some(next) = step.next else {
-            return Ok((bytes, corrupt));
+            return failed_table.map_or(Ok((bytes, corrupt)), Err);
         };
         cursor = next;
         between();
@@ -114,7 +116,7 @@ fn a_pass_ends_and_reports_nothing_while_a_log_grows_and_is_purged() {
 }
 
 #[test]
-fn a_corrupt_run_or_checkpoint_fails_the_pass_and_does_not_stop_the_process() {
+fn a_corrupt_run_or_checkpoint_is_reported_and_stops_neither_the_pass_nor_the_process() {
     let content = |seed: u64| unique(seed..seed + 1, 40_000).remove(0).payload;
     for corrupt in [content(101), content(201)] {
         let directory = tempfile::tempdir().unwrap();

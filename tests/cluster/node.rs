@@ -269,9 +269,14 @@ impl Node {
 
     /// Response to `GET /metrics`.
     pub fn metrics(&self) -> String {
+        self.get("/metrics")
+    }
+
+    /// Response to a GET request, with its status line and headers.
+    pub fn get(&self, path: &str) -> String {
         let mut socket = TcpStream::connect(&self.place.http).expect("the http listener");
-        let request = b"GET /metrics HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n";
-        socket.write_all(request).expect("asked");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: drave\r\nConnection: close\r\n\r\n");
+        socket.write_all(request.as_bytes()).expect("asked");
         let mut answer = String::new();
         socket.read_to_string(&mut answer).expect("answered");
         answer

@@ -235,6 +235,23 @@ tests:
     alert_rule_test:
       - { alertname: DraveCorruptionFound, eval_time: 7h, exp_alerts: [] }
 
+  - name: disk faults and stuck tasks that are brief on a and last on b
+    interval: 1m
+    input_series:
+      - { series: 'drave_storage_unreadable{job="drave", instance="a"}', values: 0x19 1 }
+      - { series: 'drave_tasks_stuck{job="drave", instance="a"}', values: 0x15 1x5 }
+      - { series: 'drave_storage_unreadable{job="drave", instance="b"}', values: 1x20 }
+      - { series: 'drave_disk_stalled{job="drave", instance="a", directory="/data"}', values: 0x19 1 }
+      - { series: 'drave_disk_stalled{job="drave", instance="b", directory="/data"}', values: 1x20 }
+      - { series: 'drave_tasks_stuck{job="drave", instance="b"}', values: 2x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="DraveDiskStalled", instance="b"}', value: 1 }
+          - { labels: '{alertname="DraveDiskUnreadable", instance="b"}', value: 1 }
+          - { labels: '{alertname="DraveTaskStuck", instance="b"}', value: 1 }
+
   - name: mirrors with a brief fault, a stopped partition, a conflict and a pause
     interval: 1m
     input_series:

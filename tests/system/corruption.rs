@@ -8,7 +8,7 @@ use drave_storage::{Engine, EngineOptions, LogStore};
 use crate::cluster::batch::Batch;
 use crate::cluster::damage::{self, journal_files, noise, read_patiently};
 use crate::cluster::kafka::{Kafka, code, eventually};
-use crate::cluster::moves::partitions;
+use crate::cluster::moves::{partitions, start_move, wait_moved};
 use crate::cluster::{self, Cluster};
 
 const VALUE_BYTES: usize = 300_000;
@@ -174,4 +174,81 @@ fn what_no_other_replica_has_is_refused_and_the_rest_is_served() {
         logged(&cluster, 1, &["no live replica has a valid copy"]).len(),
         1
     );
+}
+
+/// Creates a topic whose only replica, on broker 1, has 200 records of an idempotent producer. The
+/// record at offset 9 is corrupt.
+fn lose_a_record(topic: &str) -> Cluster {
+    let mut cluster = Cluster::start_with(3, &["--pack-interval-ms=0"]);
+    let kafka = cluster.kafka();
+    kafka.create(topic, 1, &[]);
+    start_move(&kafka, topic, 1, &[1]);
+    wait_moved(&kafka, topic);
+    for sequence in 0..200 {
+        assert_eq!(
+            kafka.produce(topic, 0, small_batch(sequence)).error_code,
+            code::NONE
+        );
+    }
+    assert!(cluster.node_mut(1).terminate().success());
+    damage::flip_payload(&cluster.node(1).data(), &noise(9, 40));
+    cluster.node_mut(1).start();
+    cluster.wait_ready();
+    kafka.wait_leaders(topic, 1);
+    cluster
+}
+
+fn small_batch(sequence: i32) -> Vec<u8> {
+    Batch::of(&[("k", &noise(sequence as u64, 2_000))])
+        .by(7, 0, sequence)
+        .encode()
+}
+
+/// Waits until only broker 2 has the partition, and checks its records and its producer state.
+fn check_moved(kafka: &Kafka, topic: &str) {
+    wait_moved(kafka, topic);
+    eventually("broker 2 to lead", || {
+        (kafka.wait_leader(topic, 0) == 2).then_some(())
+    });
+    let records = kafka
+        .read_all(topic, 0)
+        .into_iter()
+        .map(|it| (it.offset as u64, it.value));
+    assert!(records.eq((10..200).map(|offset| (offset, noise(offset, 2_000).into_bytes()))));
+    assert_eq!(
+        kafka.produce(topic, 0, small_batch(198)).base_offset,
+        198,
+        "a duplicate"
+    );
+    assert_eq!(kafka.produce(topic, 0, small_batch(200)).base_offset, 200);
+}
+
+#[test]
+fn a_lost_entry_shows_in_health_until_it_is_deleted_and_purged() {
+    let cluster = lose_a_record("lost");
+    let (kafka, node) = (cluster.kafka(), cluster.node(1));
+    eventually("a stuck task", || {
+        cluster::kafka::fetch(&mut kafka.leader("lost", 0).ok()?, "lost", 0, 9, 1 << 20).ok()?;
+        node.get("/health")
+            .contains("in lost-0: no live replica has a valid copy")
+            .then_some(())
+    });
+    assert_eq!(kafka.delete_before("lost", 10), (code::NONE, 10));
+    eventually("the purge", || {
+        (node.metric("drave_tasks_stuck") == 0.0).then_some(())
+    });
+    start_move(&kafka, "lost", 1, &[2]);
+    check_moved(&kafka, "lost");
+}
+
+#[test]
+fn a_reassignment_that_waits_for_a_lost_entry_continues_when_it_is_deleted() {
+    let cluster = lose_a_record("lost");
+    let kafka = cluster.kafka();
+    start_move(&kafka, "lost", 1, &[2]);
+    eventually("the copy to reach the entry", || {
+        logged(&cluster, 1, &["no live replica has a valid copy"]).pop()
+    });
+    assert_eq!(kafka.delete_before("lost", 10), (code::NONE, 10));
+    check_moved(&kafka, "lost");
 }

@@ -25,6 +25,7 @@ mod delegation_tokens;
 mod doctor;
 mod durability_bench;
 mod failover;
+mod faulty_disk;
 mod fetch_sessions;
 mod follower_fetch;
 mod full_disk;

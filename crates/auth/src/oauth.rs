@@ -56,8 +56,11 @@ impl Provider {
     }
 
     /// Keeps the keys up to date.
-    pub fn watch(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.keys.clone().watch()
+    pub fn watch(
+        &self,
+        retries: Arc<drave_raft::Retries>,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        self.keys.clone().watch(retries)
     }
 
     /// Authenticates a client's message. Returns the user and the lifetime of the session.

@@ -81,7 +81,12 @@ async fn run(broker: Arc<Broker>) {
 async fn write(broker: &Arc<Broker>, records: Vec<Queued>) {
     let mut pause = RETRY_MIN;
     loop {
-        let refused = match append(broker, &records).await {
+        let appended = append(broker, &records).await;
+        broker
+            .raft
+            .retries()
+            .report("the audit log", None, &appended);
+        let refused = match appended {
             Ok(()) => return broker.audit.confirm(records),
             Err(refused) => refused,
         };

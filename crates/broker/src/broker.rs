@@ -1,6 +1,6 @@
 //! The parts of a running broker, for request handlers and metrics.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
@@ -54,4 +54,6 @@ pub struct Broker {
     pub request_metrics: Arc<RequestMetrics>,
     /// Metrics of the services on top of the broker.
     pub collectors: Collectors,
+    /// Describes a table that the device has repeatedly failed to read.
+    pub unreadable_table: Mutex<Option<String>>,
 }

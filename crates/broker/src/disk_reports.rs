@@ -21,6 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
+use crate::unreadable;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A broker gets no leadership until it has accepted producers for this long. A disk near its
@@ -108,13 +109,16 @@ pub(crate) fn placement_state(broker: &Broker) -> PlacementState {
     }
 }
 
-/// Polls the disks of all live brokers until the task is aborted.
+/// Polls the disks of all live brokers, and checks for unreadable tables, until the task is aborted.
 pub fn start(broker: Arc<Broker>) -> JoinHandle<()> {
-    tokio::spawn(run(broker))
+    tokio::spawn(async move {
+        tokio::join!(run(broker.clone()), unreadable::run(broker));
+    })
 }
 
 async fn run(broker: Arc<Broker>) {
     let capacity = &broker.metadata.capacity;
+    let mut is_unreadable = BTreeMap::new();
     let mut history = History::default();
     loop {
         let data = broker.config.data.clone();
@@ -123,14 +127,24 @@ async fn run(broker: Arc<Broker>) {
         if let Ok(Ok(bytes)) = measured.await {
             capacity.privileged_bytes.store(bytes, Ordering::Relaxed);
         }
-        let reports = describe_disks(&broker.raft, false).await;
+        let (reports, polled) = tokio::join!(
+            describe_disks(&broker.raft, false),
+            unreadable::poll(&broker.raft)
+        );
+        is_unreadable.extend(polled);
         let previous = capacity.disks.load_full();
         let disks = reports.into_iter().filter_map(|(id, report)| {
             let disk = report.map(|report| report.disk);
             Some((id, disk.or_else(|| previous.get(&id).copied())?))
         });
         let disks: Disks = disks.collect();
-        let states = history.states(&disks, Instant::now());
+        let mut states = history.states(&disks, Instant::now());
+        for (id, state) in &mut states {
+            if *state == DiskState::Available && is_unreadable.get(id) == Some(&true) {
+                // Such a broker gets no leadership.
+                *state = DiskState::Recovering;
+            }
+        }
         broker.raft.set_disk_states(states);
         capacity.disks.store(Arc::new(disks));
         sleep(POLL_INTERVAL).await;

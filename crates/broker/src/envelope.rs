@@ -83,7 +83,7 @@ async fn answer(broker: Arc<Broker>, envelope: Envelope) -> Option<Bytes> {
     let outcome = pending.await;
     handlers.closed(&connection);
     // A client would not be read for that time.
-    tokio::time::sleep(connection.mute.rest().min(MUTED_MAX)).await;
+    connection.mute.wait(MUTED_MAX).await;
     let mut joined = BytesMut::new();
     for chunk in outcome.ok().flatten()?.chunks {
         joined.extend_from_slice(&chunk);

@@ -74,7 +74,7 @@ pub struct Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// The default: the broker knows a controller, has caught up with the metadata and is not
-    /// fenced.
+    /// fenced, and its disk is not stalled.
     Serves,
     /// `?in-sync`: its replicas have caught up too, so that the next broker can be stopped.
     InSync,

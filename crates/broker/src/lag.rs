@@ -171,5 +171,7 @@ async fn answer_here(
             .map(|it| it.map(|(replica, offset)| replica.unread(offset, &mut disk_reads)));
         Ok(unread.collect())
     });
-    found.await.unwrap_or_default()
+    // A hung disk must not block `/metrics`.
+    let found = tokio::time::timeout(TIMEOUT, found).await;
+    found.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -5,9 +5,13 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::Mutex;
 
-use drave_config::DAMAGE_FOUND;
+use drave_config::{DAMAGE_FOUND, OnDamage};
+use drave_metadata::state::stored_image::groups;
+use drave_raft::ReplicaId;
 use drave_storage::{EngineOptions, StorageError, Unpoisoned};
 use tracing::{error, warn};
+
+use crate::broker::Broker;
 
 /// Re-executes the broker's binary in place of this process, or exits if that fails.
 pub fn restart_process(error: &StorageError) {
@@ -29,4 +33,24 @@ pub fn restart_process(error: &StorageError) {
         }
     }
     (EngineOptions::default().on_damage)(error);
+}
+
+/// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
+/// for a second data directory.
+pub(crate) fn can_be_rebuilt(broker: &Broker, stored_bytes: u64) -> bool {
+    let (image, peers) = (broker.metadata.image(), broker.raft.peers());
+    let is_other_live = |voter: &&ReplicaId| {
+        voter.broker != broker.config.node_id && peers.iter().any(|it| it.has_live(**voter))
+    };
+    let mut replicas = groups(&image).filter_map(|(group, _)| broker.raft.group(group));
+    let is_redundant = replicas.all(|replica| {
+        let voters = replica.voters();
+        voters.iter().filter(is_other_live).count() * 2 > voters.len()
+    });
+    let disk = broker.partitions.disk.room();
+    broker.config.on_damage == OnDamage::Replace
+        && broker.metadata.has_caught_up()
+        && is_redundant
+        && broker.metadata.is_all_in_sync()
+        && disk.free >= stored_bytes
 }

@@ -32,6 +32,7 @@ use tokio::task::JoinHandle;
 use crate::broker::Broker;
 use crate::broker_records;
 use crate::dead_letters;
+use crate::faults;
 use crate::handlers::dispatch::Handlers;
 use crate::handlers::throttling::Throttling;
 use crate::http_server::{self, Health, Readiness};
@@ -134,7 +135,7 @@ pub(crate) async fn assemble(
         tokio::spawn(follower_lag::run(metadata.clone(), lag_ms_max)),
     ];
     if let Some(provider) = &token_provider {
-        tasks.push(tokio::spawn(provider.watch()));
+        tasks.push(tokio::spawn(provider.watch(raft.retries().clone())));
     }
     let broker = Arc::new(Broker {
         config,
@@ -153,6 +154,7 @@ pub(crate) async fn assemble(
         quotas: Arc::default(),
         request_metrics: Arc::default(),
         collectors: Default::default(),
+        unreadable_table: Default::default(),
     });
     broker_records::serve(&broker);
     tasks.push(dead_letters::start(&broker));
@@ -199,7 +201,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
     let image = broker.metadata.image();
     let registered = image.brokers.get(&broker.config.node_id);
     let controller_id = broker.metadata.controller();
-    let mut reasons = Vec::new();
+    let mut reasons = Vec::from_iter(faults::disk_stall(broker));
     if let Some(reason) = broker.metadata.outage() {
         reasons.push(format!("no controller: {reason}"));
     }
@@ -227,6 +229,7 @@ pub fn health(broker: &Broker, readiness: Readiness) -> Health {
             broker.metadata.weak_points(),
             broker.metadata.stalled_replicas(),
             broker.remote.degraded(),
+            faults::lasting(broker),
         ]
         .concat(),
         refuses_records: broker.partitions.refusal_reasons(),

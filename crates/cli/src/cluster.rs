@@ -157,6 +157,7 @@ async fn status(cluster: &Cluster, output: OutputArgs) -> anyhow::Result<()> {
         ))?;
     }
     (overview.stalled_replicas.iter()).try_for_each(|it| print_line(it))?;
+    overview.faults.iter().try_for_each(|it| print_line(it))?;
     let weak_points = overview.weak_points.iter().flatten();
     weak_points.into_iter().try_for_each(|it| print_line(it))?;
     let mut shortages = overview.not_enough_capacity.iter();

@@ -56,7 +56,13 @@ impl Groups {
                 purge_behind_checkpoints: Some(1),
                 commit_notice_wait: COMMIT_NOTICE_WAIT,
             };
-            let group = match self.raft.open_group(spec, machine).await {
+            let opened = self.raft.open_group(spec, machine).await;
+            self.raft.retries().report(
+                "the startup of a replica",
+                Some(raft_group(position)),
+                &opened,
+            );
+            let group = match opened {
                 Ok(group) => group,
                 Err(reason) => {
                     error!(position, %reason, "cannot open a coordinator; retrying");

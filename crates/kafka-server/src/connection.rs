@@ -233,12 +233,8 @@ async fn read<R: AsyncRead + Unpin>(
     idle: Duration,
 ) -> ReadEnd {
     loop {
-        let muted = connection.mute.rest();
-        if !muted.is_zero() {
-            tokio::time::sleep(muted.min(idle)).await;
-            if muted > idle {
-                return ReadEnd::Frame(FrameError::Idle);
-            }
+        if !connection.mute.wait(idle).await {
+            return ReadEnd::Frame(FrameError::Idle);
         }
         let frame = match frames.next(idle, || connection.login.is_missing()).await {
             Ok(frame) => frame,

@@ -3,11 +3,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Notify;
+
 #[derive(Debug)]
 pub struct Mute {
     since: Instant,
     /// Milliseconds after `since`; 0 if the connection never was muted.
     until_ms: AtomicU64,
+    lifted: Notify,
 }
 
 impl Mute {
@@ -15,6 +18,7 @@ impl Mute {
         Mute {
             since: Instant::now(),
             until_ms: AtomicU64::new(0),
+            lifted: Notify::new(),
         }
     }
 
@@ -22,6 +26,21 @@ impl Mute {
     pub fn extend(&self, time: Duration) {
         let until = (self.since.elapsed() + time).as_millis() as u64;
         self.until_ms.fetch_max(until, Ordering::Relaxed);
+    }
+
+    /// Unmutes the connection now.
+    pub fn lift(&self) {
+        self.until_ms.store(0, Ordering::Relaxed);
+        self.lifted.notify_waiters();
+    }
+
+    /// Waits for the time that is left, at most for `limit`. Returns `false` if that was too short.
+    pub async fn wait(&self, limit: Duration) -> bool {
+        let lifted = self.lifted.notified();
+        let rest = self.rest();
+        rest.is_zero()
+            || tokio::time::timeout(rest.min(limit), lifted).await.is_ok()
+            || rest <= limit
     }
 
     /// The time that is left.

@@ -69,6 +69,8 @@ pub enum Service {
     RemoteRestore = 28,
     /// Fetches a broker's status of remote storage.
     RemoteStatus = 29,
+    /// Queries whether a broker has an unreadable table.
+    UnreadableTables = 35,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

@@ -53,8 +53,13 @@ impl Disk {
                 let is_busy = disk.ledger.has_changed();
                 let measured = store.clone();
                 match tokio::task::spawn_blocking(move || measured.measure_space()).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => warn!(%error, "cannot measure free disk space"),
+                    Ok(outcome) => {
+                        raft.retries()
+                            .report("the measurement of disk space", None, &outcome);
+                        if let Err(error) = outcome {
+                            warn!(%error, "cannot measure free disk space");
+                        }
+                    }
                     Err(_) => return,
                 }
                 was_refusing = disk.log_change(was_refusing);

@@ -91,8 +91,6 @@ pub(crate) enum Reply {
 /// The state machine of one partition.
 pub(crate) struct PartitionMachine {
     view: Arc<PartitionView>,
-    /// Greatest stamp of all entries: the machine's clock.
-    clock: i64,
     keys: Keys,
     /// Live bytes since waiting fetches were last notified.
     appended_bytes: i64,
@@ -110,7 +108,6 @@ impl PartitionMachine {
     pub(crate) fn new(view: Arc<PartitionView>) -> PartitionMachine {
         PartitionMachine {
             view,
-            clock: 0,
             keys: Keys::new(),
             appended_bytes: 0,
             unstable_bytes: 0,
@@ -127,14 +124,15 @@ impl PartitionMachine {
         payload: &[u8],
         origin: Origin,
     ) -> Appended {
-        self.clock = self.clock.max(entry.stamp);
+        shared.clock = shared.clock.max(entry.stamp);
+        let clock = shared.clock;
         let Shared {
             log,
             producers,
             import,
             ..
         } = shared;
-        producers.sweep(self.clock);
+        producers.sweep(clock);
         let mut outcomes = Vec::with_capacity(1);
         let mut aborted = Vec::new();
         let accept = |batch: &Batch<'_>, base_offset| {
@@ -142,14 +140,14 @@ impl PartitionMachine {
                 import.as_deref_mut(),
                 producers,
                 (batch, base_offset),
-                self.clock,
+                clock,
             ) {
                 // The remains of a compacted batch must not open a transaction.
                 Verdict::New if origin == Origin::Source && batch.record_count() == 0 => {
                     BatchOutcome::Appended { base_offset }
                 }
                 Verdict::New => {
-                    aborted.extend(producers.record(batch, base_offset, self.clock));
+                    aborted.extend(producers.record(batch, base_offset, clock));
                     BatchOutcome::Appended { base_offset }
                 }
                 Verdict::Duplicate {
@@ -186,7 +184,7 @@ impl PartitionMachine {
     }
 
     fn end_import(&mut self, shared: &mut Shared, entry: Applied, markers: &[u8]) -> bool {
-        let ended = shared.plan_end(markers, self.clock.max(entry.stamp));
+        let ended = shared.plan_end(markers, shared.clock.max(entry.stamp));
         let is_valid = ended.is_some();
         let origin = if is_valid {
             Origin::Promotion
@@ -231,8 +229,40 @@ impl PartitionMachine {
     }
 }
 
-/// Decodes a checkpoint of any version: the clock and the rest.
-fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), FormatError> {
+/// Encodes a checkpoint.
+pub(crate) fn encode(shared: &Shared) -> Bytes {
+    let (log, producers) = (shared.log.checkpoint(), &shared.producers);
+    let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
+    let bound = producers.bound.map_or(NO_BOUND, i64::from);
+    let used = [
+        (version::MANIFEST, shared.manifest.is_some()),
+        (version::IMPORT, shared.import.is_some()),
+        (version::WITHHELD, shared.withheld.is_some()),
+        (version::SHARES, !shared.shares.is_unused()),
+        (version::ROUNDS, !shared.rounds.is_empty()),
+        (
+            version::TRANSACTIONS,
+            !transactions.is_empty() || aborted_end > 0,
+        ),
+        (version::BOUND, bound != NO_BOUND),
+    ];
+    let last = used.iter().find(|(_, is_used)| *is_used);
+    let mut fields = FieldsWriter::fixed(last.map_or(version::FIRST, |(version, _)| *version))
+        .field(version::FIRST, &(shared.clock, log, producers))
+        .field(version::BOUND, &bound)
+        .field(version::TRANSACTIONS, &(transactions, aborted_end))
+        .field(version::ROUNDS, &shared.rounds)
+        .field(version::SHARES, &shared.shares);
+    if shared.import.is_some() || shared.manifest.is_some() {
+        fields = fields.field(version::IMPORT, &(shared.withheld, &shared.import));
+    } else if let Some(withheld) = &shared.withheld {
+        fields = fields.field(version::WITHHELD, withheld);
+    }
+    fields.field(version::MANIFEST, &shared.manifest).finish()
+}
+
+/// Decodes a checkpoint of any version.
+pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
     let mut fields = FieldsReader::fixed(version::FIRST..=version::MANIFEST, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
@@ -253,7 +283,8 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
     let manifest = fields.field(version::MANIFEST)?.flatten();
     fields.finish()?;
     found.clear();
-    let shared = Shared {
+    Ok(Shared {
+        clock,
         log: LogState::restore(index, log, found),
         producers,
         rounds,
@@ -263,8 +294,7 @@ fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<(i64, Shared), F
         manifest,
         appended_bytes: 0,
         restores: 0,
-    };
-    Ok((clock, shared))
+    })
 }
 
 impl StateMachine for PartitionMachine {
@@ -347,40 +377,11 @@ impl StateMachine for PartitionMachine {
     }
 
     fn checkpoint(&self) -> Bytes {
-        let shared = self.view.read();
-        let (log, producers) = (shared.log.checkpoint(), &shared.producers);
-        let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
-        let bound = producers.bound.map_or(NO_BOUND, i64::from);
-        let used = [
-            (version::MANIFEST, shared.manifest.is_some()),
-            (version::IMPORT, shared.import.is_some()),
-            (version::WITHHELD, shared.withheld.is_some()),
-            (version::SHARES, !shared.shares.is_unused()),
-            (version::ROUNDS, !shared.rounds.is_empty()),
-            (
-                version::TRANSACTIONS,
-                !transactions.is_empty() || aborted_end > 0,
-            ),
-            (version::BOUND, bound != NO_BOUND),
-        ];
-        let last = used.iter().find(|(_, is_used)| *is_used);
-        let mut fields = FieldsWriter::fixed(last.map_or(version::FIRST, |(version, _)| *version))
-            .field(version::FIRST, &(self.clock, log, producers))
-            .field(version::BOUND, &bound)
-            .field(version::TRANSACTIONS, &(transactions, aborted_end))
-            .field(version::ROUNDS, &shared.rounds)
-            .field(version::SHARES, &shared.shares);
-        if shared.import.is_some() || shared.manifest.is_some() {
-            fields = fields.field(version::IMPORT, &(shared.withheld, &shared.import));
-        } else if let Some(withheld) = &shared.withheld {
-            fields = fields.field(version::WITHHELD, withheld);
-        }
-        fields.field(version::MANIFEST, &shared.manifest).finish()
+        encode(&self.view.read())
     }
 
     fn restore(&mut self, index: u64, bytes: &[u8]) -> Result<(), FormatError> {
-        let (clock, restored) = decode(index, bytes, &mut self.keys)?;
-        self.clock = clock;
+        let restored = decode(index, bytes, &mut self.keys)?;
         let mut shared = self.view.write();
         *shared = Shared {
             restores: shared.restores + 1,

@@ -236,6 +236,11 @@ impl Manager {
     }
 
     fn handle_finished(&mut self, finished: Finished) {
+        if let Finished::Opened(group, opened) = &finished {
+            self.raft
+                .retries()
+                .report("the startup of a replica", Some(*group), opened);
+        }
         match finished {
             Finished::Opened(group, Ok(partition)) => {
                 self.changing.remove(&group);

@@ -6,6 +6,8 @@
 //! Owned by the partition's state machine. Deterministic: the only clock is the timestamp of the
 //! entry being applied.
 
+pub(crate) mod rewind;
+
 use std::collections::BTreeMap;
 
 use drave_base::limits::{OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX_DEFAULT};
@@ -83,7 +85,7 @@ pub struct ProducerDescription {
 /// The idempotent producers of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Producers {
-    swept_at: i64,
+    pub(crate) swept_at: i64,
     #[serde(with = "List::<u32>")]
     by_id: BTreeMap<i64, ProducerState>,
     /// Greatest number of producers, if the log has set one.

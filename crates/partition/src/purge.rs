@@ -11,6 +11,9 @@
 //!
 //! A leader keeps no compacted slack while a follower's disk is full. That follower can't store the
 //! entries before the round, so only a snapshot lets it replace its log with the result.
+//!
+//! No replica keeps slack with a corrupt entry that cannot be repaired, because a new replica could
+//! not get past that entry: see [`crate::log::salvage`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -18,7 +21,7 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use drave_base::limits::{SLACK_BYTES_MIN, SLACK_DISK_SHARE, SLACK_REPLAY_BYTES_MAX};
-use drave_raft::GroupId;
+use drave_raft::{GroupId, Retries};
 use futures_util::StreamExt;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -27,7 +30,6 @@ use super::log::ReadError;
 use super::log::retained::FirstEntry;
 use super::machine::PartitionMachine;
 use super::{Partition, Partitions, obsolete};
-use crate::disk::Disk;
 
 /// Checkpoints that are rebuilt at the same time. Their writes share syncs.
 const REBUILDS_MAX: usize = 4;
@@ -40,7 +42,8 @@ struct Purged {
     inputs: (i64, u64, Option<i64>),
     first: FirstEntry,
     slack_bytes: u64,
-    /// The slack is compacted, and this replica leads a follower whose disk is full.
+    /// The slack has a lost entry, or it is compacted and this replica leads a follower whose disk
+    /// is full.
     is_urgent: bool,
     /// A checkpoint for `first` was requested. After a failure, the next full check allows another
     /// attempt.
@@ -135,7 +138,7 @@ impl Purger {
                 slack_bytes.await?
             }
         };
-        let is_urgent = slack_bytes >= SLACK_BYTES_MIN
+        let blocks_follower = slack_bytes >= SLACK_BYTES_MIN
             && start < replica.log.prefix().end.base_offset.0
             && leads_full_follower(partitions, replica);
         let purged = Purged {
@@ -143,7 +146,7 @@ impl Purger {
             inputs,
             first,
             slack_bytes,
-            is_urgent,
+            is_urgent: blocks_follower || replica.log.has_lost_entry_before(first),
             is_rebuilt: false,
         };
         self.purged.insert(group, purged);
@@ -179,7 +182,8 @@ impl Purger {
     }
 
     /// Starts to rebuild checkpoints if some slack is urgent, or the total is above the limit.
-    pub(crate) fn limit_slack(&mut self, disk: &Disk) {
+    pub(crate) fn limit_slack(&mut self, partitions: &Partitions) {
+        let disk = &partitions.disk;
         let is_under_pressure = disk.is_under_pressure();
         if !self.rebuilding.is_empty() || !(self.has_changed || is_under_pressure) {
             return;
@@ -196,7 +200,10 @@ impl Purger {
         let chosen = if urgent.is_empty() {
             choose(others, limit)
         } else {
-            choose(urgent, 0)
+            let urgent = urgent
+                .into_iter()
+                .map(|(bytes, it)| (bytes.max(SLACK_BYTES_MIN), it));
+            choose(urgent.collect(), 0)
         };
         self.has_changed = !chosen.is_empty();
         if chosen.is_empty() {
@@ -206,7 +213,9 @@ impl Purger {
             purged.is_rebuilt = true;
             (purged.replica.clone(), purged.first)
         });
-        self.rebuilding.spawn(rebuild_all(chosen.collect()));
+        let retries = Arc::clone(partitions.raft.retries());
+        self.rebuilding
+            .spawn(rebuild_all(chosen.collect(), retries));
     }
 }
 
@@ -236,19 +245,40 @@ fn choose<T>(mut slacks: Vec<(u64, T)>, limit: u64) -> Vec<T> {
 }
 
 /// Returns the groups whose checkpoint was rebuilt.
-async fn rebuild_all(chosen: Vec<(Weak<Partition>, FirstEntry)>) -> Vec<GroupId> {
+async fn rebuild_all(
+    chosen: Vec<(Weak<Partition>, FirstEntry)>,
+    retries: Arc<Retries>,
+) -> Vec<GroupId> {
     let rebuilds: Vec<_> = (chosen.into_iter())
-        .map(|(replica, first)| rebuild(replica, first))
+        .map(|(replica, first)| rebuild(replica, first, &retries))
         .collect();
     let rebuilt = futures_util::stream::iter(rebuilds).buffer_unordered(REBUILDS_MAX);
     let rebuilt: Vec<_> = rebuilt.collect().await;
     rebuilt.into_iter().flatten().collect()
 }
 
-async fn rebuild(replica: Weak<Partition>, first: FirstEntry) -> Option<GroupId> {
+async fn rebuild(
+    replica: Weak<Partition>,
+    first: FirstEntry,
+    retries: &Retries,
+) -> Option<GroupId> {
     let replica = replica.upgrade()?;
-    let machine = PartitionMachine::new(Arc::default());
-    match replica.log.checkpoint_before(first, machine).await {
+    let rebuilt = if replica.log.has_lost_entry_before(first) {
+        replica.log.salvage_before(first).await
+    } else {
+        let machine = PartitionMachine::new(Arc::default());
+        replica.log.checkpoint_before(first, machine).await
+    };
+    let failure = rebuilt
+        .as_ref()
+        .err()
+        .filter(|it| it.kind() != io::ErrorKind::NotFound);
+    retries.report(
+        "the rebuild of a checkpoint",
+        Some(replica.group()),
+        &failure.map_or(Ok(()), Err),
+    );
+    match rebuilt {
         Ok(()) => Some(replica.group()),
         // The log was purged up to a regular checkpoint in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,

@@ -68,6 +68,34 @@ impl RecentBatches {
         });
     }
 
+    /// Whether an earlier batch may have been displaced.
+    pub(crate) fn is_full(&self) -> bool {
+        self.count == PRODUCER_BATCHES_MAX
+    }
+
+    /// Returns the batches before `offset`.
+    pub(crate) fn before(&self, offset: i64) -> RecentBatches {
+        let mut before = RecentBatches::default();
+        let batches = self.as_slice().iter().filter(|it| it.base_offset < offset);
+        batches.for_each(|batch| before.push_metadata(*batch));
+        before
+    }
+
+    /// Returns a placeholder at `offset`, after which `sequence` is the next sequence number.
+    pub(crate) fn expecting(sequence: i32, offset: i64) -> RecentBatches {
+        let (mut recent, last) = (
+            RecentBatches::default(),
+            sequence.wrapping_sub(1) & i32::MAX,
+        );
+        recent.push_metadata(BatchMetadata {
+            sequence_first: last,
+            sequence_last: last,
+            base_offset: offset,
+            timestamp: -1,
+        });
+        recent
+    }
+
     fn push_metadata(&mut self, batch: BatchMetadata) {
         if self.count == PRODUCER_BATCHES_MAX {
             self.batches.rotate_left(1);

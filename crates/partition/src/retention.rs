@@ -21,6 +21,8 @@ use super::log::ReadError;
 use super::purge::Purger;
 use super::{Partition, Partitions};
 
+const PURGE: &str = "the purge of deleted records";
+const CHECK: &str = "the retention check";
 /// Interval of the rounds. Each purges what is before the log start offset, in the partitions that are active.
 const ROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// Every so many rounds, retention by size checks the partitions that were written to.
@@ -107,6 +109,7 @@ impl TimeChecks {
 pub(crate) async fn run(partitions: Arc<Partitions>) {
     // At most one per replica. Aborted with this task.
     let mut trims = JoinSet::new();
+    let retries = partitions.raft.retries();
     let mut purger = Purger::default();
     let interval = Duration::from_millis(partitions.config.log_retention_check_interval_ms);
     let mut time_checks = TimeChecks::new(interval, Instant::now());
@@ -128,7 +131,9 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         for topic in registry.topics() {
             for replica in topic.replicas_among(&groups) {
                 let (name, partition) = (&replica.topic, replica.index);
-                if let Err(error) = purger.purge(&partitions, &replica, round.is_full).await {
+                let purged = purger.purge(&partitions, &replica, round.is_full).await;
+                retries.report(PURGE, Some(replica.group()), &purged);
+                if let Err(error) = purged {
                     warn!(topic = name, partition, %error, "can't purge deleted records");
                 }
                 match check(
@@ -150,7 +155,7 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
                 }
             }
         }
-        purger.limit_slack(&partitions.disk);
+        purger.limit_slack(&partitions);
         purger.request_obsolete(&partitions);
     }
 }
@@ -168,7 +173,8 @@ async fn check(
         replica.view.local_start_offset(),
         replica.view.high_watermark(),
     );
-    if round.by_time {
+    let (retries, group) = (partitions.raft.retries(), Some(replica.group()));
+    if round.by_time || (round.is_full && retries.is_failing(CHECK, group)) {
         // The check is not lost if a trim is under way now.
         progress.is_expiring.store(true, Ordering::Relaxed);
     }
@@ -194,9 +200,13 @@ async fn check(
     let checked = Arc::clone(replica);
     let offset = partitions
         .run_blocking(move || new_start_offset(&checked, start, size, cutoff))
-        .await?;
+        .await;
+    // A successful check by size does not show that a check by time would succeed.
+    if offset.is_err() || by_time {
+        retries.report(CHECK, group, &offset);
+    }
     // After an eviction during the search, the search has skipped retained records.
-    let offset = offset.filter(|_| replica.view.local_start_offset() == start);
+    let offset = offset?.filter(|_| replica.view.local_start_offset() == start);
     progress.trimming.store(offset.is_some(), Ordering::Relaxed);
     let time = cutoff.map(|_| Premise::Time(now_ms));
     Ok(offset.map(|offset| replica.decide(Trim { offset }, image).given(time)))

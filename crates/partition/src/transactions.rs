@@ -70,7 +70,7 @@ pub(crate) fn confirmed(batch: &[u8], high_watermark: i64) -> Bytes {
 }
 
 /// High watermark in a batch's confirmation, if it has one.
-fn confirmed_at(batch: &Batch<'_>) -> Option<i64> {
+pub(crate) fn confirmed_at(batch: &Batch<'_>) -> Option<i64> {
     Some(batch.base_offset())
         .filter(|at| *at > 0)
         .map(|at| at - 1)
@@ -145,6 +145,22 @@ impl Transactions {
             marker_offset: offset,
             last_stable_offset: self.first_offset().unwrap_or(offset + 1),
         })
+    }
+
+    /// Forgets the transactions that began, and the markers, at or after `offset`.
+    pub(crate) fn rewind(&mut self, offset: i64) {
+        self.open.retain(|first| *first < offset);
+        self.by_producer.retain(|_, known| {
+            if known.first_offset >= offset {
+                known.first_offset = NONE;
+            }
+            known.marker_offset < offset && *known != ProducerTransactions::default()
+        });
+    }
+
+    /// The last offset before `end` at which no open transaction begins.
+    pub(crate) fn unused_offset_before(&self, end: i64) -> Option<i64> {
+        (0..end).rfind(|offset| !self.open.contains(offset))
     }
 
     /// Forgets a producer that has no open transaction.

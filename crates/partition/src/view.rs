@@ -23,6 +23,8 @@ use super::withheld::{Ends, HeldEntries, HighWatermarkHold};
 /// State under the lock.
 #[derive(Debug, Default)]
 pub struct Shared {
+    /// The greatest stamp of all appends: the state machine's clock.
+    pub clock: i64,
     /// Offsets, leader epochs and the index.
     pub log: LogState,
     /// Idempotent producers and their transactions.

@@ -171,6 +171,15 @@ impl Check {
             Kind::Expire => self.expire().await,
             Kind::DropCopies => self.drop_copies().await,
         };
+        let task = match kind {
+            Kind::Evict => "local retention",
+            Kind::Expire | Kind::DropCopies => "remote retention",
+        };
+        self.remote.raft.retries().report(
+            task,
+            Some(self.replica.group()),
+            &outcome.as_ref().map_err(|_| "see `drave remote status`"),
+        );
         if let Err(error) = &outcome {
             debug!(group = %self.replica.group(), ?kind, %error, "retention is postponed");
         }

@@ -29,8 +29,10 @@ use crate::limits::{
     REPAIR_BYTES_MAX, REPAIR_ENTRIES_MAX, REPAIR_READS_MAX, REPAIRS_PER_GROUP_MAX,
 };
 use crate::replication::messages;
+use crate::retries::Retries;
 use crate::transport::{Message, ReplySender, Transport};
 
+const TASK: &str = "the repair of a corrupt entry";
 /// How long the file of a damaged entry is searched for, to name it in the log.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one peer may take to answer.
@@ -86,6 +88,19 @@ impl Lifecycle {
         self.phase.send_replace(Phase::Open);
     }
 
+    /// Blocks the replica until an unreadable table should be read again. The store tracks the
+    /// table, and the node's owner escalates it. Fails unless the group is open.
+    pub(crate) async fn wait_to_reread(&self, error: StorageError) -> io::Result<()> {
+        if *self.phase.borrow() != Phase::Open {
+            return Err(io::Error::other(error));
+        }
+        let _blocked = BlockedReader::new(&self.blocked_readers);
+        tokio::select! {
+        () = tokio::time::sleep(PAUSE_MAX) => Ok(()),
+        error = self.reader_must_end() => Err(error),
+        }
+    }
+
     /// Waits until a reader has to give up, and returns why.
     async fn reader_must_end(&self) -> io::Error {
         let mut phase = self.phase.subscribe();
@@ -133,6 +148,7 @@ pub(crate) struct Repairs {
     transport: Arc<Transport>,
     runtime: Handle,
     answers: Semaphore,
+    pub(crate) retries: Arc<Retries>,
     state: Mutex<State>,
 }
 
@@ -144,6 +160,7 @@ impl Repairs {
             transport,
             runtime: Handle::current(),
             answers: Semaphore::new(REPAIR_READS_MAX),
+            retries: Arc::default(),
             state: Mutex::default(),
         })
     }
@@ -171,6 +188,7 @@ impl Repairs {
         for repair in state.repairs.remove(&group).into_iter().flatten() {
             repair.task.abort();
         }
+        self.retries.succeeded(TASK, Some(group));
     }
 
     /// Returns whether the group is open on this node, or being opened.
@@ -200,6 +218,17 @@ impl Repairs {
             file: repair.file.clone(),
             reason: repair.reason.clone(),
         })
+    }
+
+    /// Returns the indexes of a group's corrupt entries that could not be repaired.
+    pub(crate) fn unrepaired(&self, group: GroupId) -> Vec<u64> {
+        let state = self.lock();
+        let repairs = state.repairs.get(&group).into_iter().flatten();
+        let indexes = repairs.filter_map(|repair| match *repair.progress.borrow() {
+            Progress::Stuck(index) => Some(index),
+            Progress::Running => None,
+        });
+        indexes.collect()
     }
 
     /// Starts to repair the entry that an error names, unless a repair of its group is running.
@@ -269,6 +298,7 @@ impl Repairs {
             repairs.retain(|repair| !repair.progress.same_channel(&progress.subscribe()));
             if repairs.is_empty() {
                 state.repairs.remove(&group);
+                self.retries.succeeded(TASK, Some(group));
             }
         }
     }
@@ -345,9 +375,11 @@ struct Task {
 }
 
 /// Why an entry is not repaired.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum Obstacle {
+    #[error("no live replica has a valid copy")]
     NoPeerHasIt,
+    #[error("the disk is full")]
     DiskFull,
 }
 
@@ -368,6 +400,7 @@ impl Task {
                 Err(obstacle) => obstacle,
             };
             self.set_progress(Progress::Stuck(next));
+            self.repairs.retries.failed(TASK, Some(group), &obstacle);
             if reported.is_none_or(|at| at.elapsed() >= REMINDER_INTERVAL) {
                 reported = Some(Instant::now());
                 match obstacle {

@@ -240,6 +240,7 @@ impl LogStorage {
             StorageError::Corrupt { .. } => {
                 self.repairs.wait_repaired(&error, &self.lifecycle).await
             }
+            error if error.is_unreadable_table() => self.lifecycle.wait_to_reread(error).await,
             error => Err(io::Error::other(error)),
         }
     }

@@ -254,6 +254,11 @@ impl RaftNode {
         self.inner.repairs.start(corrupt);
     }
 
+    /// The background tasks of this node that are failing.
+    pub fn retries(&self) -> &Arc<crate::Retries> {
+        &self.inner.repairs.retries
+    }
+
     /// Groups that this node leads and serves.
     pub fn groups_led(&self) -> Vec<GroupId> {
         let led = self.inner.led_groups(&Selection::All).into_iter();

@@ -7,6 +7,7 @@ pub(crate) mod leadership;
 pub(crate) mod leadership_cell;
 pub(crate) mod openraft_group;
 pub(crate) mod proposal;
+mod salvage;
 pub(crate) mod synced;
 pub(crate) mod tenure;
 pub(crate) mod votes;

@@ -45,7 +45,7 @@ impl UnusableDirectory {
 
     /// Bytes that its store occupies on disk.
     pub fn bytes(&self) -> io::Result<u64> {
-        bytes_below(&self.path.join(STORE))
+        store_bytes(&self.path)
     }
 
     /// Quarantines the contents and durably leaves an empty directory. Returns the new path.
@@ -82,6 +82,11 @@ impl UnusableDirectory {
         sync_directory(&self.path)?;
         Ok(inside)
     }
+}
+
+/// Bytes that the store of a data directory occupies on disk. Blocks.
+pub fn store_bytes(directory: &Path) -> io::Result<u64> {
+    bytes_below(&directory.join(STORE))
 }
 
 fn bytes_below(folder: &Path) -> io::Result<u64> {

@@ -15,7 +15,7 @@ use std::path::Path;
 use rocksdb::{DB, Error, Options};
 
 use crate::engine::watermark::Synced;
-use crate::error::{StorageError, proves_damage};
+use crate::error::{ReadFailure, StorageError};
 use crate::index::keys;
 use crate::index::options::{self, EngineOptions, Families};
 use crate::index::reader::io_error;
@@ -98,7 +98,7 @@ fn holds_nothing(path: &Path) -> io::Result<bool> {
 
 /// Converts an error at opening. What is not proven to be damaged can be tried again.
 fn failed(path: &Path, error: Error) -> StorageError {
-    if !proves_damage(error.as_ref()) {
+    if ReadFailure::of_rocksdb(error.as_ref()) != ReadFailure::Corrupt {
         return io_error(path, DOING, error);
     }
     StorageError::Damaged {

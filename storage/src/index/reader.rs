@@ -6,11 +6,12 @@ use std::path::Path;
 use bytes::Bytes;
 use rocksdb::{ColumnFamilyRef, DB, DBRawIterator, ErrorKind, ReadOptions};
 
-use crate::error::{StorageError, proves_damage, wrong_checksum};
+use crate::error::{ReadFailure, StorageError, wrong_checksum};
 use crate::group_id::GroupId;
 use crate::index::keys::{self, EntryKey, Kind};
 use crate::index::log_ends::LogEnd;
 use crate::index::piece::Piece;
+use crate::index::unreadable::UnreadableTables;
 use crate::index::{Index, family};
 use crate::journal::{Place, Segments};
 use crate::log::GroupState;
@@ -48,12 +49,13 @@ pub(crate) struct Reader<'a> {
     pub(crate) segments: &'a Segments,
     pub(crate) log: ColumnFamilyRef<'a>,
     state: ColumnFamilyRef<'a>,
+    unreadable: &'a UnreadableTables,
 }
 
 /// Converts an error of RocksDB; corruption becomes [`StorageError::Damaged`].
 pub(crate) fn io_error(path: &Path, doing: &'static str, error: rocksdb::Error) -> StorageError {
-    match error.kind() {
-        ErrorKind::Corruption if proves_damage(error.as_ref()) => StorageError::Damaged {
+    match (error.kind(), ReadFailure::of_rocksdb(error.as_ref())) {
+        (ErrorKind::Corruption, ReadFailure::Corrupt) => StorageError::Damaged {
             path: path.display().to_string(),
             reason: format!("{doing}: {error}"),
         },
@@ -71,6 +73,7 @@ impl<'a> Reader<'a> {
             segments: &index.segments,
             log: family(&index.db, keys::LOG),
             state: family(&index.db, keys::STATE),
+            unreadable: &index.unreadable,
         }
     }
 
@@ -78,7 +81,8 @@ impl<'a> Reader<'a> {
     pub(crate) fn damaged(&self, group: GroupId, index: u64, reason: String) -> StorageError {
         let file = self.db.path().display().to_string();
         if is_table_error(&reason) {
-            if !proves_damage(&reason) {
+            if ReadFailure::of_rocksdb(&reason) != ReadFailure::Corrupt {
+                self.unreadable.note(&reason);
                 return StorageError::Io {
                     doing: "reading a table",
                     source: std::io::Error::other(reason),
@@ -209,6 +213,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn failed(&self, doing: &'static str, error: rocksdb::Error) -> StorageError {
+        self.unreadable.note(error.as_ref());
         io_error(self.db.path(), doing, error)
     }
 

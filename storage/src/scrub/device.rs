@@ -6,9 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use rustix::fs::Advice;
-use rustix::io::Errno;
 
-use crate::error::{StorageError, wrong_checksum};
+use crate::error::{ReadFailure, StorageError, wrong_checksum};
 use crate::index::piece::Piece;
 use crate::index::reader::check;
 use crate::journal::{Place, Segments, direct};
@@ -112,10 +111,12 @@ impl<'a> DeviceReader<'a> {
     fn read_or_loss(&mut self, place: Place) -> Result<Result<Bytes, String>, StorageError> {
         self.reads += 1;
         match self.read(place) {
-            Err(source) if !is_data_loss(&source) => Err(StorageError::Io {
-                doing: "scrubbing the journal",
-                source,
-            }),
+            Err(source) if ReadFailure::of(&source) == ReadFailure::Transient => {
+                Err(StorageError::Io {
+                    doing: "scrubbing the journal",
+                    source,
+                })
+            }
             read => Ok(read.map_err(|error| error.to_string())),
         }
     }
@@ -131,15 +132,6 @@ impl<'a> DeviceReader<'a> {
         let (_, file) = self.file.insert((place.segment, file));
         direct::read(file, place, |bytes| (bytes, ()))
     }
-}
-
-/// Whether a failed read means that the data is gone. File systems with checksums of their own
-/// report a mismatch as EIO, EBADMSG or EUCLEAN.
-fn is_data_loss(error: &io::Error) -> bool {
-    let kinds = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof];
-    let codes = [Errno::IO, Errno::BADMSG, Errno::UCLEAN];
-    kinds.contains(&error.kind())
-        || Errno::from_io_error(error).is_some_and(|it| codes.contains(&it))
 }
 
 fn open_direct(path: &Path) -> io::Result<File> {

@@ -49,18 +49,19 @@ impl Shared {
         let Some(column_family) = reader.db.cf_handle(cursor.family.name()) else {
             return Ok(step);
         };
-        let Some((group, left)) = self.keys_left(&reader, &column_family, cursor)? else {
+        let left = self.keys_left(&reader, &column_family, cursor);
+        let Some((group, left)) = skip_failed_table(left, &mut step)?.flatten() else {
             return Ok(step);
         };
         tables.retain(|table| table.column_family_name == cursor.family.name());
         let range = enter_tables(&reader, &tables, &cursor.key, &left);
+        let end = range.end.clone();
         let key = match cursor.family {
-            _ if range.is_empty() => range.end,
-            Family::Log => self.scrub_entries(&reader, group, range, &mut step)?,
-            Family::State | Family::Runs => {
-                scrub_values(&reader, &column_family, range, &mut step)?
-            }
+            _ if range.is_empty() => Ok(range.end),
+            Family::Log => self.scrub_entries(&reader, group, range, &mut step),
+            Family::State | Family::Runs => scrub_values(&reader, &column_family, range, &mut step),
         };
+        let key = skip_failed_table(key, &mut step)?.unwrap_or(end);
         step.next = Some(ScrubCursor {
             family: cursor.family,
             key,
@@ -101,7 +102,10 @@ impl Shared {
         };
         let mut iterator = reader.iterate(column_family, &start, &end, SCRUB_READ_AHEAD_BYTES);
         iterator.seek_to_last();
-        (iterator.status()).map_err(|error| reader.failed("scrubbing a table", error))?;
+        if iterator.status().is_err() {
+            // The step that reaches the last key reports the error.
+            return Ok(Some((group, start..end)));
+        }
         let after_last = iterator.key().map(|last| [last, &[0]].concat());
         let end = after_last.unwrap_or_else(|| start.clone());
         Ok(Some((group, start..end)))
@@ -216,6 +220,22 @@ impl Shared {
             file: file.display().to_string(),
             reason,
         }))
+    }
+}
+
+/// Moves the error of a corrupt or unreadable table into the step, so that the pass continues.
+fn skip_failed_table<T>(
+    result: Result<T, StorageError>,
+    step: &mut ScrubStep,
+) -> Result<Option<T>, StorageError> {
+    match result {
+        Err(error)
+            if error.is_unreadable_table() || matches!(error, StorageError::Damaged { .. }) =>
+        {
+            step.failed_table = Some(error);
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 

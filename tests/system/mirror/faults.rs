@@ -113,6 +113,22 @@ fn a_corrupt_or_oversized_batch_is_reported_and_not_skipped() {
 }
 
 #[test]
+fn a_raised_or_removed_rate_leaves_no_debt() {
+    let (source, (destination, _)) = (Mock::start(), start(1));
+    let value = noise(1, 50_000);
+    source.log("orders").append(1, &value);
+    let mirror = Mirror::create(&destination, &source.address(), "--rate 1");
+    mirror.wait_copied("orders", 1);
+    source.log("orders").append(1, &value);
+    mirror.run("update --rate 1000000");
+    mirror.wait_copied("orders", 2);
+    mirror.run("update --rate 1");
+    source.log("orders").append(1, &value);
+    mirror.run("update --no-rate");
+    mirror.wait_copied("orders", 3);
+}
+
+#[test]
 fn a_mirror_waits_for_the_throttle_time_of_the_source() {
     const THROTTLE: Duration = Duration::from_millis(700);
     let (source, (destination, _)) = (Mock::start(), start(1));

@@ -90,7 +90,11 @@ pub fn health_of(overview: &Overview) -> (Health, Vec<String>) {
         );
         found.push((Health::Degraded, reason));
     }
-    let stalled = overview.stalled_replicas.iter().cloned();
+    let stalled = overview
+        .stalled_replicas
+        .iter()
+        .chain(&overview.faults)
+        .cloned();
     found.extend(stalled.map(|reason| (Health::Degraded, reason)));
     if overview.catching_up() > 0 {
         let replicas = count(overview.catching_up(), "replica");

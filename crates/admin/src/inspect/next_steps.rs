@@ -47,6 +47,9 @@ pub fn of(overview: &Overview) -> Vec<String> {
         ),
         None => {}
     }
+    if !overview.faults.is_empty() {
+        steps.push("Check the log and the disk of each broker that reports a fault.".to_owned());
+    }
     if let Some(silent) = brokers(&|it| it.state == State::NoAnswer) {
         steps.push(format!(
             "Run `drave doctor` to find out why there is no response from {silent}."

@@ -71,6 +71,8 @@ pub struct Overview {
     /// Replicas that make no progress, as their leaders report them: one sentence for each pair of
     /// leader and follower brokers.
     pub stalled_replicas: Vec<String>,
+    /// Disk faults and background tasks that keep failing, one sentence each.
+    pub faults: Vec<String>,
     /// What the balancer cannot do for lack of disk space or brokers, one sentence each.
     pub not_enough_capacity: Vec<String>,
     /// The known brokers, including those that are down.
@@ -300,9 +302,9 @@ impl Answer {
         field.map_or_else(Vec::new, |field| refusals::decode(field))
     }
 
-    fn stalled_replicas(&self) -> Vec<String> {
+    fn sentences(&self, tag: i32) -> Vec<String> {
         let fields = self.described.as_ref().map(|it| &it.unknown_tagged_fields);
-        let field = fields.and_then(|fields| fields.get(&stalled_replicas::TAG));
+        let field = fields.and_then(|fields| fields.get(&tag));
         field.map_or_else(Vec::new, |field| stalled_replicas::decode(field))
     }
 
@@ -426,8 +428,11 @@ pub async fn visible_overview(cluster: &Cluster) -> anyhow::Result<Overview> {
         },
         no_controller_because: Some(state.reason).filter(|reason| !reason.is_empty()),
         voters: state.voters,
+        faults: (brokers.keys().filter_map(|id| answers.get(id)))
+            .flat_map(|answer| answer.sentences(drave_protocol::extensions::FAULTS))
+            .collect(),
         stalled_replicas: (brokers.keys().filter_map(|id| answers.get(id)))
-            .flat_map(|answer| answer.stalled_replicas())
+            .flat_map(|answer| answer.sentences(stalled_replicas::TAG))
             .collect(),
         not_enough_capacity,
         hidden: (answers.values().chain([best])).find_map(|answer| answer.hidden()),

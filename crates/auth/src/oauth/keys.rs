@@ -11,6 +11,7 @@ use anyhow::{Context, bail};
 use arc_swap::ArcSwap;
 use drave_base::{log_message_rate, text};
 use drave_config::Config;
+use drave_raft::Retries;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::runtime::Handle;
@@ -120,13 +121,16 @@ impl Keys {
     }
 
     /// Refreshes the keys whenever their file changes, or periodically.
-    pub(super) async fn watch(self: Arc<Self>) {
+    pub(super) async fn watch(self: Arc<Self>, retries: Arc<Retries>) {
+        const TASK: &str = "the refresh of the JWKS";
         let Source::File(file) = &self.source else {
             loop {
                 tokio::time::sleep(self.refresh_interval).await;
                 while !self.refresh().await {
+                    retries.failed(TASK, None, &"see the broker's log");
                     tokio::time::sleep(RETRY_PAUSE.min(self.refresh_interval)).await;
                 }
+                retries.succeeded(TASK, None);
             }
         };
         let (files, runtime) = (vec![file.clone()], Handle::current());

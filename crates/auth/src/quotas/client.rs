@@ -62,6 +62,18 @@ impl Client {
         rates.into_iter().any(Option::is_some) || self.changed.is_some()
     }
 
+    /// The value of the quota with this name; infinite if it is not set.
+    pub fn quota(&self, name: &str) -> f64 {
+        let value = match name {
+            quota::PRODUCER => self.produced.as_ref().map(|it| it.quota),
+            quota::CONSUMER => self.fetched.as_ref().map(|it| it.quota),
+            quota::REQUEST => self.worked.as_ref().map(|it| it.quota),
+            quota::MUTATION => self.changed.as_ref().map(|it| it.quota),
+            _ => None,
+        };
+        value.unwrap_or(f64::INFINITY)
+    }
+
     /// Records the size of a Produce request.
     pub fn produce(&self, bytes: usize, now: Instant) -> Delay {
         let wait = |limited: &Limited<Rate>| limited.add(bytes as f64, now);

@@ -99,6 +99,13 @@ impl ClientQuotas {
         if are_same_quotas && (known.roles.are_as(&roles) || known.roles == roles) {
             return;
         }
+        let (before, after) = (&known.quotas, &quotas);
+        self.produced.reset_relaxed(quota::PRODUCER, before, after);
+        self.fetched.reset_relaxed(quota::CONSUMER, before, after);
+        self.worked.reset_relaxed(quota::REQUEST, before, after);
+        self.changed.reset_relaxed(quota::MUTATION, before, after);
+        self.connected
+            .reset_relaxed(quota::CONNECTION, before, after);
         known.changes += 1;
         known.quotas = quotas;
         known.roles = roles;
@@ -183,7 +190,16 @@ impl ClientQuotas {
 
 /// What is used of one quota, by those who share it.
 #[derive(Debug, Default)]
-struct Usages<U>(Mutex<HashMap<Entity, Arc<Mutex<U>>>>);
+struct Usages<U>(Mutex<HashMap<Entity, Tracked<U>>>);
+
+#[derive(Debug, Default)]
+struct Tracked<U> {
+    usage: Arc<Mutex<U>>,
+    /// The entity whose quota was last applied.
+    set_for: Entity,
+    /// The highest quota that was applied.
+    quota_max: f64,
+}
 
 impl<U: Usage> Usages<U> {
     fn limited(
@@ -198,18 +214,38 @@ impl<U: Usage> Usages<U> {
         let who = if has_room {
             found.used_by
         } else {
-            found.set_for
+            found.set_for.clone()
         };
+        let tracked = usages.entry(who).or_default();
+        if found.quota > tracked.quota_max {
+            // A more specific entity has a higher quota now.
+            *tracked.usage.lock().unpoisoned() = U::default();
+            tracked.quota_max = found.quota;
+        }
+        tracked.set_for = found.set_for;
         Some(Limited {
             quota: found.quota,
-            usage: usages.entry(who).or_default().clone(),
+            usage: tracked.usage.clone(),
         })
+    }
+
+    /// Forgets the usage of every quota that is raised or removed, so that no debt is inherited.
+    fn reset_relaxed(
+        &self,
+        name: &str,
+        before: &OrdMap<Entity, Quotas>,
+        after: &OrdMap<Entity, Quotas>,
+    ) {
+        self.0.lock().unpoisoned().retain(|_, tracked| {
+            let [before, after] = [before, after].map(|all| all.get(&tracked.set_for)?.get(name));
+            after.is_some() && after <= before
+        });
     }
 
     /// Forgets those that no connection has any more and that would count for nothing.
     fn forget(&self, now: Instant) {
         let mut usages = self.0.lock().unpoisoned();
-        usages.retain(|_, usage| {
+        usages.retain(|_, Tracked { usage, .. }| {
             Arc::get_mut(usage).is_none_or(|usage| !usage.get_mut().unpoisoned().is_over(now))
         });
         usages.shrink_to(USAGES_MAX / 10);

@@ -57,12 +57,12 @@ fn a_change_holds_for_the_next_request_of_an_open_connection() {
     );
     assert_eq!(produce(), Some(seconds(0)));
     assert_eq!(produce(), Some(seconds(10)));
-    // What was used counts on.
+    // Earlier usage still counts against a lower quota.
     set(
         &quotas,
-        &[(&[(CLIENT_ID, Some("app"))], quota::PRODUCER, 75.0)],
+        &[(&[(CLIENT_ID, Some("app"))], quota::PRODUCER, 25.0)],
     );
-    assert_eq!(produce(), Some(seconds(10)));
+    assert_eq!(produce(), Some(seconds(50)));
     set(
         &quotas,
         &[(&[(CLIENT_ID, Some("other"))], quota::PRODUCER, 1.0)],
@@ -173,4 +173,30 @@ fn names_are_bounded_and_forgotten_after_their_time() {
     quotas.forget(now + seconds(11));
     assert_eq!(quotas.produced.0.lock().unpoisoned().len(), 1);
     drop(held);
+}
+
+#[test]
+fn a_raised_or_removed_quota_leaves_no_debt() {
+    let (quotas, now) = (ClientQuotas::default(), Instant::now());
+    let produce = |user, bytes| {
+        client(&quotas, user, "app")
+            .unwrap()
+            .produce(bytes, now)
+            .time
+    };
+    let default = |rate| -> Rule { (&[(USER, None)], quota::PRODUCER, rate) };
+    let alice: Rule = (&[(USER, Some("alice"))], quota::PRODUCER, 30.0);
+    let bob: Rule = (&[(USER, Some("bob"))], quota::PRODUCER, 10.0);
+    set(&quotas, &[bob, default(10.0)]);
+    let debt = produce("bob", 1 << 20);
+    for changes in [
+        vec![vec![bob], vec![bob, default(10.0)]],
+        vec![vec![bob, default(20.0)]],
+        vec![vec![bob, default(20.0), alice]],
+    ] {
+        assert!(produce("alice", 1 << 20) > seconds(1_000));
+        changes.iter().for_each(|rules| set(&quotas, rules));
+        assert_eq!(produce("alice", 1), seconds(0), "{changes:?}");
+        assert_eq!(produce("bob", 0), debt);
+    }
 }

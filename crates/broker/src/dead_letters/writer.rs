@@ -34,6 +34,12 @@ pub(super) async fn write(broker: Arc<Broker>, replica: Arc<Partition>, group: S
             return;
         }
         let written = write_some(&broker, &replica, &source, &letters).await;
+        let outcome = written.ok_or("the dead-letter queue or the source records are unavailable");
+        broker.raft.retries().report(
+            "the delivery of dead letters",
+            Some(replica.group()),
+            &outcome,
+        );
         let Some(count) = written else { return };
         let archived = shares.archive(&sharing, revision, &letters[..count]);
         if let Err(error) = archived.await {

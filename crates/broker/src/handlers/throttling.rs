@@ -1,14 +1,14 @@
 //! Throttles clients that exceed their quotas.
 //!
 //! The response is sent immediately and contains the throttle time. The connection is muted for
-//! that time.
+//! that time, or until the quota is raised or removed.
 
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drave_auth::quotas::{Client, ClientQuotas, Delay};
+use drave_auth::quotas::{Cached, Client, ClientQuotas, Delay};
 use drave_base::limits::PARTITIONS_PER_COMMAND_MAX;
 use drave_kafka_server::{
     CompletedRequest, Connection, Dispatch, Dispatched, Outcome, Pending, Response,
@@ -20,6 +20,9 @@ use drave_protocol::throttle_time;
 use kafka_protocol::ResponseError;
 
 use super::context::Context;
+
+/// How often the quota of a muted connection is looked up again.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Refuses to create or delete so many partitions while the client has used up its quota. Versions before `knows_error_from` only
 /// have it wait.
@@ -58,7 +61,9 @@ impl<D: Dispatch> Dispatch for Throttling<D> {
         reason = "the connection awaits both futures, and can start other requests in between"
     )]
     fn dispatch(&self, connection: &Arc<Connection>, request: Request) -> Dispatched {
-        let Some(client) = self.client(connection, &request.header) else {
+        let client_id = request.header.client_id.as_deref();
+        let Some(client) = client_of(&self.quotas, &connection.quotas, connection, client_id)
+        else {
             return self.handlers.dispatch(connection, request);
         };
         let begun = Instant::now();
@@ -109,16 +114,19 @@ impl<D: Dispatch> Dispatch for Throttling<D> {
     }
 }
 
-impl<D> Throttling<D> {
-    fn client(&self, connection: &Connection, header: &RequestHeader) -> Option<Arc<Client>> {
-        if !self.quotas.are_set(&connection.quotas) || connection.login.is_missing() {
-            return None;
-        }
-        let (principal, roles) = connection.login.principal_and_roles();
-        let user = principal.strip_prefix("User:").unwrap_or(&principal);
-        let client_id = header.client_id.as_deref().unwrap_or_default();
-        (self.quotas).client(&connection.quotas, (user, &roles), client_id)
+/// The client that sent a request, if it has any quota.
+fn client_of(
+    quotas: &ClientQuotas,
+    cached: &Cached,
+    connection: &Connection,
+    client_id: Option<&str>,
+) -> Option<Arc<Client>> {
+    if !quotas.are_set(cached) || connection.login.is_missing() {
+        return None;
     }
+    let (principal, roles) = connection.login.principal_and_roles();
+    let user = principal.strip_prefix("User:").unwrap_or(&principal);
+    quotas.client(cached, (user, &roles), client_id.unwrap_or_default())
 }
 
 /// A request of a client with quotas.
@@ -158,7 +166,29 @@ impl Running {
             let ms = i32::try_from(delay.time.as_millis()).unwrap_or(i32::MAX);
             throttle_time::set(&self.header, &mut response.chunks, ms);
         }
+        if delay.time > RECHECK_INTERVAL {
+            tokio::spawn(self.unmute_when_raised(delay));
+        }
         outcome
+    }
+
+    /// Unmutes the connection if the exceeded quota is raised or removed during the delay.
+    fn unmute_when_raised(self, delay: Delay) -> impl Future<Output = ()> {
+        let (connection, quotas) = (Arc::downgrade(&self.connection), self.quotas);
+        let client_id = self.header.client_id.as_deref().map(str::to_owned);
+        let (exceeded, cached) = (self.client.quota(delay.quota), Cached::default());
+        async move {
+            for _ in 0..delay.time.as_millis() / RECHECK_INTERVAL.as_millis() {
+                tokio::time::sleep(RECHECK_INTERVAL).await;
+                let Some(connection) = connection.upgrade() else {
+                    return;
+                };
+                let client = client_of(&quotas, &cached, &connection, client_id.as_deref());
+                if client.is_none_or(|client| client.quota(delay.quota) > exceeded) {
+                    return connection.mute.lift();
+                }
+            }
+        }
     }
 }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use drave_storage::Unpoisoned;
+use drave_storage::{StoreActivity, Unpoisoned};
+
+use super::sampler::Sampler;
 
 /// The values that collectors provide.
 #[derive(Debug, Default)]
@@ -47,17 +49,24 @@ type Collector = Box<dyn Fn(&mut Collected) + Send>;
 
 /// The registered collectors.
 #[derive(Default)]
-pub struct Collectors(Mutex<Vec<Collector>>);
+pub struct Collectors {
+    registered: Mutex<Vec<Collector>>,
+    /// RocksDB holds its lock during some disk I/O.
+    pub(super) store: Sampler<StoreActivity>,
+}
 
 impl Collectors {
     /// Adds a function that is called at each scrape. It must not own the broker.
     pub fn register(&self, collector: impl Fn(&mut Collected) + Send + 'static) {
-        self.0.lock().unpoisoned().push(Box::new(collector));
+        self.registered
+            .lock()
+            .unpoisoned()
+            .push(Box::new(collector));
     }
 
     pub(super) fn collect(&self) -> Collected {
         let mut collected = Collected::default();
-        for collector in self.0.lock().unpoisoned().iter() {
+        for collector in self.registered.lock().unpoisoned().iter() {
             collector(&mut collected);
         }
         collected

@@ -8,6 +8,7 @@
 pub mod collectors;
 mod mirrors;
 pub mod process;
+mod sampler;
 mod samples;
 pub mod scrape;
 pub(crate) mod series;

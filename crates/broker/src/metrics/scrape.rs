@@ -10,10 +10,12 @@ use crate::lag;
 
 /// Returns `None` if the runtime is shutting down.
 pub async fn scrape(broker: Arc<Broker>, format: TextFormat, detail: Detail) -> Option<String> {
-    let lags = lag::of_groups(&broker).await;
+    let store = broker.store.clone();
+    let store = broker.collectors.store.sample(move || store.activity());
+    let (lags, store) = tokio::join!(lag::of_groups(&broker), store);
     // The time is proportional to the number of partitions.
     let write = move || {
-        let snapshot = Snapshot::of(&broker, lags);
+        let snapshot = Snapshot::of(&broker, lags, store);
         snapshot.summed(detail).into_text(format)
     };
     tokio::task::spawn_blocking(write).await.ok()

@@ -13,7 +13,7 @@ use drave_metadata::state::image::{Image, METADATA_GROUP, PARTITION_GROUP_MIN};
 use drave_partition::compaction::pace::Cleaned;
 use drave_partition::traffic::{self, Totals};
 use drave_protocol::cleaning_status::CleaningStatus;
-use drave_storage::{DiskSpace, StoreActivity};
+use drave_storage::{DiskSpace, StoreActivity, Unpoisoned};
 
 use super::collectors::ScrubMetrics;
 use super::mirrors::MirrorMetrics;
@@ -64,6 +64,10 @@ pub(crate) struct Snapshot {
     pub groups_led: BTreeMap<&'static str, usize>,
     pub store: StoreActivity,
     pub scrub: ScrubMetrics,
+    pub stuck_tasks: usize,
+    pub data_directory: String,
+    pub is_disk_stalled: bool,
+    pub has_unreadable_table: bool,
     /// Work of the rounds that clean compacted logs.
     pub cleaned: Cleaned,
     pub cleaner_postponements: u64,
@@ -158,7 +162,7 @@ pub(crate) struct PartitionMetrics {
 
 impl Snapshot {
     /// Takes time in proportion to the partitions with a replica on this broker.
-    pub(crate) fn of(broker: &Broker, lags: Vec<Lag>) -> Snapshot {
+    pub(crate) fn of(broker: &Broker, lags: Vec<Lag>, store: StoreActivity) -> Snapshot {
         let collected = broker.collectors.collect();
         let mut snapshot = Snapshot {
             request_bytes_in_use: collected.request_bytes_in_use,
@@ -166,12 +170,16 @@ impl Snapshot {
             open_listeners: collected.open_listeners,
             certificates: collected.certificates,
             scrub: collected.scrub,
+            data_directory: broker.config.data.display().to_string(),
+            is_disk_stalled: broker.raft.disk_stall().is_some(),
+            stuck_tasks: broker.raft.retries().stuck().len(),
+            has_unreadable_table: broker.unreadable_table.lock().unpoisoned().is_some(),
             forged: collected.forged,
             requests: broker.request_metrics.by_api(),
             denials: broker.authorizer.denied(),
             audit: broker.audit.counts(),
             groups_led: groups_led(broker),
-            store: broker.store.activity(),
+            store,
             cleaned: broker.partitions.cleaning.cleaned(),
             cleaner_postponements: broker.partitions.cleaning.postponements(),
             disk: broker.partitions.disk.room(),

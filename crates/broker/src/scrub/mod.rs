@@ -4,7 +4,8 @@
 //! One task per broker drives the store's scrub steps ([`drave_storage::LogStore::scrub`]) at the
 //! rate that completes a pass within `scrub.interval.ms`. A corrupt log entry is repaired from
 //! another replica, as if a client had read it. A corrupt RocksDB table can't be repaired in place:
-//! the broker replaces its data directory if that is safe, and otherwise only reports the table.
+//! the broker replaces its data directory if that is safe, and otherwise reports the table and
+//! continues after it.
 
 mod progress;
 
@@ -13,9 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_base::limits::SCRUB_UNREPAIRED_MAX;
-use drave_config::OnDamage;
-use drave_metadata::state::stored_image::groups;
-use drave_raft::{GroupId, ReplicaId};
+use drave_raft::GroupId;
 use drave_storage::{ScrubStep, StorageError, Unpoisoned};
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep};
@@ -23,7 +22,7 @@ use tracing::{error, info, warn};
 
 use crate::broker::Broker;
 use crate::metrics::collectors::ScrubMetrics;
-use crate::restart::restart_process;
+use crate::restart::{can_be_rebuilt, restart_process};
 use progress::{Progress, pause_after};
 
 /// The file with the progress, in the store's directory.
@@ -72,7 +71,6 @@ async fn scrub(
         progress: spawn_blocking(move || Progress::load(&file, now_ms)).await?,
         saved: None,
         repairs_checked_at: Instant::now(),
-        stored_bytes: None,
         metrics: ScrubMetrics::default(),
     };
     let mut pause = START_DELAY_MAX.min(interval / 10);
@@ -96,8 +94,6 @@ struct Scrubber {
     /// What was last written to the file, and when.
     saved: Option<(Progress, Instant)>,
     repairs_checked_at: Instant,
-    /// The size of the store at the last step.
-    stored_bytes: Option<u64>,
     metrics: ScrubMetrics,
 }
 
@@ -122,11 +118,22 @@ impl Scrubber {
             Err(wait) => return Ok(wait.min(SAVE_INTERVAL_MAX)),
         };
         let store = self.broker.store.clone();
-        Ok(match spawn_blocking(move || store.scrub(&cursor)).await? {
-            Ok(step) => self.advance(step),
-            Err(damage @ StorageError::Damaged { .. }) => {
-                self.abandon_pass(damage).await?;
-                Duration::ZERO
+        let step = spawn_blocking(move || store.scrub(&cursor)).await?;
+        self.broker
+            .raft
+            .retries()
+            .report("the scrubber", None, &step);
+        Ok(match step {
+            Ok(mut step) => {
+                let failed_table = step.failed_table.take();
+                let (stored_bytes, is_first) =
+                    (step.stored_bytes, !self.progress.has_skipped_table);
+                self.progress.has_skipped_table |= failed_table.is_some();
+                let pause = self.advance(step);
+                if let Some(error) = failed_table.filter(|_| is_first) {
+                    self.handle_table(error, stored_bytes).await?;
+                }
+                pause
             }
             Err(error) => {
                 warn!(%error, "the scrubber can't read the store, retrying");
@@ -148,12 +155,11 @@ impl Scrubber {
             }
         }
         self.metrics.bytes += step.bytes;
-        self.stored_bytes = Some(step.stored_bytes);
         self.progress.cursor = step.next;
         if self.progress.cursor.is_none() {
             self.metrics.passes += 1;
             self.progress.completed_at_ms = self.broker.raft.clock().now_ms();
-            self.progress.has_corrupt_table = false;
+            self.progress.has_corrupt_table = std::mem::take(&mut self.progress.has_skipped_table);
             let unrepaired = self.progress.unrepaired.len();
             info!(unrepaired, "the scrubber completed a pass");
         }
@@ -163,39 +169,22 @@ impl Scrubber {
 
     /// Handles a corrupt table. A broker that stops to replace its data directory stays down if the
     /// others can't rebuild it, which would be worse than corruption that no client has met yet.
-    async fn abandon_pass(&mut self, damage: StorageError) -> Result<(), JoinError> {
+    async fn handle_table(
+        &mut self,
+        damage: StorageError,
+        stored_bytes: u64,
+    ) -> Result<(), JoinError> {
         self.metrics.corruptions += 1;
         self.progress.has_corrupt_table = true;
-        self.progress.cursor = None;
         // Saved first, so that a broker that is started again does not stop at the same table.
         let is_saved = self.save().await?;
-        if is_saved && self.can_be_rebuilt() {
+        // An I/O error has to repeat first: see `crate::unreadable`.
+        let is_proven = matches!(damage, StorageError::Damaged { .. });
+        if is_saved && is_proven && can_be_rebuilt(&self.broker, stored_bytes) {
             return spawn_blocking(move || restart_process(&damage)).await;
         }
         error!(error = %damage, "the scrubber found a corrupt table and can't repair it");
         Ok(())
-    }
-
-    /// Whether every group on this broker keeps an in-sync majority without it, and the disk has space
-    /// for a second data directory.
-    fn can_be_rebuilt(&self) -> bool {
-        let broker = &self.broker;
-        let (image, peers) = (broker.metadata.image(), broker.raft.peers());
-        let is_other_live = |voter: &&ReplicaId| {
-            voter.broker != broker.config.node_id && peers.iter().any(|it| it.has_live(**voter))
-        };
-        let mut replicas = groups(&image).filter_map(|(group, _)| broker.raft.group(group));
-        let is_redundant = replicas.all(|replica| {
-            let voters = replica.voters();
-            voters.iter().filter(is_other_live).count() * 2 > voters.len()
-        });
-        let disk = broker.partitions.disk.room();
-        let needed = (self.stored_bytes).unwrap_or(disk.total.saturating_sub(disk.free));
-        broker.config.on_damage == OnDamage::Replace
-            && broker.metadata.has_caught_up()
-            && is_redundant
-            && broker.metadata.is_all_in_sync()
-            && disk.free >= needed
     }
 
     /// Forgets the corrupt entries that were repaired or deleted, and requests the repair of the

@@ -25,8 +25,11 @@ pub(super) struct Progress {
     pub cursor: Option<ScrubCursor>,
     /// Corrupt log entries, by group and index.
     pub unrepaired: BTreeSet<(u64, u64)>,
-    /// The last pass ended at a corrupt table.
+    /// The current or the last pass has found a corrupt or unreadable table.
     pub has_corrupt_table: bool,
+    /// The current pass has found one.
+    #[serde(default)]
+    pub has_skipped_table: bool,
 }
 
 impl Progress {

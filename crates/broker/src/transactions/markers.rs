@@ -57,6 +57,12 @@ pub(super) async fn write(
             return true;
         }
         if Instant::now() + pause > deadline {
+            // Successes are not reported: other transactions complete while this one is stuck.
+            let error = "a partition or group does not accept its marker";
+            transactions
+                .raft
+                .retries()
+                .failed("the completion of a transaction", None, &error);
             if let Some(withheld) = log_message_rate::pass("transaction without markers") {
                 let partitions = missing.partitions.keys().cloned();
                 let (_, missing) = summarize(partitions.chain(missing.groups));

@@ -131,6 +131,8 @@ impl Turn {
                 }
                 Step::RemoveLearners(old) => tenure.remove_learners(old, CHANGE_TIMEOUT).await,
             };
+            raft.retries()
+                .report("the change of replicas", Some(group.id()), &done);
             if let Err(error) = done {
                 warn!(group = %group.id(), %error, "cannot change a group's members; retrying");
                 sleep(RETRY).await;

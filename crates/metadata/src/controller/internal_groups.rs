@@ -113,6 +113,11 @@ async fn follow_with_coordinators(
         } => Some(refusal),
         _ => None,
     };
+    let outcome = refusal.as_ref().map_or(Ok(()), Err);
+    metadata
+        .raft
+        .retries()
+        .report("the placement of coordinators", None, &outcome);
     if let Some(refusal) = refusal {
         warn!(%refusal, "cannot add replicas to coordinator groups; retrying");
     }
@@ -160,6 +165,10 @@ async fn follow_with_voters(metadata: &Metadata, group: &Group<MetadataMachine>,
             changed = tenure.demote_voter(*voter, CHANGE_TIMEOUT).await;
         }
     }
+    metadata
+        .raft
+        .retries()
+        .report("the change of voters", None, &changed);
     if let Err(error) = changed {
         warn!(%error, "cannot change the metadata voters; retrying");
     }

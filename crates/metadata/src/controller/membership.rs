@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use crate::Metadata;
 use crate::controller::member_changes::voters;
 
+const TASK: &str = "the change of the metadata group's members";
 const TICK: Duration = Duration::from_secs(1);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -39,7 +40,9 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
         };
         if let Some(voters) = new_voters(&peers, &status) {
             info!(?voters, "replacing a voter of the metadata group");
-            if let Err(error) = tenure.change_voters(voters, CHANGE_TIMEOUT).await {
+            let changed = tenure.change_voters(voters, CHANGE_TIMEOUT).await;
+            metadata.raft.retries().report(TASK, None, &changed);
+            if let Err(error) = changed {
                 warn!(%error, "cannot change the metadata voters; retrying");
             }
             continue;
@@ -47,7 +50,9 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
         let learners = new_learners(&peers, &status);
         if !learners.is_empty() {
             info!(?learners, "adding learners to the metadata group");
-            if let Err(error) = tenure.add_learners(learners, CHANGE_TIMEOUT).await {
+            let changed = tenure.add_learners(learners, CHANGE_TIMEOUT).await;
+            metadata.raft.retries().report(TASK, None, &changed);
+            if let Err(error) = changed {
                 warn!(%error, "cannot add learners to the metadata group; retrying");
             }
         }
@@ -57,7 +62,9 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
                 ?replaced,
                 "removing learners on replaced disks from the metadata group"
             );
-            if let Err(error) = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await {
+            let changed = tenure.remove_learners(replaced, CHANGE_TIMEOUT).await;
+            metadata.raft.retries().report(TASK, None, &changed);
+            if let Err(error) = changed {
                 warn!(%error, "cannot remove learners from the metadata group; retrying");
             }
         }

@@ -47,6 +47,7 @@ const AT_REST_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(10);
 /// Pause of a replica whose step lacks disk space.
 const RETRY_POSTPONED: Duration = Duration::from_secs(2);
+const CONFIRMATION: &str = "the confirmation of log compaction";
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rounds that run.
@@ -71,6 +72,8 @@ impl Cleaners {
 pub(crate) async fn run(partitions: Arc<Partitions>) {
     // At most one per replica. Aborted with this task.
     let mut steps = JoinSet::new();
+    let mut rate = JoinSet::new();
+    rate.spawn(follow_rate(Arc::clone(&partitions)));
     let cleaners = Cleaners::default();
     let mut looked_at = Instant::now();
     let mut all_at = Instant::now();
@@ -79,8 +82,6 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
     loop {
         let config = config_in_force(&partitions.image(), &partitions.config);
         let backoff = Duration::from_millis(config.log_cleaner_backoff_ms);
-        let rate = config.log_cleaner_io_max_bytes_per_second;
-        partitions.cleaning.set_bytes_per_second(rate);
         let threads = config.log_cleaner_threads as usize;
         sleep(backoff.clamp(INTERVAL_MIN, INTERVAL)).await;
         while steps.try_join_next().is_some() {}
@@ -145,11 +146,28 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
             steps.spawn(async move {
                 let taken = take(&partitions, &replica, step, permit.is_some()).await;
                 drop(permit);
+                partitions
+                    .raft
+                    .retries()
+                    .report("log compaction", Some(replica.group()), &taken);
                 if let Err(error) = taken {
                     pause(&partitions, &replica, &error);
                 }
                 drop((busy, space_user));
             });
+        }
+    }
+}
+
+/// Applies each change of the rate limit immediately, also to the rounds that are waiting.
+async fn follow_rate(partitions: Arc<Partitions>) {
+    let mut images = partitions.metadata.watch();
+    loop {
+        let rate = config_in_force(&images.borrow_and_update(), &partitions.config)
+            .log_cleaner_io_max_bytes_per_second;
+        partitions.cleaning.set_bytes_per_second(rate);
+        if images.changed().await.is_err() {
+            return;
         }
     }
 }
@@ -384,10 +402,19 @@ async fn confirm(partitions: &Arc<Partitions>, replica: &Arc<Partition>, round: 
                 offset = next.end.base_offset.0,
                 "no majority of the replicas agrees on the result of compaction"
             );
+            let error = "no majority of the replicas agrees on the result";
+            partitions
+                .raft
+                .retries()
+                .failed(CONFIRMATION, Some(replica.group()), &error);
             sleep(RETRY).await;
         }
         return;
     };
+    partitions
+        .raft
+        .retries()
+        .succeeded(CONFIRMATION, Some(replica.group()));
     let new_voters = status.next_voters.unwrap_or(status.voters);
     if digest_of_majority(&digests, &new_voters) != Some(digest) {
         return;

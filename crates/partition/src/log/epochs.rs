@@ -59,6 +59,11 @@ impl Epochs {
         true
     }
 
+    /// Removes the epochs after `epoch`.
+    pub(super) fn truncate_after(&mut self, epoch: i32) {
+        self.starts.retain(|start| start.epoch <= epoch);
+    }
+
     /// Epoch of the record at `offset`, -1 if unknown.
     pub(super) fn at(&self, offset: Offset) -> i32 {
         let after = self.starts.partition_point(|start| start.offset <= offset);

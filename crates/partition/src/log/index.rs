@@ -21,9 +21,9 @@ use super::dead::DeadBatches;
 use super::keys::{self, Keys, Point};
 use super::position::{Offset, Position, RaftIndex};
 
-/// Payload bytes between two points. All replicas must agree: part of the format.
+/// Payload bytes between two points.
 const INTERVAL_BYTES: u64 = scaled!(64 * 1024, 4 * 1024);
-/// Entries between two points; the same holds.
+/// Entries between two points.
 const INTERVAL_ENTRIES: u32 = scaled!(256, 16);
 
 /// Dead batches of a range of entries.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use drave_base::limits::LOG_READ_BYTES_MIN;
+use drave_storage::StorageError;
 
 use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
@@ -85,7 +86,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         let mut found = self.position(offset)?;
         if found.base_offset < offset {
-            self.scan_entries(found, end.index, Reach::Disk, 0, |entry, batch| {
+            let scanned = self.scan_entries(found, end.index, Reach::Disk, 0, |entry, batch| {
                 if entry.index != found.index.0 {
                     found = Position {
                         index: RaftIndex(entry.index),
@@ -97,7 +98,14 @@ impl<R: RaftLog> PartitionLog<R> {
                 } else {
                     ControlFlow::Continue(())
                 }
-            })?;
+            });
+            match scanned {
+                // The corrupt entry may precede the offset.
+                Err(corrupt @ ReadError::Storage(StorageError::Corrupt { .. })) => {
+                    return self.count_back(offset, offset)?.ok_or(corrupt);
+                }
+                scanned => scanned?,
+            }
         }
         Ok(found)
     }
@@ -118,8 +126,8 @@ impl<R: RaftLog> PartitionLog<R> {
         Ok(point.transpose()?)
     }
 
-    /// Finds the entry that contains `offset` by counting backwards from the first point after the
-    /// log start offset `start`. Returns `None` if that entry is purged. Blocks.
+    /// Finds the entry that contains `offset` by counting backwards from the first point after
+    /// `start`. Returns `None` if that entry is purged. Earlier entries may be corrupt. Blocks.
     fn count_back(&self, offset: Offset, start: Offset) -> Result<Option<Position>, ReadError> {
         let mut known = self.view.read().log.end();
         if offset >= known.base_offset {
@@ -142,13 +150,24 @@ impl<R: RaftLog> PartitionLog<R> {
             // The offsets of this scan are relative to `from`.
             let (mut entries, mut count) = (Vec::<(RaftIndex, i64)>::new(), 0);
             let bytes = LOG_READ_BYTES_MIN;
-            self.scan_entries(from, known.index, Reach::Disk, bytes, |entry, batch| {
-                if entries.last().is_none_or(|last| last.0.0 != entry.index) {
-                    entries.push((RaftIndex(entry.index), batch.base_offset.0));
-                }
-                count = batch.end_offset().0;
-                ControlFlow::Continue(())
-            })?;
+            let scanned =
+                self.scan_entries(from, known.index, Reach::Disk, bytes, |entry, batch| {
+                    if entries.last().is_none_or(|last| last.0.0 != entry.index) {
+                        entries.push((RaftIndex(entry.index), batch.base_offset.0));
+                    }
+                    count = batch.end_offset().0;
+                    ControlFlow::Continue(())
+                });
+            if step > 1
+                && matches!(
+                    scanned,
+                    Err(ReadError::Storage(StorageError::Corrupt { .. }))
+                )
+            {
+                step = 1;
+                continue;
+            }
+            scanned?;
             known = Position {
                 index: from.index,
                 base_offset: Offset(known.base_offset.0 - count),

@@ -27,6 +27,7 @@ pub(crate) mod raft_log;
 pub mod read;
 mod records;
 pub mod retained;
+pub(crate) mod salvage;
 pub(crate) mod scan;
 pub(crate) mod state;
 pub mod stored;

@@ -233,6 +233,24 @@ impl LogState {
         }
     }
 
+    /// Approximates the earlier state in which `first` was the next entry. `replayed` is that state
+    /// without some entries: see [`super::salvage`].
+    pub(super) fn rewind(&mut self, first: Position, start_offset: i64, replayed: &LogState) {
+        (self.applied_end, self.next_offset) = (first.index, first.base_offset);
+        self.start_offset = Offset(start_offset).min(first.base_offset);
+        self.epochs.truncate_after(replayed.epochs.latest());
+        if self.latest.position.index >= first.index {
+            self.latest = replayed.latest;
+        }
+        self.aborted = AbortedTransactions::restore(self.aborted.end().min(first.base_offset.0));
+        self.clear_index();
+    }
+
+    /// Forgets the index, whose spacing has no effect on offsets.
+    pub(super) fn clear_index(&mut self) {
+        self.index = OffsetIndex::default();
+    }
+
     pub(super) fn aborted(&self) -> &AbortedTransactions {
         &self.aborted
     }

@@ -40,6 +40,9 @@ pub const STALLED_REPLICAS: i32 = 7_295;
 pub const HIDDEN_TOPICS: i32 = 7_296;
 /// [`refusals::is_disk_full`], in the DescribeCluster response.
 pub const DISK_FULL: i32 = 7_297;
+/// A broker's disk faults and stuck tasks in the format of [`refusals`], in the DescribeCluster
+/// response.
+pub const FAULTS: i32 = 7_299;
 /// [`cleaning_status`], in the partitions of the DescribeLogDirs response.
 pub const CLEANING_STATUS: i32 = 7_284;
 /// [`readers`], in the partitions of the DescribeLogDirs response.

@@ -115,6 +115,12 @@ async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, 
 
 /// Notes the outcome of an attempt, and returns whether it has succeeded.
 fn report(remote: &Remote, group: GroupId, outcome: Result<(), RemoteError>) -> bool {
+    // The error names the bucket, and `/health` needs no authentication.
+    let summary = outcome.as_ref().map_err(|_| "see the broker's log");
+    remote
+        .raft
+        .retries()
+        .report("the restore", Some(group), &summary);
     let before = remote
         .restore
         .outcomes

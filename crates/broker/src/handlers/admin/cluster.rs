@@ -99,6 +99,12 @@ pub(crate) async fn describe_cluster(
         );
         let stalled = stalled_replicas::encode(&broker.metadata.stalled_replicas());
         fields.insert(stalled_replicas::TAG, stalled);
+        let mut faults = crate::faults::lasting(&broker);
+        faults.extend(crate::faults::disk_stall(&broker));
+        fields.insert(
+            drave_protocol::extensions::FAULTS,
+            refusals::encode(&faults),
+        );
         if let Some(progress) = progress::of_this_broker(&view.image, &broker.raft) {
             fields.insert(replica_progress::TAG, progress.encode());
         }

@@ -127,3 +127,23 @@ async fn connections_beyond_the_rate_of_their_address_are_closed_after_a_while()
     assert!(begun.elapsed() >= Duration::from_millis(900));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn a_raised_or_removed_quota_unmutes_the_connection() {
+    let raised = OrdMap::unit(user("ANONYMOUS"), [(quota::PRODUCER, 100.0)].into());
+    for changed in [raised, OrdMap::new()] {
+        let quotas = quotas(user("ANONYMOUS"), quota::PRODUCER, 1.0);
+        let server = start(quotas.clone());
+        let mut client = TcpStream::connect(server.address()).await.unwrap();
+        client.write_all(&produce(14_000)).await.unwrap();
+        assert!(throttle_time(&mut client).await > 3_600_000);
+        quotas.set(changed, Default::default());
+        // The read of the first request may have begun before the connection was muted.
+        for _ in 0..2 {
+            client.write_all(&produce(10)).await.unwrap();
+            let response = timeout(Duration::from_secs(30), throttle_time(&mut client));
+            assert_eq!(response.await, Ok(0));
+        }
+        server.stop().await;
+    }
+}

@@ -3,7 +3,7 @@
 use prometheus_client::metrics::MetricType;
 
 use crate::metrics::samples::one;
-use crate::metrics::types::{Series, Value};
+use crate::metrics::types::{Sample, Series, Value};
 
 pub(super) const SERIES: &[Series] = &[
     Series {
@@ -26,6 +26,20 @@ pub(super) const SERIES: &[Series] = &[
         labels: &[],
         help: "Bytes written to the store but not yet fsynced.",
         samples: |now| one(Value::Gauge(now.store.unsynced_bytes as i64)),
+    },
+    Series {
+        name: "storage_unreadable",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "1 while the disk repeatedly fails to read a RocksDB table, else 0.",
+        samples: |now| one(Value::Gauge(now.has_unreadable_table.into())),
+    },
+    Series {
+        name: "tasks_stuck",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Kinds of background task that have been failing for at least 30 s.",
+        samples: |now| one(Value::Gauge(now.stuck_tasks as i64)),
     },
     Series {
         name: "scrub_bytes",
@@ -96,6 +110,18 @@ pub(super) const SERIES: &[Series] = &[
         labels: &[],
         help: "Bytes of small record batches that were rewritten to make their partitions contiguous on disk.",
         samples: |now| one(Value::Counter(now.store.packed_bytes)),
+    },
+    Series {
+        name: "disk_stalled",
+        kind: MetricType::Gauge,
+        labels: &["directory"],
+        help: "1 while the disk of the data directory is hung, or far slower than those of the other brokers, else 0.",
+        samples: |now| {
+            vec![Sample {
+                labels: vec![now.data_directory.as_str().into()],
+                value: Value::Gauge(now.is_disk_stalled.into()),
+            }]
+        },
     },
     Series {
         name: "disk_free_bytes",

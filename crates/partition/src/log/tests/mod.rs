@@ -5,6 +5,7 @@ mod imports;
 mod model;
 pub(crate) mod purges;
 pub(crate) mod replica;
+mod salvage;
 mod tiers;
 
 use std::collections::BTreeMap;

@@ -108,6 +108,8 @@ pub(crate) struct MemoryLog {
     pub(crate) during_read: Arc<Mutex<Option<Interruption>>>,
     /// Entries before this one are not in the tail cache.
     pub(crate) tail_from: u64,
+    /// The index of an entry that cannot be read.
+    pub(crate) corrupt: Option<u64>,
 }
 
 impl Default for MemoryLog {
@@ -119,6 +121,7 @@ impl Default for MemoryLog {
             first_index: 0,
             during_read: Arc::default(),
             tail_from: 0,
+            corrupt: None,
         }
     }
 }
@@ -148,6 +151,17 @@ impl RaftLog for MemoryLog {
         }
         let mut weight = 0;
         for entry in &self.entries[from.0 as usize..(to.0 as usize).min(self.entries.len())] {
+            if self.corrupt == Some(entry.index) {
+                if !taken.is_empty() {
+                    break;
+                }
+                return Err(StorageError::Corrupt {
+                    group: GroupId(1),
+                    index: entry.index,
+                    file: String::new(),
+                    reason: String::new(),
+                });
+            }
             weight += entry.weight();
             if !taken.is_empty() && weight > bytes_max {
                 break;

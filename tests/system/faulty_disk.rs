@@ -1,0 +1,148 @@
+//! Brokers whose disks hang, or return EIO for a RocksDB table.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::cluster::batch::Batch;
+use crate::cluster::damage::{noise, read_patiently};
+use crate::cluster::kafka::{code, eventually};
+use crate::cluster::moves::partitions;
+use crate::cluster::whole::wait_whole;
+use crate::cluster::{Cluster, drave};
+
+const TOPIC: &str = "archive";
+const RECORDS: i64 = 300;
+
+/// Fills a topic, and makes one of its records unreadable on its preferred leader. Returns that
+/// broker, and the file whose deletion ends the fault.
+fn break_leader(cluster: &mut Cluster) -> (i32, PathBuf) {
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 1, &[]);
+    for offset in 0..RECORDS {
+        // Payloads this small are stored in tables.
+        let marker = if offset == RECORDS / 2 {
+            "<bad sector>"
+        } else {
+            ""
+        };
+        let batch = Batch::of(&[("k", &(noise(offset as u64, 300) + marker))]).encode();
+        assert_eq!(kafka.produce(TOPIC, 0, batch).error_code, code::NONE);
+    }
+    let leader = partitions(&kafka, TOPIC)[&0].replica_nodes[0].0;
+    let [fault, _] = restart_with_faults(cluster, leader);
+    fs::write(&fault, "").unwrap();
+    (leader, fault)
+}
+
+/// Returns the files whose creation causes a bad sector and a hung disk.
+fn restart_with_faults(cluster: &mut Cluster, id: i32) -> [PathBuf; 2] {
+    let [library, program, bad, hung] =
+        ["faults.so", "faulty", "bad", "hung"].map(|it| cluster.dir().join(it));
+    let source = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/system/faulty_disk/faults.c"
+    );
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", source, "-o"])
+        .arg(&library)
+        .status();
+    assert!(compiled.unwrap().success());
+    let variables = format!("LD_PRELOAD={library:?} BAD_SECTOR={bad:?} HUNG={hung:?}");
+    fs::write(
+        &program,
+        format!("#!/bin/sh\n{variables} exec {:?} \"$@\"\n", drave()),
+    )
+    .unwrap();
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
+    assert!(cluster.node_mut(id).terminate().success());
+    cluster.node_mut(id).set_program(&program);
+    cluster.node_mut(id).start();
+    cluster.wait_ready();
+    [bad, hung]
+}
+
+fn wait_for_health(cluster: &Cluster, text: &str) {
+    eventually(text, || {
+        let health = Command::new(drave())
+            .args(["cluster", "health", "--bootstrap", &cluster.bootstrap()])
+            .output();
+        String::from_utf8_lossy(&health.unwrap().stdout)
+            .contains(text)
+            .then_some(())
+    });
+}
+
+#[test]
+fn health_and_metrics_name_a_hung_disk() {
+    let mut cluster = Cluster::start();
+    let [_, hung] = restart_with_faults(&mut cluster, 3);
+    let (kafka, node) = (cluster.kafka(), cluster.node(3));
+    kafka.create(TOPIC, 3, &[]);
+    fs::write(&hung, "").unwrap();
+    let leaders = kafka.leaders(TOPIC).unwrap();
+    let (partition, _) = leaders.iter().find(|(_, leader)| **leader != 3).unwrap();
+    kafka.produce(TOPIC, *partition, Batch::of(&[("k", "v")]).encode());
+    let reason = format!("the disk of {} is stalled", node.data().display());
+    let health = eventually(&reason, || {
+        Some(node.get("/health")).filter(|it| it.contains(&reason))
+    });
+    assert!(health.starts_with("HTTP/1.1 503"), "{health}");
+    let series = format!("drave_disk_stalled{{directory={:?}}}", node.data());
+    assert_eq!(node.metric(&series), 1.0);
+    wait_for_health(&cluster, &reason);
+    fs::remove_file(hung).unwrap();
+    eventually("readiness", || {
+        node.get("/health")
+            .starts_with("HTTP/1.1 200")
+            .then_some(())
+    });
+}
+
+#[test]
+fn consumers_continue_on_another_broker_and_the_directory_is_replaced() {
+    let mut cluster = Cluster::start_with(3, &["--pack-interval-ms=0"]);
+    let (broken, fault) = break_leader(&mut cluster);
+    let (kafka, node) = (cluster.kafka(), cluster.node(broken));
+    // The broker meets the fault once it leads again, in a read for a consumer or a follower.
+    eventually("the table to be reported", || {
+        read_patiently(&kafka, TOPIC, 0, RECORDS);
+        (node.metric("drave_storage_unreadable") == 1.0).then_some(())
+    });
+    wait_for_health(&cluster, ".sst is unreadable");
+    eventually("another leader", || {
+        (kafka.wait_leader(TOPIC, 0) != broken).then_some(())
+    });
+    eventually("the data directory to be replaced", || {
+        assert_ne!(kafka.wait_leader(TOPIC, 0), broken);
+        fs::read_to_string(node.log())
+            .unwrap()
+            .contains("data.damaged-")
+            .then_some(())
+    });
+    fs::remove_file(fault).unwrap();
+    cluster.wait_ready();
+    wait_whole(&cluster, broken);
+}
+
+#[test]
+fn a_single_broker_reports_the_table_and_completes_its_scrub_passes() {
+    let mut cluster = Cluster::start_with(1, &["--pack-interval-ms=0", "--scrub-interval-ms=1000"]);
+    let (_, fault) = break_leader(&mut cluster);
+    let node = cluster.node(1);
+    let wait = |value: f64| {
+        for name in ["drave_storage_unreadable", "drave_scrub_unrepaired"] {
+            eventually(name, || (node.metric(name) == value).then_some(()));
+        }
+    };
+    wait(1.0);
+    assert!(node.get("/health").contains(".sst is unreadable"));
+    let passes = node.metric("drave_scrub_passes_total");
+    eventually("two passes", || {
+        (node.metric("drave_scrub_passes_total") >= passes + 2.0).then_some(())
+    });
+    fs::remove_file(fault).unwrap();
+    wait(0.0);
+    read_patiently(&cluster.kafka(), TOPIC, 0, RECORDS);
+}
