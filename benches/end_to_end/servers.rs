@@ -25,6 +25,7 @@ fn slow_disks(folder: &Path, name: &str, mb_a_second: u64) -> anyhow::Result<Vec
         std::fs::create_dir_all(&at)?;
         let disk = Disk::mount(&backing, &at, disk::Options::default())?;
         disk.set_rate(Some(disk::Rate {
+            backlog_max: Duration::from_secs(4),
             bytes_per_second: mb_a_second * 1_000_000,
             operations_per_second: SMALL_VOLUME_OPERATIONS,
         }));

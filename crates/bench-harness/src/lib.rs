@@ -31,4 +31,5 @@ pub mod proxy;
 pub mod record;
 pub mod report;
 pub mod saved;
+mod units;
 pub mod visibility;

@@ -4,7 +4,8 @@ use drave_bench::availability::{
     AFTERMATH_US, Availability, BUCKETS_MAX, ERRORS_MAX, FaultImpact, Gap, INTERRUPTION_US_MIN,
     Latency, OUTAGE_US_DEFAULT, Spread, measure,
 };
-use drave_bench::history::{Fault, History, Outcome, ProducerKind, Write};
+use drave_bench::history::{Bound, Fault, History, Outcome, ProducerKind, Timing, Write};
+use drave_bench::judge::{FindingKind, judge};
 use drave_bench::record::RecordId;
 use proptest::prelude::*;
 
@@ -408,5 +409,77 @@ proptest! {
         }
         let text = serde_json::to_string(&availability).expect("plain data");
         prop_assert_eq!(serde_json::from_str::<Availability>(&text).expect("its own text"), availability);
+    }
+}
+
+/// The measurement for a bound, and whether the checker reports a violation of this kind.
+fn judged(history: &History, bound: Bound, kind: FindingKind) -> (String, bool) {
+    let verdict = judge(&History {
+        bounds: vec![bound],
+        ..history.clone()
+    });
+    let is_violated = verdict.violations.iter().any(|it| it.kind == kind);
+    (verdict.bounds[0].to_string(), is_violated)
+}
+
+#[test]
+fn an_outage_of_one_partition_counts_only_while_the_fault_persists() {
+    let mut history = run(2, 10_000);
+    steady(&mut history, 0, &[]);
+    steady(&mut history, 1, &[(1_000, 6_000)]);
+    let outage = |history: &History, from_ms, until_ms| {
+        let bound = Bound::Writable {
+            during_us: from_ms * MS..until_ms * MS,
+            limit_us: 3_000 * MS,
+        };
+        judged(history, bound, FindingKind::Unavailable)
+    };
+    for (from_ms, until_ms, took, is_violated) in [
+        (3_000, 9_000, "3.00 s", false),
+        (2_990, 9_000, "3.01 s", true),
+        (1_000, 5_000, "over 4.00 s", true),
+        (7_000, 9_000, "10 ms", false),
+    ] {
+        let expected = (format!("outage {took} (limit 3.00 s)"), is_violated);
+        assert_eq!(outage(&history, from_ms, until_ms), expected);
+    }
+    let error = "timed out".to_owned();
+    write(&mut history, 1, 0, 3_000 * MS, Outcome::GivenUp { error });
+    assert!(outage(&history, 1_000, 5_000).1, "a failure ends no outage");
+    history.producers[0].acks = 1;
+    assert!(outage(&history, 6_000, 10_000).1, "acks=1 ends no outage");
+}
+
+#[test]
+fn the_p99_latency_is_compared_with_its_baseline() {
+    for (slow_records, slow_ms, is_violated) in [(1, 900, false), (2, 60, false), (2, 61, true)] {
+        let mut history = run(1, 200);
+        for sent_ms in 0..200 {
+            let is_slow = sent_ms >= 200 - slow_records;
+            let latency_ms = if is_slow { slow_ms } else { 30 };
+            acknowledge(&mut history, 0, sent_ms, sent_ms + latency_ms);
+        }
+        let bound = Bound::Latency {
+            baseline_us: 0..100 * MS,
+            during_us: 100 * MS..200 * MS,
+            factor: 2,
+        };
+        let (measured, found) = judged(&history, bound, FindingKind::HighLatency);
+        assert_eq!(found, is_violated, "{measured}");
+    }
+}
+
+#[test]
+fn a_late_or_incomplete_recovery_is_a_violation() {
+    for (took_us, timed_out, is_violated) in [(5, false, false), (6, false, true), (4, true, true)]
+    {
+        let bound = Bound::Recovery(Timing {
+            name: "rebuild".to_owned(),
+            took_us,
+            timed_out,
+            limit_us: 5,
+        });
+        let (measured, found) = judged(&run(1, 1), bound, FindingKind::SlowRecovery);
+        assert_eq!(found, is_violated, "{measured}");
     }
 }

@@ -110,6 +110,7 @@ fn a_record_that_was_given_up_may_be_there_or_not() {
         let expected = Verdict {
             violations: Vec::new(),
             tolerated: Vec::new(),
+            bounds: Vec::new(),
             counts: Counts {
                 sent: 4,
                 acknowledged: 3,
@@ -533,6 +534,10 @@ fn every_defect_is_found_in_a_history_of_many_parts() {
         FindingKind::DeletedWithoutCause,
         FindingKind::Stalled,
         FindingKind::BrokerExited,
+        // `availability.rs` tests these.
+        FindingKind::Unavailable,
+        FindingKind::SlowRecovery,
+        FindingKind::HighLatency,
     ];
     let mut expected = FindingKind::ALL.to_vec();
     expected.retain(|kind| !elsewhere.contains(kind));

@@ -6,7 +6,7 @@ use drave_bench::network::{Link, Network};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{Shutdown, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsFd;
 use std::process::Command;
 use std::thread;
@@ -269,4 +269,55 @@ fn nothing_is_left_of_a_network_that_was_dropped() {
     assert_eq!(left(&["-o", "link"], &tag), 0);
     assert_eq!(left(&["netns", "list"], &tag), 0);
     assert!(socket.send_to(b"anybody?", (peer, 7000)).is_err());
+}
+
+#[test]
+fn a_stall_affects_one_connection_in_both_directions() {
+    let Some(network) = network(0) else { return };
+    let address = (network.peer_host(2), 7001);
+    let listener = inside(&network, 2, || TcpListener::bind(&address)).expect("a free port");
+    let connect = || {
+        let client = inside(&network, 1, || TcpStream::connect(&address));
+        [
+            client.expect("connected"),
+            listener.accept().expect("accepted").0,
+        ]
+    };
+    let send = |ends: &[TcpStream; 2]| {
+        for mut end in ends {
+            end.write_all(&[1; 1000]).expect("written");
+        }
+    };
+    let received = |ends: &[TcpStream; 2], timeout| {
+        ends.each_ref().map(|mut end| {
+            end.set_read_timeout(Some(timeout)).expect("a timeout");
+            end.read_exact(&mut [0; 1000]).is_ok()
+        })
+    };
+    let stalled = connect();
+    let (connection, _) = network.connections().pop_first().expect("a connection");
+    assert_eq!(
+        (connection.client.broker, connection.server.port),
+        (1, 7001)
+    );
+    network.set_stalled(Some(connection));
+    let other = connect();
+    send(&stalled);
+    send(&other);
+    assert_eq!(received(&other, ARRIVED), [true; 2]);
+    assert_eq!(received(&stalled, SILENCE), [false; 2]);
+    assert_eq!(network.connections().len(), 2);
+
+    network.set_stalled(None);
+    assert_eq!(received(&stalled, ARRIVED), [true; 2]);
+    assert!(network.connections()[&connection] > 2000);
+
+    network.set_stalled(Some(connection));
+    assert!(network.is_established(connection).expect("ss runs"));
+    for client in [&stalled[0], &other[0]] {
+        client.shutdown(Shutdown::Both).expect("closed");
+    }
+    assert!(!network.is_established(connection).expect("ss runs"));
+    assert_eq!((&other[1]).read(&mut [0]).expect("the end"), 0);
+    assert!(network.connections().into_keys().eq([connection]));
 }

@@ -5,6 +5,7 @@
 
 use super::content::{Shared, read_to_end};
 use super::files::FileNode;
+use super::hang::Hang;
 use super::images::{Images, PAGE_BYTES};
 use super::rate::Device;
 use super::space::Space;
@@ -30,6 +31,7 @@ use std::time::{Duration, Instant, SystemTime};
 pub(super) struct Control {
     pub(super) sync_delay: Mutex<Duration>,
     pub(super) device: Mutex<Device>,
+    pub(super) hang: Hang,
     pub(super) fail_syncs: AtomicBool,
     pub(super) refuse_holes: AtomicBool,
     pub(super) syncs: AtomicU64,

@@ -65,13 +65,15 @@ impl FuseHandler {
     ) {
         let control = &self.file_system.control;
         let delay = *control.sync_delay.lock() + control.device.lock().synced(Instant::now());
-        if delay.is_zero() {
-            return reply_empty(reply, sync(&self.file_system));
-        }
         let file_system = Arc::clone(&self.file_system);
+        let request = move || reply_empty(reply, sync(&file_system));
+        if delay.is_zero() {
+            return control.hang.submit(request);
+        }
+        let control = Arc::clone(control);
         let slowly = move || {
             thread::sleep(delay);
-            reply_empty(reply, sync(&file_system));
+            control.hang.submit(request);
         };
         // Dropping the reply makes the sync fail.
         if let Err(error) = thread::Builder::new()
@@ -312,10 +314,18 @@ impl Filesystem for FuseHandler {
         reply: ReplyWrite,
     ) {
         // For `O_SYNC` and `O_DSYNC`, the kernel sends a sync after the write.
-        match self.file_system.write(ino.0, offset, data) {
+        let write = move |file_system: &FileSystem, data: &[u8]| match file_system
+            .write(ino.0, offset, data)
+        {
             Ok(written) => reply.written(written),
             Err(error) => reply.error(error.into()),
+        };
+        let hang = &self.file_system.control.hang;
+        if !hang.is_active() {
+            return write(&self.file_system, data);
         }
+        let (file_system, data) = (Arc::clone(&self.file_system), data.to_vec());
+        hang.submit(move || write(&file_system, &data));
     }
 
     fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {

@@ -32,6 +32,8 @@ mod files;
 #[cfg(target_os = "linux")]
 mod fuse;
 #[cfg(target_os = "linux")]
+mod hang;
+#[cfg(target_os = "linux")]
 mod images;
 #[cfg(target_os = "linux")]
 mod mounted;
@@ -53,6 +55,8 @@ mod unsupported;
 pub use mounted::Disk;
 #[cfg(not(target_os = "linux"))]
 pub use unsupported::Disk;
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +117,8 @@ pub struct Rate {
     pub bytes_per_second: u64,
     /// Syncs of files and directories.
     pub operations_per_second: u32,
+    /// Writers wait when the disk is this far behind them, as a kernel limits its dirty pages.
+    pub backlog_max: Duration,
 }
 
 /// Counters since the disk was mounted; power cuts don't reset them.

@@ -164,6 +164,16 @@ impl Disk {
         self.control.device.lock().rate = rate;
     }
 
+    /// Blocks all writes and syncs, or completes the blocked ones. Reads and directory operations
+    /// continue, as if they were cached. A process with a blocked request cannot exit.
+    pub fn set_hung(&self, is_hung: bool) {
+        if is_hung {
+            self.control.hang.begin();
+        } else {
+            self.control.hang.end();
+        }
+    }
+
     /// Makes every sync fail with EIO. As in Linux, the affected pages are marked clean:
     /// readers still see them, later syncs succeed without writing them, and a power cut
     /// reverts them unless they were written again.
@@ -199,6 +209,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
+        self.set_hung(false);
         let running = self.running.get_mut();
         if let Some(session) = running.session.take() {
             // A plain unmount first writes back data from shared mappings.

@@ -4,9 +4,6 @@ use std::time::{Duration, Instant};
 
 use super::Rate;
 
-/// Writers wait when the device is this far behind them, as a kernel bounds what it has not written yet.
-const BEHIND_MAX: Duration = Duration::from_secs(4);
-
 /// When the device has written everything.
 #[derive(Debug, Default)]
 pub(super) struct Device {
@@ -29,7 +26,7 @@ impl Device {
     /// Returns how long a writer of `bytes` waits.
     pub(super) fn written(&mut self, now: Instant, bytes: usize) -> Duration {
         let busy = self.add(now, |rate| bytes as f64 / rate.bytes_per_second as f64);
-        busy.saturating_sub(BEHIND_MAX)
+        busy.saturating_sub(self.rate.map_or(Duration::ZERO, |rate| rate.backlog_max))
     }
 
     /// Returns how long a sync takes.
@@ -50,6 +47,7 @@ mod tests {
         device.rate = Some(Rate {
             bytes_per_second: 1_000,
             operations_per_second: 10,
+            backlog_max: Duration::from_secs(4),
         });
         assert_eq!(device.synced(now), Duration::from_millis(100));
         assert_eq!(device.written(now, 400), Duration::ZERO);

@@ -44,6 +44,11 @@ impl Disk {
         match self.0 {}
     }
 
+    /// Blocks all writes and syncs.
+    pub fn set_hung(&self, _is_hung: bool) {
+        match self.0 {}
+    }
+
     /// Makes every sync fail.
     pub fn fail_syncs(&self, _fail: bool) {
         match self.0 {}

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::disk::{Disk, Options};
-use crate::network::Network;
+use crate::network::{Link, Network};
 use crate::proxy::{Affected, Proxy, RequestFaults};
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -47,6 +47,8 @@ pub(super) struct FaultInjection {
     /// Runs each broker in a network namespace with links that drop and delay packets. Holds the
     /// seed for dropped packets.
     pub(super) links: Option<u64>,
+    /// These links from the start, so that TCP never measures a shorter round trip.
+    pub(super) initial_link: Link,
     /// Puts the data of each broker on a disk that can fail, with these options.
     pub(super) disks: Option<Options>,
     /// Capacity of these disks; `None`: unlimited.
@@ -78,6 +80,9 @@ impl Brokers {
             Some(seed) => Some(Network::new(count, seed)?),
             None => None,
         };
+        if let Some(network) = &network {
+            network.set_all(fault_injection.initial_link);
+        }
         let configs = configs(folder, count, network.as_ref())?;
         let mut brokers = Brokers {
             implementation: implementation.clone(),
@@ -90,6 +95,7 @@ impl Brokers {
         };
         for config in &mut brokers.configs {
             config.cleans = fault_injection.cleaning;
+            config.has_distant_peers = !fault_injection.initial_link.delay.is_zero();
             if fault_injection.remote_storage {
                 let bucket = folder.join("bucket");
                 let made = std::fs::create_dir_all(&bucket).and_then(|()| bucket.canonicalize());
@@ -141,6 +147,11 @@ impl Brokers {
         addresses.collect::<Vec<_>>().join(",")
     }
 
+    /// Address of a broker's client listener.
+    pub(super) fn address(&self, id: u32) -> &str {
+        &self.config(id).client
+    }
+
     /// Simulated links between the brokers. Fails if the scenario runs without a simulated network.
     pub(super) fn network(&self) -> anyhow::Result<&Network> {
         self.network
@@ -164,6 +175,11 @@ impl Brokers {
             all.twice += affected.twice;
         }
         all
+    }
+
+    /// The simulated disks of all brokers.
+    pub(super) fn disks(&self) -> &[Disk] {
+        &self.disks
     }
 
     /// A broker's disk. Fails if the scenario runs without simulated disks.
@@ -347,6 +363,10 @@ impl Brokers {
 
 impl Drop for Brokers {
     fn drop(&mut self) {
+        // A process cannot exit while its disk hangs.
+        for disk in &self.disks {
+            disk.set_hung(false);
+        }
         for id in self.ids() {
             self.kill(id);
         }
@@ -405,6 +425,7 @@ fn configs(
             folder,
             data,
             cleans: false,
+            has_distant_peers: false,
             bucket: None,
         });
     }

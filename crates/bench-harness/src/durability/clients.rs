@@ -2,6 +2,7 @@
 //! committed offsets. They start and stop together.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::history::{Compaction, History, LiveRead, Shares};
 use crate::operation::Operation;
@@ -32,6 +33,10 @@ const COMPACTED: [(&str, &str); 4] = [
 ];
 /// `delete.retention.ms` of [`COMPACTED`]. Deletions go while the scenario runs, and later than consumers pass them.
 const DELETE_RETENTION_MS: u64 = 3_000;
+/// Highest rate of [`Load::light`], in records per second.
+const LIGHT_RATE_MAX: u32 = 200;
+/// `request.timeout.ms` of [`Load::light`].
+const LIGHT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number and settings of the producers and consumers.
 #[derive(Clone, Debug)]
@@ -58,6 +63,8 @@ pub struct Load {
     pub value_bytes: usize,
     /// Whether the topic is compacted. Records have keys then, some delete theirs, and one consumer lags.
     pub compacted: bool,
+    /// `request.timeout.ms` of the producers without transactions; `None`: 500 ms.
+    pub request_timeout: Option<Duration>,
 }
 
 impl Load {
@@ -106,6 +113,16 @@ impl Load {
             transformers: 0,
             sharers: 0,
             ..self.clone()
+        }
+    }
+
+    /// A load for slow disks and links. It uses little of their capacity, and its requests don't
+    /// time out while they wait for a sync.
+    pub(super) fn light(&self) -> Load {
+        Load {
+            rate: self.rate.min(LIGHT_RATE_MAX),
+            request_timeout: Some(LIGHT_REQUEST_TIMEOUT),
+            ..self.without_groups()
         }
     }
 
@@ -192,6 +209,7 @@ impl Clients {
             rate: load.rate.div_ceil(load.all_producers()),
             value_bytes: load.value_bytes,
             keyed: load.compacted,
+            request_timeout: load.request_timeout.unwrap_or(producers::REQUEST_TIMEOUT),
             clock,
             counters: counters.clone(),
         };

@@ -17,9 +17,10 @@ use super::clients::{Clients, Load};
 use super::clock::Clock;
 use super::producers::Counters;
 use super::progress::Progress;
-use super::runner::{ScenarioOutcome, TIME_WITHOUT_FAULTS, create_topic, expected_ends};
+use super::runner::{ScenarioOutcome, TIME_WITHOUT_FAULTS, expected_ends};
 use super::sharers::ShareGroup;
 use super::testbed::wait_in_sync;
+use super::topics::create_topic;
 use super::{committers, consumers};
 use drave_client::{Cluster, topic_name};
 

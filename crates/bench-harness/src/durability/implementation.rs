@@ -62,6 +62,8 @@ pub(super) struct BrokerConfig {
     /// Whether the broker looks for compacted logs to clean every [`CLEANER_BACKOFF_MS`], and for
     /// expired records every [`RETENTION_CHECK_MS`].
     pub(super) cleans: bool,
+    /// Whether the links to the other brokers have a long round trip.
+    pub(super) has_distant_peers: bool,
     /// Absolute path of drave's remote storage; disk faults don't affect it.
     pub(super) bucket: Option<PathBuf>,
 }
@@ -265,6 +267,10 @@ fn kafka_properties(config: &BrokerConfig, all: &[BrokerConfig], fsync: bool) ->
     if config.cleans {
         text += &format!("log.cleaner.backoff.ms={CLEANER_BACKOFF_MS}\n");
         text += &format!("log.retention.check.interval.ms={RETENTION_CHECK_MS}\n");
+    }
+    if config.has_distant_peers {
+        // The default buffers would limit replication to about 64 KiB per round trip.
+        text += "socket.send.buffer.bytes=-1\nreplica.socket.receive.buffer.bytes=-1\n";
     }
     text + &kafka_settings(fsync)
 }

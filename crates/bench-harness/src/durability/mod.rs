@@ -13,6 +13,7 @@
 mod admins;
 mod ageing;
 mod brokers;
+mod bulk;
 mod caller;
 mod chaos;
 mod clients;
@@ -27,6 +28,7 @@ mod runner;
 mod scenario;
 mod sharers;
 mod testbed;
+mod topics;
 mod transactions;
 mod transformers;
 mod wall_clock;

@@ -83,6 +83,7 @@ pub(super) struct ProducerTask {
     pub(super) value_bytes: usize,
     /// Whether records have keys, and some delete theirs.
     pub(super) keyed: bool,
+    pub(super) request_timeout: Duration,
     pub(super) clock: Clock,
     pub(super) counters: Arc<Counters>,
 }
@@ -197,7 +198,7 @@ async fn run_producer(
     let config = ProducerConfig {
         acks: kind.acks,
         idempotent: kind.idempotent,
-        request_timeout: REQUEST_TIMEOUT,
+        request_timeout: task.request_timeout,
         delivery_timeout: DELIVERY_TIMEOUT,
         ..ProducerConfig::default()
     };

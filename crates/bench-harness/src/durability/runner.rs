@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use crate::disk::{NamesPolicy, Options, Torn};
 use crate::history::{self, History};
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use futures_util::future::LocalBoxFuture;
-use kafka_protocol::messages::CreateTopicsRequest;
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::ageing::Ageing;
 use super::brokers::{BROKERS, Brokers, FaultInjection};
@@ -26,14 +24,13 @@ use super::progress::Progress;
 use super::scenario::Scenario;
 use super::sharers::ShareGroup;
 use super::testbed::Testbed;
+use super::topics::create_topic;
 use crate::judge::Verdict;
 use crate::load::{self, ProduceLoad};
-use drave_client::{Cluster, ProducerConfig, check, str_bytes, topic_name};
+use drave_client::{Cluster, ProducerConfig};
 
 /// Time without faults before the first fault and after the last.
 pub(super) const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(3);
-/// Time limit for creating a topic and electing its leaders.
-const TOPIC_TIMEOUT: Duration = Duration::from_secs(60);
 const TOPIC: &str = "durability";
 const WARM_UP_TOPIC: &str = "warm-up";
 
@@ -90,6 +87,14 @@ impl Runner {
         let load = match scenario {
             Scenario::Compaction => self.load.compacted(),
             Scenario::Snapshots => self.load.without_groups(),
+            Scenario::SaturatedKill | Scenario::SlowDisk | Scenario::DistantRebuild => {
+                self.load.light()
+            }
+            // Kafka's share groups may not have initialized their state when the long fault begins.
+            Scenario::HungDisk | Scenario::StalledConnection => Load {
+                sharers: 0,
+                ..self.load.clone()
+            },
             _ => self.load.clone(),
         };
         let mut fault_injection = scenario.fault_injection(Options {
@@ -113,6 +118,9 @@ impl Runner {
         create_topic(&cluster(), TOPIC, load.partitions, replicas, &configs).await?;
         let (load, note) = load.prepare(TOPIC, &cluster()).await?;
         let mut notes: Vec<String> = note.into_iter().collect();
+        if load.rate != self.load.rate {
+            notes.push(format!("the load was reduced to {} records/s", load.rate));
+        }
         let share_group = ShareGroup::prepare(&cluster(), TOPIC, load.sharers, &mut notes).await?;
         committers::prepare(&cluster(), TOPIC).await?;
         self.warm_up(&cluster()).await?;
@@ -137,7 +145,9 @@ impl Runner {
             clock,
             rng: StdRng::seed_from_u64(seed),
             progress,
+            counters: &counters,
             faults: Vec::new(),
+            bounds: Vec::new(),
             notes,
             flipped: Vec::new(),
             rollback: None,
@@ -146,6 +156,7 @@ impl Runner {
         sleep(TIME_WITHOUT_FAULTS).await;
         let mut history = load.history();
         history.rollback = testbed.rollback;
+        history.bounds = std::mem::take(&mut testbed.bounds);
         if let Some(compaction) = history
             .compaction
             .as_mut()
@@ -321,49 +332,4 @@ pub(super) fn expected_ends(history: &History) -> Vec<i64> {
         }
     }
     ends
-}
-
-/// Creates a topic and waits until all partitions have leaders.
-pub(super) async fn create_topic(
-    cluster: &Cluster,
-    name: &str,
-    partitions: u32,
-    replicas: u32,
-    configs: &[(&str, &str)],
-) -> anyhow::Result<()> {
-    let config = |(name, value): &(&str, &str)| {
-        CreatableTopicConfig::default()
-            .with_name(str_bytes(name))
-            .with_value(Some(str_bytes(value)))
-    };
-    let topic = CreatableTopic::default()
-        .with_name(topic_name(name))
-        .with_num_partitions(partitions as i32)
-        .with_replication_factor(replicas as i16)
-        .with_configs(configs.iter().map(config).collect());
-    let request = CreateTopicsRequest::default()
-        .with_topics(vec![topic])
-        .with_timeout_ms(30_000);
-    let answer = cluster
-        .retry(TOPIC_TIMEOUT, || cluster.call(&request))
-        .await?;
-    for made in &answer.topics {
-        check(made.error_code, || format!("topic {name}"), None)?;
-    }
-    let deadline = Instant::now() + TOPIC_TIMEOUT;
-    loop {
-        if let Ok(leaders) = cluster.leaders(name, false).await
-            && leaders.len() == partitions as usize
-            && leaders.iter().all(|leader| *leader > 0)
-        {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            bail!(
-                "topic {name} has no leaders after {} s",
-                TOPIC_TIMEOUT.as_secs()
-            );
-        }
-        sleep(Duration::from_millis(50)).await;
-    }
 }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::history::{Fault, Rollback};
+use crate::history::{Bound, Fault, Rollback};
 use anyhow::{Context, ensure};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use rand::RngExt;
@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::brokers::Brokers;
 use super::clock::Clock;
+use super::producers::Counters;
 use super::progress::Progress;
 use drave_client::Cluster;
 
@@ -35,7 +36,10 @@ pub(super) struct Testbed<'a> {
     /// Chooses brokers and pauses.
     pub(super) rng: StdRng,
     pub(super) progress: &'a Progress,
+    pub(super) counters: &'a Counters,
     pub(super) faults: Vec<Fault>,
+    /// Availability that the checker will require.
+    pub(super) bounds: Vec<Bound>,
     /// Notes for the report.
     pub(super) notes: Vec<String>,
     pub(super) flipped: Vec<FlippedBit>,

@@ -3,6 +3,7 @@
 //!
 //! Times are in microseconds since the scenario began.
 
+mod bounds;
 mod keys;
 mod rollback;
 mod shares;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::operation::Operation;
 use crate::record::RecordId;
 
+pub use bounds::{Bound, Timing};
 pub use keys::{Key, decode};
 pub use rollback::Rollback;
 pub use shares::{
@@ -54,6 +56,9 @@ pub struct History {
     pub shares: Shares,
     /// Injected faults, in order.
     pub faults: Vec<Fault>,
+    /// Availability that the scenario requires during its faults.
+    #[serde(default)]
+    pub bounds: Vec<Bound>,
     /// The cluster was restored to an earlier state. Without transactions and groups.
     #[serde(default)]
     pub rollback: Option<Rollback>,

@@ -84,11 +84,17 @@ pub enum FindingKind {
     Stalled,
     /// Counts exits.
     BrokerExited,
+    /// Counts exceeded bounds.
+    Unavailable,
+    /// Counts exceeded bounds.
+    SlowRecovery,
+    /// Counts exceeded bounds.
+    HighLatency,
 }
 
 impl FindingKind {
     /// All kinds, in the order of the report.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 42] = [
         Self::AcknowledgedAndLost,
         Self::AcknowledgedAtAnotherOffset,
         Self::Duplicated,
@@ -128,6 +134,9 @@ impl FindingKind {
         Self::DeletedWithoutCause,
         Self::Stalled,
         Self::BrokerExited,
+        Self::Unavailable,
+        Self::SlowRecovery,
+        Self::HighLatency,
     ];
 
     /// Short name for tables.
@@ -172,6 +181,9 @@ impl FindingKind {
             Self::DeletedWithoutCause => "deleted without cause",
             Self::Stalled => "stalled",
             Self::BrokerExited => "broker exited",
+            Self::Unavailable => "unavailable",
+            Self::SlowRecovery => "slow recovery",
+            Self::HighLatency => "high latency",
         }
     }
 
@@ -288,6 +300,14 @@ impl FindingKind {
                 "A request, an election or the recovery from a fault failed or did not complete within minutes."
             }
             Self::BrokerExited => "A broker exited although no fault was injected.",
+            Self::Unavailable => {
+                "A partition with a healthy majority acknowledged no record for longer than the \
+                 scenario allows."
+            }
+            Self::SlowRecovery => {
+                "A leader change, a reconnection or a rebuild took longer than the scenario allows."
+            }
+            Self::HighLatency => "The p99 produce latency grew by more than the scenario allows.",
         }
     }
 }

@@ -51,7 +51,7 @@
 //!   the other records that they retain.
 //!
 //! Consumers can read an acknowledged record within [`READABLE_US_MAX`], measured again from the
-//! end of each fault.
+//! end of each fault. The availability bounds of the scenario, [`History::bounds`], hold.
 //!
 //! Operations are checked separately for each topic name and each committed offset:
 //!
@@ -75,6 +75,7 @@
 //! Time and memory are linear in the number of writes and reads, with about 20 bytes per write. For
 //! operations they are bounded, and linear as long as few operations overlap.
 
+mod bounds;
 mod compaction;
 mod cycles;
 mod describe;
@@ -144,7 +145,10 @@ pub fn judge(history: &History) -> Verdict {
     case.report_corrupted();
     case.check_operations();
     let counts = case.counts();
-    case.findings.verdict(counts)
+    Verdict {
+        bounds: case.check_bounds(),
+        ..case.findings.verdict(counts)
+    }
 }
 
 /// State of a judgement.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::kinds::FindingKind;
+use crate::history::Timing;
 
 /// Most samples in a finding.
 pub const SAMPLES_MAX: usize = 5;
@@ -16,6 +17,9 @@ pub struct Verdict {
     pub violations: Vec<Finding>,
     /// Anomalies that the cluster did not promise to prevent.
     pub tolerated: Vec<Finding>,
+    /// The measurement for each availability bound, whether exceeded or not.
+    #[serde(default)]
+    pub bounds: Vec<Timing>,
     /// Size of the history.
     pub counts: Counts,
 }
@@ -115,6 +119,7 @@ impl Findings {
         Verdict {
             violations: findings(violations),
             tolerated: findings(tolerated),
+            bounds: Vec::new(),
             counts,
         }
     }

@@ -4,6 +4,7 @@
 //! Each direction between two brokers has its own [`Link`], random numbers, queue and counters,
 //! and delivers packets in order.
 
+use super::connections::Connections;
 use super::{Link, Traffic};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -28,6 +29,7 @@ pub(super) struct Direction {
 pub(super) struct Links {
     brokers: u32,
     directions: Vec<DirectionState>,
+    pub(super) connections: Connections,
 }
 
 #[derive(Debug)]
@@ -65,6 +67,7 @@ impl Links {
         Links {
             brokers,
             directions: directions.collect(),
+            connections: Connections::default(),
         }
     }
 
@@ -99,7 +102,12 @@ impl Links {
             from,
             to: receiver(packet)?,
         };
+        let is_admitted = self.connections.admit(from, direction.to, packet);
         let state = self.state(direction)?;
+        if !is_admitted {
+            state.traffic.lost += 1;
+            return None;
+        }
         state.take(packet, now).then_some(direction)
     }
 

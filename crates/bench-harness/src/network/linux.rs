@@ -3,7 +3,8 @@
 use super::links::{Direction, Links};
 use super::namespaces::Namespaces;
 use super::switch::Switch;
-use super::{Link, Traffic};
+use super::{Connection, Link, Traffic};
+use std::collections::BTreeMap;
 use std::io;
 use tun_rs::{DeviceBuilder, SyncDevice};
 
@@ -76,6 +77,22 @@ impl Network {
         for direction in links.all_directions().into_iter().filter(filter) {
             links.set(direction, link);
         }
+    }
+
+    /// The open TCP connections, with the bytes that each has carried in both directions.
+    pub fn connections(&self) -> BTreeMap<Connection, u64> {
+        self.switch.links().connections.open.clone()
+    }
+
+    /// Drops all packets of one connection, as a firewall does that has lost its state.
+    pub fn set_stalled(&self, connection: Option<Connection>) {
+        self.switch.links().connections.stalled = connection;
+    }
+
+    /// Whether the client still has the connection open. The packets of a stalled connection don't
+    /// show this, because a FIN waits behind unsent data.
+    pub fn is_established(&self, connection: Connection) -> io::Result<bool> {
+        self.namespaces.is_established(connection)
     }
 
     /// Packets sent from one broker to another so far.

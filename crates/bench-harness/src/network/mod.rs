@@ -11,6 +11,8 @@
 //! nor duplicated, which TCP would hide anyway.
 
 #[cfg(target_os = "linux")]
+mod connections;
+#[cfg(target_os = "linux")]
 mod links;
 #[cfg(target_os = "linux")]
 mod linux;
@@ -59,8 +61,26 @@ pub struct Traffic {
     pub passed: u64,
     /// Their bytes, with the headers.
     pub passed_bytes: u64,
-    /// Packets dropped because of [`Link::lost`].
+    /// Packets dropped because of [`Link::lost`] or a stalled connection.
     pub lost: u64,
     /// Packets dropped because the queue or the receiver's device was full.
     pub dropped: u64,
+}
+
+/// One end of a [`Connection`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Endpoint {
+    /// Broker id.
+    pub broker: u32,
+    /// TCP port.
+    pub port: u16,
+}
+
+/// A TCP connection between two brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Connection {
+    /// The end that opened the connection.
+    pub client: Endpoint,
+    /// The end that accepted the connection.
+    pub server: Endpoint,
 }

@@ -1,6 +1,7 @@
 //! Creates a network namespace for each broker and the links to its clients with the tool `ip`,
 //! and deletes them when dropped.
 
+use super::Connection;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -84,7 +85,19 @@ impl Namespaces {
             "link set p txqueuelen {DEVICE_PACKETS} addrgenmode none\naddr add {}/24 dev p\nlink set p up\n",
             self.peer_host(id)
         );
-        ip(&["-n", &inside, "-batch", "-"], &commands)
+        ip(&["-n", &inside, "-batch", "-"], &commands).map(drop)
+    }
+
+    /// Whether the client's socket of a connection is in the state ESTABLISHED.
+    pub(super) fn is_established(&self, connection: Connection) -> io::Result<bool> {
+        let Connection { client, server } = connection;
+        let (inside, host) = (self.name(client.broker), self.peer_host(server.broker));
+        let command = format!(
+            "netns exec {inside} ss -Htn state established sport = :{} dst {host}:{}",
+            client.port, server.port
+        );
+        let sockets = ip(&command.split(' ').collect::<Vec<_>>(), "")?;
+        Ok(!sockets.is_empty())
     }
 }
 
@@ -99,12 +112,12 @@ impl Drop for Namespaces {
     }
 }
 
-/// Runs `ip` with commands on its standard input.
-fn ip(arguments: &[&str], input: &str) -> io::Result<()> {
+/// Runs `ip` with commands on its standard input, and returns its output.
+fn ip(arguments: &[&str], input: &str) -> io::Result<Vec<u8>> {
     let mut process = Command::new("ip")
         .args(arguments)
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| io_error(error.kind(), &format!("cannot run `ip`: {error}")))?;
@@ -114,7 +127,7 @@ fn ip(arguments: &[&str], input: &str) -> io::Result<()> {
     drop(stdin);
     let ended = process.wait_with_output()?;
     if ended.status.success() {
-        return Ok(());
+        return Ok(ended.stdout);
     }
     let complaint = String::from_utf8_lossy(&ended.stderr);
     let line = format!("ip {}: {}", arguments.join(" "), complaint.trim());

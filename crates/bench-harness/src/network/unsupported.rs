@@ -1,6 +1,7 @@
 //! [`Network`] on systems other than Linux, where it can't be created.
 
-use super::{Link, Traffic};
+use super::{Connection, Link, Traffic};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 
@@ -49,6 +50,22 @@ impl Network {
 
     /// Delivers all packets from and to a broker's peers.
     pub fn heal(&self, _id: u32) {
+        match self.0 {}
+    }
+
+    /// The open TCP connections, with the bytes that each has carried in both directions.
+    pub fn connections(&self) -> BTreeMap<Connection, u64> {
+        match self.0 {}
+    }
+
+    /// Drops all packets of one connection, as a firewall does that has lost its state.
+    pub fn set_stalled(&self, _connection: Option<Connection>) {
+        match self.0 {}
+    }
+
+    /// Whether the client still has the connection open. The packets of a stalled connection don't
+    /// show this, because a FIN waits behind unsent data.
+    pub fn is_established(&self, _connection: Connection) -> io::Result<bool> {
         match self.0 {}
     }
 

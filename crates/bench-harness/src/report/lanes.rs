@@ -5,9 +5,9 @@ use maud::{Markup, html};
 
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::plot::{self, Scale};
-use super::units;
 use crate::availability::{Availability, PartitionAvailability};
 use crate::history::Fault;
+use crate::units;
 
 /// Most partitions in a plot: those with the longest gaps.
 const LANES_MAX: usize = 24;

@@ -12,7 +12,6 @@ mod plot;
 mod scenario;
 mod summary;
 mod table;
-mod units;
 
 use std::io::{Read, Write};
 

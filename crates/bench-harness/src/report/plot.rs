@@ -5,9 +5,9 @@ use std::fmt::Write;
 use maud::{Markup, html};
 
 use super::axis::{self, LEFT, RIGHT, TimeAxis, ValueAxis, WIDTH};
-use super::units;
 use crate::availability::{Availability, Bucket};
 use crate::history::Fault;
+use crate::units;
 
 /// Height of a plot in SVG units.
 const HEIGHT: f64 = 196.0;

@@ -5,9 +5,10 @@ use maud::{Markup, html};
 use super::axis::{LEFT, RIGHT, WIDTH};
 use super::plot::{self, Scale};
 use super::summary::Row;
-use super::{Report, ScenarioReport, lanes, mark, units};
+use super::{Report, ScenarioReport, lanes, mark};
 use crate::availability::{Availability, ErrorCount, FaultImpact, Latency};
 use crate::judge::Finding;
+use crate::units;
 
 /// Most characters shown of an error or a sample.
 const CHARACTERS_MAX: usize = 600;
@@ -52,6 +53,7 @@ fn details(run: &ScenarioReport, scale: &Scale) -> Markup {
     html! {
         (plots(run, scale))
         (findings(run))
+        (bounds(run))
         (faults(&run.availability.faults))
         (latencies(&run.availability))
         (errors(&run.availability))
@@ -118,6 +120,19 @@ fn findings(run: &ScenarioReport) -> Markup {
             h4 { "Tolerated anomalies (no guarantee violated)" }
             @for found in &run.verdict.tolerated {
                 (finding(found, "quiet"))
+            }
+        }
+    }
+}
+
+fn bounds(run: &ScenarioReport) -> Markup {
+    html! {
+        @if !run.verdict.bounds.is_empty() {
+            h4 { "Availability bounds" }
+            ul {
+                @for timing in &run.verdict.bounds {
+                    li class=[(!timing.is_within_limit()).then_some("violated")] { (timing) }
+                }
             }
         }
     }

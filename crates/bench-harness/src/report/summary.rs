@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Report, ScenarioReport, TargetReport, units};
+use super::{Report, ScenarioReport, TargetReport};
 use crate::availability::{Gap, Spread};
 use crate::judge::FindingKind;
+use crate::units;
 
 /// Result of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

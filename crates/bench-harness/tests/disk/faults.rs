@@ -287,3 +287,28 @@ fn folders_that_can_not_be_used_are_refused() {
         mount(backing, at).expect_err("refused");
     }
 }
+
+#[test]
+fn a_hung_disk_blocks_writes_and_syncs_until_it_recovers() {
+    let Some(rig) = plain() else { return };
+    rig.synced("other", b"cached");
+    // More requests of each kind than the file system has threads.
+    let files = (0..16).map(|number| (number, rig.synced(&number.to_string(), b"old")));
+    let files: Vec<_> = files.collect();
+    rig.disk.set_hung(true);
+    let request = |(number, file): (u32, File)| {
+        std::thread::spawn(move || match number % 2 {
+            0 => file.write_all_at(b"new", 0),
+            _ => file.sync_data(),
+        })
+    };
+    let requests: Vec<_> = files.into_iter().map(request).collect();
+    std::thread::sleep(Duration::from_millis(300));
+    assert_eq!(rig.read("other"), b"cached");
+    assert!(requests.iter().all(|request| !request.is_finished()));
+    rig.disk.set_hung(false);
+    for request in requests {
+        request.join().expect("no panic").expect("completed");
+    }
+    assert_eq!(rig.read("0"), b"new");
+}

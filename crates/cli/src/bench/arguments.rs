@@ -155,6 +155,7 @@ impl DurabilityArgs {
             rate: self.rate,
             value_bytes: self.value_bytes as usize,
             compacted: false,
+            request_timeout: None,
         };
         if self.compacted {
             load.compacted()

@@ -78,6 +78,7 @@ mod tests {
             rate: 2_000,
             value_bytes: 512,
             compacted: false,
+            request_timeout: None,
         };
         let report = of(&load);
         let of = |name: &str| &report.iter().find(|(key, _)| key == name).unwrap().1;

@@ -63,6 +63,9 @@ pub(super) fn summary(target: &str, report: &ScenarioReport) -> String {
         [] => "nothing lost".to_owned(),
         some => some.join(", "),
     };
+    for timing in &report.verdict.bounds {
+        verdict += &format!("; {timing}");
+    }
     if let Some(why) = &report.broken_off {
         verdict += &format!("; aborted: {why}");
     }

@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep};
 use super::brokers::{BROKERS, Brokers, FaultInjection};
 use super::consumers::read_back;
 use super::implementation::Implementation;
-use super::runner::create_topic;
 use super::testbed::wait_in_sync;
+use super::topics::create_topic;
 use crate::record::{self, RecordId};
 use drave_client::{
     BatchReport, Cluster, LATEST, Producer, ProducerConfig, list_offsets, stable_offsets,

@@ -2,6 +2,7 @@
 
 mod ageing;
 mod clocks;
+mod degraded;
 mod disks;
 mod links;
 mod lone;
@@ -9,13 +10,15 @@ mod mix;
 mod moves;
 mod plan;
 mod processes;
+mod rebuild;
 mod requests;
 mod snapshots;
+mod stopwatch;
 
 use std::time::Duration;
 
 use crate::disk::Options;
-use crate::network::Network;
+use crate::network::{Link, Network};
 use clap::ValueEnum;
 use tokio::time::sleep;
 
@@ -86,6 +89,17 @@ pub enum Scenario {
     Mix,
     /// Small disks are overwritten many times under retention, compaction and deletion, with kills, pauses and power cuts
     Ageing,
+    /// kill -9 of the leader while producers saturate all disks; writes must resume within 3 s
+    SaturatedKill,
+    /// The leader's writes and syncs hang; other brokers must lead within 10 s
+    HungDisk,
+    /// kill -9 of the leader while every sync takes 600 ms; writes must resume within 15 s
+    SlowDisk,
+    /// One connection between two brokers stalls; it must be replaced within 3 s
+    StalledConnection,
+    /// Replicas are rebuilt over a link with a 30 ms round trip; the rebuild must use 70% of the
+    /// spare bandwidth, and the p99 produce latency may at most double
+    DistantRebuild,
 }
 
 impl Scenario {
@@ -123,6 +137,8 @@ impl Scenario {
                 | Scenario::LossyNetwork
                 | Scenario::SlowNetwork
                 | Scenario::OldLeaderReturns
+                | Scenario::StalledConnection
+                | Scenario::DistantRebuild
                 | Scenario::Mix
         );
         let disks = matches!(
@@ -134,10 +150,17 @@ impl Scenario {
                 | Scenario::FullDisk
                 | Scenario::Mix
                 | Scenario::Ageing
+                | Scenario::SaturatedKill
+                | Scenario::HungDisk
+                | Scenario::SlowDisk
         );
         let requests = matches!(self, Scenario::ClientRequests | Scenario::Mix);
         FaultInjection {
             links: links.then_some(disk.seed),
+            initial_link: match self {
+                Scenario::DistantRebuild => rebuild::LINK,
+                _ => Link::default(),
+            },
             disks: disks.then_some(disk),
             clocks: matches!(self, Scenario::ClockJump | Scenario::Mix),
             requests: requests.then_some(disk.seed),
@@ -218,6 +241,13 @@ impl Scenario {
                 Scenario::Snapshots => snapshots::restore_all(testbed).await?,
                 Scenario::Mix => mix::mix(testbed).await?,
                 Scenario::Ageing => ageing::random_fault(testbed).await?,
+                Scenario::SaturatedKill => degraded::saturated_kill(testbed).await?,
+                Scenario::HungDisk => degraded::hung_disk(testbed).await?,
+                Scenario::SlowDisk => degraded::slow_disk(testbed).await?,
+                Scenario::StalledConnection => {
+                    degraded::stalled_connection(testbed).await?;
+                }
+                Scenario::DistantRebuild => rebuild::distant_rebuild(testbed).await?,
             }
         }
         Ok(())

@@ -79,20 +79,32 @@ pub(super) async fn start(
     replicas: usize,
 ) -> anyhow::Result<()> {
     let partitions = testbed.leaders().await?.len();
-    let partitions = (0..partitions).map(|index| {
-        let mut brokers = to.map(|id| BrokerId(id as i32));
+    let assignments = (0..partitions).map(|index| {
+        let mut brokers = to;
         brokers.rotate_left(index % to.len());
+        brokers[..replicas].to_vec()
+    });
+    reassign(&testbed.cluster, testbed.topic, assignments).await
+}
+
+/// Starts a reassignment. `assignments` has the new replicas of each partition.
+pub(super) async fn reassign(
+    cluster: &Cluster,
+    topic: &str,
+    assignments: impl Iterator<Item = Vec<u32>>,
+) -> anyhow::Result<()> {
+    let partitions = assignments.enumerate().map(|(index, brokers)| {
+        let brokers = brokers.into_iter().map(|id| BrokerId(id as i32));
         ReassignablePartition::default()
             .with_partition_index(index as i32)
-            .with_replicas(Some(brokers[..replicas].to_vec()))
+            .with_replicas(Some(brokers.collect()))
     });
     let topic = ReassignableTopic::default()
-        .with_name(topic_name(testbed.topic))
+        .with_name(topic_name(topic))
         .with_partitions(partitions.collect());
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(10_000)
         .with_topics(vec![topic]);
-    let cluster = &testbed.cluster;
     let attempt = || async {
         let answer = cluster.call(&request).await?;
         check(
@@ -127,7 +139,7 @@ pub(super) async fn wait_moved(testbed: &Testbed<'_>) -> anyhow::Result<()> {
 }
 
 /// Whether any partition is being moved; `None` while nobody knows.
-async fn is_moving(cluster: &Cluster) -> Option<bool> {
+pub(super) async fn is_moving(cluster: &Cluster) -> Option<bool> {
     let request = ListPartitionReassignmentsRequest::default()
         .with_timeout_ms(10_000)
         .with_topics(None);
