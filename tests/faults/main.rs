@@ -6,6 +6,7 @@ mod cluster;
 
 mod ageing;
 mod chaos;
+mod degraded;
 mod durability;
 mod soak;
 
