@@ -41,12 +41,17 @@ struct Inner {
     volatile: View,
     durable: View,
     /// Writes that `volatile` has and `durable` does not, in order.
-    unsynced: Vec<(GroupId, Write)>,
-    completions: Vec<Completion>,
+    unsynced: Vec<Unsynced>,
     synced_at: Option<Instant>,
     /// Number of drops of each group. A log that was opened before the last one is closed.
     drops: BTreeMap<GroupId, u64>,
     powered_off: bool,
+}
+
+struct Unsynced {
+    /// `None` for a write to a dropped log, which only completes.
+    write: Option<(GroupId, Write)>,
+    completion: Option<Completion>,
 }
 
 #[derive(Clone, Default)]
@@ -136,17 +141,25 @@ impl MemoryDisk {
 
     /// Makes all submitted writes durable, and completes them.
     pub fn sync(&self) {
-        let completions = {
-            let mut inner = self.lock();
+        self.sync_oldest(usize::MAX);
+    }
+
+    /// Makes the oldest `count` unsynced writes durable, and completes them.
+    pub fn sync_oldest(&self, count: usize) {
+        let mut completions = Vec::new();
+        {
+            let inner = &mut *self.lock();
             if inner.powered_off {
                 return;
             }
-            for (group, write) in std::mem::take(&mut inner.unsynced) {
-                inner.durable.apply(group, write);
+            for unsynced in inner.unsynced.drain(..count.min(inner.unsynced.len())) {
+                if let Some((group, write)) = unsynced.write {
+                    inner.durable.apply(group, write);
+                }
+                completions.extend(unsynced.completion);
             }
             inner.synced_at = Some(Instant::now());
-            std::mem::take(&mut inner.completions)
-        };
+        }
         for completion in completions {
             completion(Ok(()));
         }
@@ -162,9 +175,11 @@ impl MemoryDisk {
     pub fn power_cut(&self, kept: usize) -> MemoryDisk {
         let mut inner = self.lock();
         inner.powered_off = true;
-        inner.completions.clear();
         let mut durable = std::mem::take(&mut inner.durable);
-        for (group, write) in std::mem::take(&mut inner.unsynced).into_iter().take(kept) {
+        let unsynced = std::mem::take(&mut inner.unsynced);
+        // Dropping a completion may submit another write.
+        drop(inner);
+        for (group, write) in unsynced.into_iter().take(kept).filter_map(|it| it.write) {
             durable.apply(group, write);
         }
         MemoryDisk {

@@ -20,7 +20,7 @@ use drave_partition::isolation::Isolation;
 use drave_partition::log::read::{ReadRange, Records};
 use drave_partition::tiers::manifest::Manifest;
 use drave_protocol::header;
-use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId};
+use drave_raft::{GroupId, NodeConfig, PeerListener, RaftNode, ReplicaId, Security};
 use drave_remote::Connector;
 use drave_storage::SharedStore;
 use tokio::task::JoinHandle;
@@ -88,6 +88,7 @@ impl SimulatedBroker {
         config: Config,
         directory: SimulatedDirectory,
         listener: PeerListener,
+        security: Option<Arc<dyn Security>>,
         connector: Connector,
     ) -> anyhow::Result<SimulatedBroker> {
         let SimulatedDirectory {
@@ -107,7 +108,7 @@ impl SimulatedBroker {
             peer_dead_after: Duration::from_millis(config.peer_dead_after_ms),
             peers_max: 16,
             levels: KNOWN,
-            security: None,
+            security,
         };
         let raft = RaftNode::start(node, store.clone()).await?;
         let advertised = config.advertise.clone().context("advertise is not set")?;
@@ -240,8 +241,36 @@ impl SimulatedBroker {
 
     /// Whether this broker serves a partition as its leader.
     pub fn leads(&self, topic: &str, partition: i32) -> bool {
-        let replica = self.broker.partitions.partition(topic, partition);
-        replica.is_some_and(|it| it.serving_epoch().is_some())
+        self.serving_epoch(topic, partition).is_some()
+    }
+
+    /// The leader epoch of a partition, if this broker serves it as its leader.
+    pub fn serving_epoch(&self, topic: &str, partition: i32) -> Option<i32> {
+        self.broker
+            .partitions
+            .partition(topic, partition)?
+            .serving_epoch()
+    }
+
+    /// The Raft group of a partition that has a replica on this broker.
+    pub fn group(&self, topic: &str, partition: i32) -> Option<GroupId> {
+        Some(self.broker.partitions.partition(topic, partition)?.group())
+    }
+
+    /// Bytes that are queued for all peers.
+    pub fn peer_queue_bytes(&self) -> usize {
+        self.broker
+            .raft
+            .queued_bytes()
+            .iter()
+            .map(|(_, bytes)| bytes)
+            .sum()
+    }
+
+    /// The problems that `/health` reports.
+    pub fn health_problems(&self) -> Vec<String> {
+        let health = health(&self.broker, Readiness::InSync);
+        [health.reasons, health.degraded].concat()
     }
 
     /// This broker's id and the step of the restore, if this broker is the controller.

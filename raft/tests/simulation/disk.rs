@@ -1,8 +1,11 @@
-//! A node's disk: the store's in-memory model, with a duration for each sync, and with the bugs of
-//! a broken build.
+//! A node's disk: the store's in-memory model behind a queue, with the bugs of a broken build.
+//!
+//! As in the real store, all groups share one FIFO queue. A sync covers the oldest writes that were
+//! submitted before it began, and takes the disk's latency plus the time to write their bytes.
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +17,12 @@ use drave_storage::{
 use tokio::sync::Notify;
 use tokio::time::sleep;
 use tracing::debug;
+
+/// Bytes of one group commit, unless a single write is larger.
+const COMMIT_BYTES_MAX: usize = 4 << 20;
+/// Bytes that a write takes in the journal in addition to its content.
+const WRITE_OVERHEAD_BYTES: usize = 16;
+const HUNG_POLL: Duration = Duration::from_millis(10);
 
 /// A deliberate bug, to show that the oracle finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,11 +57,43 @@ impl Breakage {
     }
 }
 
-/// One node's disk. A crash replaces it.
+/// The speed of a disk. It outlives a crash.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Speed {
+    /// The range from which each sync draws its latency, both ends included.
+    pub(crate) sync_ms: (u64, u64),
+    pub(crate) bytes_per_second: u64,
+    /// No sync completes while this is set.
+    pub(crate) is_hung: bool,
+}
+
+/// The traffic of a disk since its process started.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Traffic {
+    /// Bytes that are submitted and not synced.
+    pub(crate) queued_bytes: usize,
+    pub(crate) synced_bytes: usize,
+    /// Bytes of the entries that were read.
+    pub(crate) read_bytes: usize,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The size of each unsynced write, the oldest first.
+    sizes: VecDeque<usize>,
+    /// Number of writes that have left the queue.
+    synced_count: usize,
+    traffic: Traffic,
+    is_uncached: bool,
+}
+
+/// One node's disk; clones are the same disk. A crash replaces it.
+#[derive(Clone)]
 pub(crate) struct Disk {
     node: usize,
     memory: MemoryDisk,
     breakage: Breakage,
+    queue: Arc<Mutex<Queue>>,
     written: Arc<Notify>,
 }
 
@@ -62,18 +103,71 @@ impl Disk {
             node,
             memory: MemoryDisk::new(Sync::Manual),
             breakage,
+            queue: Arc::default(),
             written: Arc::default(),
         }
     }
 
-    /// Syncs what was written, for as long as the node runs. `takes` chooses the duration of each
-    /// sync.
-    pub(crate) async fn run(self: Arc<Disk>, takes: impl Fn() -> Duration) {
+    /// Syncs the queued writes for as long as the node runs. `random_ms` draws a latency.
+    pub(crate) async fn run(&self, speed: &Mutex<Speed>, random_ms: impl Fn(u64, u64) -> Duration) {
+        let speed = || *speed.lock().unwrap();
+        // Timers count milliseconds, so the rest is carried over to the next sync.
+        let mut write_us = 0;
         loop {
-            self.written.notified().await;
-            sleep(takes()).await;
-            self.memory.sync();
+            let Some((end, bytes)) = self.next_commit() else {
+                self.written.notified().await;
+                continue;
+            };
+            let (from, to) = speed().sync_ms;
+            write_us = write_us % 1_000 + bytes as u64 * 1_000_000 / speed().bytes_per_second;
+            sleep(random_ms(from, to) + Duration::from_millis(write_us / 1_000)).await;
+            while speed().is_hung {
+                sleep(HUNG_POLL).await;
+            }
+            self.sync_before(end);
         }
+    }
+
+    /// The sequence number after the last write of the next group commit, and the commit's bytes.
+    fn next_commit(&self) -> Option<(usize, usize)> {
+        let queue = self.queue();
+        let (mut count, mut bytes) = (0, 0);
+        for size in &queue.sizes {
+            if count > 0 && bytes + size > COMMIT_BYTES_MAX {
+                break;
+            }
+            count += 1;
+            bytes += size;
+        }
+        (count > 0).then_some((queue.synced_count + count, bytes))
+    }
+
+    /// Completes the writes with a sequence number below `end`.
+    fn sync_before(&self, end: usize) {
+        let mut queue = self.queue();
+        let count = end
+            .saturating_sub(queue.synced_count)
+            .min(queue.sizes.len());
+        let bytes: usize = queue.sizes.drain(..count).sum();
+        queue.synced_count += count;
+        queue.traffic.queued_bytes -= bytes;
+        queue.traffic.synced_bytes += bytes;
+        drop(queue);
+        self.memory.sync_oldest(count);
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap()
+    }
+
+    /// From now on no entry is in the tail cache, as with a large backlog.
+    #[allow(dead_code, reason = "only the broker simulation uses it")]
+    pub(crate) fn disable_cache(&self) {
+        self.queue().is_uncached = true;
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        self.queue().traffic
     }
 
     pub(crate) fn unsynced_count(&self) -> usize {
@@ -83,10 +177,8 @@ impl Disk {
     /// The disk as the next process finds it; see [`MemoryDisk::power_cut`].
     pub(crate) fn after_crash(&self, kept: usize) -> Disk {
         Disk {
-            node: self.node,
             memory: self.memory.power_cut(kept),
-            breakage: self.breakage,
-            written: Arc::default(),
+            ..Disk::new(self.node, self.breakage)
         }
     }
 }
@@ -97,12 +189,9 @@ impl LogStore for Disk {
         let state = memory.state();
         debug!(target: "simulation", node = self.node, %group, ?state, "opened");
         Ok(Arc::new(DiskLog {
-            node: self.node,
             group,
-            disk: self.memory.clone(),
+            disk: self.clone(),
             memory,
-            breakage: self.breakage,
-            written: self.written.clone(),
         }))
     }
 
@@ -115,7 +204,10 @@ impl LogStore for Disk {
     }
 
     fn activity(&self) -> StoreActivity {
-        self.memory.activity()
+        StoreActivity {
+            queued_bytes: self.traffic().queued_bytes,
+            ..self.memory.activity()
+        }
     }
 
     fn never_blocks(&self) -> bool {
@@ -123,47 +215,58 @@ impl LogStore for Disk {
     }
 
     fn flush(&self) -> Result<(), StorageError> {
-        self.memory.flush()
+        self.sync_before(usize::MAX);
+        Ok(())
     }
 }
 
 /// One log of a [`Disk`].
 struct DiskLog {
-    node: usize,
     group: GroupId,
-    disk: MemoryDisk,
+    disk: Disk,
     memory: SharedLog,
-    breakage: Breakage,
-    written: Arc<Notify>,
+}
+
+impl DiskLog {
+    fn enqueue(&self, write: Write, mut done: Option<Completion>) {
+        log_write(self.disk.node, self.group, &write);
+        let breakage = self.disk.breakage;
+        let is_lost = breakage == Breakage::ForgetsVotes && matches!(write, Write::Vote(_));
+        let early = done.take_if(|_| is_lost || breakage == Breakage::AcknowledgesBeforeSync);
+        if !is_lost {
+            let size = WRITE_OVERHEAD_BYTES + content_bytes(&write);
+            self.disk.queue().sizes.push_back(size);
+            self.disk.queue().traffic.queued_bytes += size;
+            self.memory.submit(write, done);
+            self.disk.written.notify_one();
+        }
+        if let Some(done) = early {
+            done(Ok(()));
+        }
+    }
+
+    fn count_read(&self, entries: &[Entry]) {
+        self.disk.queue().traffic.read_bytes += entries.iter().map(Entry::weight).sum::<usize>();
+    }
 }
 
 impl Log for DiskLog {
     fn submit(&self, write: Write, done: Option<Completion>) {
-        log_write(self.node, self.group, &write);
-        match self.breakage {
-            Breakage::ForgetsVotes if matches!(write, Write::Vote(_)) => {
-                if let Some(done) = done {
-                    done(Ok(()));
-                }
-                return;
-            }
-            Breakage::AcknowledgesBeforeSync => {
-                self.memory.submit(write, None);
-                if let Some(done) = done {
-                    done(Ok(()));
-                }
-            }
-            Breakage::None | Breakage::ForgetsVotes | Breakage::ReusesReplicaIds => {
-                // Those who clean logs wait on their own thread, which here is the only one.
-                let is_awaited = matches!(write, Write::Run { .. } | Write::Keys(_));
-                let syncs_now = is_awaited && done.is_some();
-                self.memory.submit(write, done);
-                if syncs_now {
-                    self.disk.sync();
-                }
-            }
+        // Compaction blocks its thread until such a write is durable, and there is only one thread.
+        let is_awaited = done.is_some() && matches!(write, Write::Run { .. } | Write::Keys(_));
+        self.enqueue(write, done);
+        if is_awaited {
+            self.disk.sync_before(usize::MAX);
         }
-        self.written.notify_one();
+    }
+
+    fn try_submit(
+        &self,
+        write: Write,
+        done: Option<Completion>,
+    ) -> Result<(), (Write, Option<Completion>)> {
+        self.enqueue(write, done);
+        Ok(())
     }
 
     fn state(&self) -> GroupState {
@@ -171,11 +274,16 @@ impl Log for DiskLog {
     }
 
     fn read_tail(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
-        self.memory.read_tail(from, to, bytes_max)
+        if self.disk.queue().is_uncached {
+            return None;
+        }
+        let entries = self.memory.read_tail(from, to, bytes_max);
+        entries.inspect(|entries| self.count_read(entries))
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        self.memory.read(from, to, bytes_max)
+        let entries = self.memory.read(from, to, bytes_max);
+        entries.inspect(|entries| self.count_read(entries))
     }
 
     fn tagged(&self, from: u64, tag: u8) -> Result<Vec<u64>, StorageError> {
@@ -238,6 +346,21 @@ impl Log for DiskLog {
 
     fn never_blocks(&self) -> bool {
         self.memory.never_blocks()
+    }
+}
+
+fn content_bytes(write: &Write) -> usize {
+    let pair =
+        |(key, value): &(Bytes, Option<Bytes>)| key.len() + value.as_ref().map_or(0, Bytes::len);
+    match write {
+        Write::Append(entries) | Write::Repair(entries) => entries.iter().map(Entry::weight).sum(),
+        Write::Checkpoint {
+            checkpoint, keys, ..
+        } => checkpoint.bytes.len() + keys.iter().map(pair).sum::<usize>(),
+        Write::Keys(keys) => keys.iter().map(pair).sum(),
+        Write::Run { records, .. } => records.iter().map(|record| record.bytes.len()).sum(),
+        Write::Vote(vote) => vote.len(),
+        _ => 0,
     }
 }
 

@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -25,6 +24,9 @@ const DROPPED_MS: std::ops::RangeInclusive<u64> = 2_500..=4_000;
 /// A process that stands still for longer than its peers wait has lost what it led.
 const PAUSED_MS_MAX: u64 = 4_000;
 const SLOW_SYNC_MS: std::ops::RangeInclusive<u64> = 50..=700;
+const SLOW_BYTES_PER_SECOND: u64 = 250_000;
+/// Most hangs last long enough for the node to give up its leaderships.
+const HUNG_MS: std::ops::RangeInclusive<u64> = 4_000..=10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cut {
@@ -121,11 +123,7 @@ impl Faults {
         }
         while let Some((&node, _)) = self.slow.iter().find(|(_, end)| **end <= now_ms) {
             self.slow.remove(&node);
-            let usual = self.nodes.shape.sync_ms;
-            self.nodes
-                .node(node)
-                .sync_ms
-                .store(usual, Ordering::Relaxed);
+            *self.nodes.disk_speed(node) = self.nodes.shape.disk_speed();
         }
     }
 
@@ -163,6 +161,12 @@ impl Faults {
             65..74 => self.power_cut(sim, &[node], now_ms, down_ms),
             74..82 => self.fail_together(now_ms, node, self.nodes.shape.nodes / 2 + 1),
             82..90 => self.fail_together(now_ms, node, self.nodes.shape.nodes),
+            90..94 => {
+                let end = now_ms + self.rng.random_range(HUNG_MS);
+                info!(target: "simulation", node, end, "hung disk");
+                self.nodes.disk_speed(node).is_hung = true;
+                self.slow.insert(node, end);
+            }
             _ => {
                 let takes = self.rng.random_range(SLOW_SYNC_MS);
                 self.slow_down(node, takes, down_ms);
@@ -172,11 +176,11 @@ impl Faults {
 
     fn slow_down(&mut self, node: usize, takes: u64, end: u64) {
         info!(target: "simulation", node, takes, "slow disk");
-        self.nodes
-            .node(node)
-            .sync_ms
-            .store(takes, Ordering::Relaxed);
-        self.slow.insert(node, end);
+        let mut speed = self.nodes.disk_speed(node);
+        speed.sync_ms = (0, takes);
+        speed.bytes_per_second = SLOW_BYTES_PER_SECOND;
+        let known = self.slow.entry(node).or_default();
+        *known = if speed.is_hung { end.max(*known) } else { end };
     }
 
     /// The power of several nodes will be cut, while much is not synced yet.

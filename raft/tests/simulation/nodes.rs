@@ -1,7 +1,6 @@
 //! The simulated nodes: their disks, processes and network, and the effects of faults on them.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -11,8 +10,11 @@ use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
 use turmoil::{Builder, Sim};
 
-use super::disk::{Breakage, Disk};
+use super::disk::{Breakage, Disk, Speed};
 use super::trace;
+
+/// The rate of a disk without a fault.
+const DISK_BYTES_PER_SECOND: u64 = 8_000_000;
 
 /// Parameters of the nodes, chosen by the seed.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +30,17 @@ pub(crate) struct Shape {
     pub(crate) fault_pause_ms: u64,
 }
 
+impl Shape {
+    /// The speed of a disk without a fault.
+    pub(crate) fn disk_speed(&self) -> Speed {
+        Speed {
+            sync_ms: (0, self.sync_ms),
+            bytes_per_second: DISK_BYTES_PER_SECOND,
+            is_hung: false,
+        }
+    }
+}
+
 /// State that outlives the processes.
 pub(crate) struct Nodes {
     pub(crate) shape: Shape,
@@ -40,8 +53,7 @@ pub(crate) struct Nodes {
 pub(crate) struct Node {
     /// A crash replaces it.
     pub(crate) disk: Mutex<Arc<Disk>>,
-    /// Longest sync, in ms.
-    pub(crate) sync_ms: AtomicU64,
+    disk_speed: Mutex<Speed>,
     /// Asks for an orderly stop.
     pub(crate) stop: Notify,
     pub(crate) process: Process,
@@ -55,7 +67,7 @@ impl Nodes {
     pub(crate) fn new(seed: u64, shape: Shape, breakage: Breakage) -> Nodes {
         let new = |node| Node {
             disk: Mutex::new(Arc::new(Disk::new(node, breakage))),
-            sync_ms: AtomicU64::new(shape.sync_ms),
+            disk_speed: Mutex::new(shape.disk_speed()),
             stop: Notify::new(),
             process: Process::default(),
         };
@@ -69,6 +81,10 @@ impl Nodes {
 
     pub(crate) fn node(&self, node: usize) -> &Node {
         &self.nodes[node]
+    }
+
+    pub(crate) fn disk_speed(&self, node: usize) -> MutexGuard<'_, Speed> {
+        self.nodes[node].disk_speed.lock().unwrap()
     }
 
     pub(crate) fn rng(&self) -> MutexGuard<'_, StdRng> {
@@ -107,12 +123,11 @@ impl Nodes {
     ) -> F::Output {
         let disk = self.node(node).disk.lock().unwrap().clone();
         let process = self.node(node).process.run(process(disk.clone()));
-        let takes = move || {
-            let longest = self.node(node).sync_ms.load(Ordering::Relaxed);
-            self.random_ms(0, longest)
-        };
-        // The disk goes on while the process stands still.
-        tokio::spawn(disk.run(takes));
+        // The disk keeps syncing while the process is paused.
+        tokio::spawn(async move {
+            let speed = &self.node(node).disk_speed;
+            disk.run(speed, |from, to| self.random_ms(from, to)).await;
+        });
         process.await
     }
 }

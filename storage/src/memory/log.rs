@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 
-use super::{Group, Inner, MemoryDisk, Sync};
+use super::{Group, Inner, MemoryDisk, Sync, Unsynced};
 use crate::error::{StorageError, wrong_checksum};
 use crate::group_id::GroupId;
 use crate::limits::RECORD_OVERHEAD_BYTES;
@@ -45,14 +45,14 @@ impl Log for MemoryLog {
             if inner.powered_off {
                 return;
             }
-            if !self.is_dropped(&inner) {
+            let write = (!self.is_dropped(&inner)).then(|| {
                 if matches!(write, Write::Drop) {
                     *inner.drops.entry(self.group).or_default() += 1;
                 }
                 inner.volatile.apply(self.group, write.clone());
-                inner.unsynced.push((self.group, write));
-            }
-            inner.completions.extend(completion);
+                (self.group, write)
+            });
+            inner.unsynced.push(Unsynced { write, completion });
         }
         if self.disk.sync == Sync::Always {
             self.disk.sync();

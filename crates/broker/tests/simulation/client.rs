@@ -43,6 +43,8 @@ pub(crate) struct Answer<T> {
 
 pub(crate) struct Client {
     pub(crate) cluster: Arc<Cluster>,
+    /// Replaces the random timeouts of requests.
+    pub(crate) request_timeout: Option<Duration>,
     connections: BTreeMap<usize, TcpStream>,
     known: BTreeMap<To, usize>,
     correlation_id: i32,
@@ -56,6 +58,7 @@ impl Client {
     pub(crate) fn new(cluster: &Arc<Cluster>) -> Client {
         Client {
             cluster: cluster.clone(),
+            request_timeout: None,
             connections: BTreeMap::new(),
             known: BTreeMap::new(),
             correlation_id: 0,
@@ -129,6 +132,7 @@ impl Client {
             0 => Duration::from_millis(self.cluster.shape.latency_ms),
             _ => self.cluster.random_ms(500, 6_000),
         };
+        let patience = self.request_timeout.unwrap_or(patience);
         let exchanged = timeout(patience, self.exchange(node, &frame)).await;
         let Ok(Ok(mut response)) = exchanged else {
             self.connections.remove(&node);
@@ -157,7 +161,7 @@ impl Client {
     }
 
     /// Node that a request goes to, as any broker says. `None` if there is none now.
-    async fn find(&mut self, to: &To) -> Option<usize> {
+    pub(crate) async fn find(&mut self, to: &To) -> Option<usize> {
         if let Some(known) = self.known.get(to) {
             return Some(*known);
         }

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use drave_broker::simulated_broker::{ReplicaState, SimulatedBroker, SimulatedDirectory};
@@ -18,6 +19,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::disk::{Breakage, Disk};
 use super::in_sync::{self, CatchingUp};
+use super::links::Links;
 use super::nodes::{Nodes, Shape};
 use super::oracle::Oracle;
 
@@ -25,6 +27,7 @@ const PEER_PORT: u16 = 9093;
 pub(crate) const CLIENT_PORT: u16 = 9092;
 /// More than any request or response of the clients here.
 const FRAME_BYTES: u32 = 16 << 20;
+const HEALTH_POLL: Duration = Duration::from_millis(500);
 
 /// How long a member of a share group has a record to itself.
 pub(crate) const SHARE_LOCK_MS: u64 = 1_000;
@@ -83,6 +86,10 @@ pub(crate) struct Cluster {
     /// Whether what is left in the end is to be read.
     pub(crate) is_settled: AtomicBool,
     pub(crate) remote_storage: OnceLock<RemoteStorage>,
+    /// If set, inter-broker connections use these links.
+    pub(crate) links: OnceLock<Arc<Links>>,
+    /// The problems that each broker last reported in `/health`.
+    pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -111,6 +118,8 @@ impl Cluster {
             busy: AtomicUsize::new(0),
             is_settled: AtomicBool::new(false),
             remote_storage: OnceLock::new(),
+            links: OnceLock::new(),
+            health: Mutex::default(),
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -141,6 +150,12 @@ impl Cluster {
     /// The last process of each broker that has started.
     pub(crate) fn brokers(&self) -> Vec<Arc<SimulatedBroker>> {
         self.brokers.lock().unwrap().values().cloned().collect()
+    }
+
+    /// The process of a broker, unless the broker is starting or in its outage.
+    pub(crate) fn broker(&self, node: usize) -> Option<Arc<SimulatedBroker>> {
+        let broker = self.brokers.lock().unwrap().get(&node).cloned();
+        broker.filter(|_| *self.outage() != Some(node))
     }
 
     /// The replicas of a partition. Fails while one is not open or can't be read.
@@ -207,10 +222,12 @@ pub(crate) async fn run_node(
         Some(configure) => configure(node, &mut config),
         None => Arc::new(|url, _| unreachable!("{url} is opened without remote storage")),
     };
-    let broker = SimulatedBroker::start(config, directory, peers, connector).await?;
+    let links = cluster.links.get().map(|links| links.endpoint(node));
+    let broker = SimulatedBroker::start(config, directory, peers, links, connector).await?;
     let broker = Arc::new(broker);
     cluster.brokers.lock().unwrap().insert(node, broker.clone());
     tokio::spawn(in_sync::check(cluster.clone(), node, broker.clone()));
+    tokio::spawn(poll_health(cluster.clone(), node, broker.clone()));
     if cluster.random(0..2) == 0 {
         tokio::spawn(purge_obsolete(cluster.clone(), broker.clone()));
     }
@@ -225,6 +242,15 @@ pub(crate) async fn run_node(
     broker.stop().await;
     info!(target: "simulation", node, "stopped");
     std::future::pending().await
+}
+
+/// Runs in the broker's process, because health depends on that process's clock.
+async fn poll_health(cluster: Arc<Cluster>, node: usize, broker: Arc<SimulatedBroker>) {
+    loop {
+        let problems = broker.health_problems();
+        cluster.health.lock().unwrap().insert(node, problems);
+        tokio::time::sleep(HEALTH_POLL).await;
+    }
 }
 
 /// Lets replicas that lag purge ahead of their log start offset.

@@ -7,7 +7,8 @@
 //! SIM_SEED=17 SIM_LOG=simulation=info cargo test … one_seed -- --exact --nocapture
 //! ```
 //!
-//! Seeds from 1,000,001 on run the [`mirror`] scenario, and those from 2,000,001 on the [`remote`] one.
+//! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
+//! and those from 3,000,001 on the [`overload`] scenarios.
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -27,12 +28,14 @@ mod faults;
 mod group_history;
 mod history;
 mod in_sync;
+mod links;
 mod members;
 mod mirror;
 mod mover;
 #[path = "../../../../raft/tests/simulation/nodes.rs"]
 mod nodes;
 mod oracle;
+mod overload;
 mod producer;
 mod remote;
 mod replicas;
@@ -66,6 +69,9 @@ fn the_same_seed_twice_gives_the_same_trace() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > overload::SEED_BASE {
+            return overload::run(seed);
+        }
         if seed > remote::SEED_BASE {
             return remote::run(seed);
         }

@@ -23,7 +23,7 @@ use super::cluster::{
 };
 use super::faults::Faults;
 use super::in_sync::CatchingUp;
-use super::nodes::{name, step};
+use super::nodes::{Shape, name, step};
 use super::{
     ageing, consumer, copiers, history, members, mover, producer, replicas, sharers, trace,
     transactions,
@@ -223,7 +223,10 @@ pub(crate) struct Run<'a> {
 impl Run<'_> {
     /// Creates the brokers and their network.
     pub(crate) fn new(seed: u64, rng: &mut StdRng) -> Self {
-        let shape = choose_shape(rng);
+        Run::with_shape(seed, choose_shape(rng), rng)
+    }
+
+    pub(crate) fn with_shape(seed: u64, shape: Shape, rng: &mut StdRng) -> Self {
         let cluster = Cluster::new(rng.random(), shape);
         let mut sim = cluster.connect(rng.random());
         info!(target: "simulation", seed, ?shape, "begin");

@@ -1,0 +1,179 @@
+//! Producers with `acks=all` and Kafka's default request timeout, and the responses that they got.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use drave_client::{BatchBuilder, Compression};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ProduceRequest;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use tokio::time::sleep;
+use tracing::debug;
+
+use crate::client::{Client, To, topic_name};
+use crate::cluster::Place;
+use crate::trace::now_ms;
+
+const PRODUCE_VERSION: i16 = 11;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const METADATA_TIMEOUT: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy)]
+pub(super) struct Topic {
+    pub(super) name: &'static str,
+    pub(super) partitions: i32,
+}
+
+impl Topic {
+    pub(super) fn places(self) -> impl Iterator<Item = Place> {
+        (0..self.partitions).map(move |partition| (self.name, partition))
+    }
+}
+
+/// The load on each partition of a topic.
+#[derive(Clone, Copy)]
+pub(super) struct Profile {
+    /// Each connection has one request in flight.
+    pub(super) connections: usize,
+    pub(super) record_bytes: usize,
+    /// Time between a response and the next request.
+    pub(super) pause_ms: u64,
+}
+
+/// A few small records per second, which measure availability.
+pub(super) const LIGHT: Profile = Profile {
+    connections: 1,
+    record_bytes: 50,
+    pause_ms: 200,
+};
+
+/// As much as the brokers accept.
+pub(super) const BULK: Profile = Profile {
+    connections: 8,
+    record_bytes: 14_000,
+    pause_ms: 0,
+};
+
+#[derive(Default)]
+pub(super) struct Responses {
+    /// The time of each partition's last acknowledgement.
+    pub(super) acknowledged_ms: BTreeMap<Place, u64>,
+    /// The latency of each acknowledged record, including retries.
+    pub(super) latencies_ms: Vec<u64>,
+    pub(super) not_leader_count: usize,
+    /// Connections that have not finished.
+    pub(super) active: usize,
+    pub(super) is_stopped: bool,
+    offsets: BTreeSet<(Place, i64)>,
+}
+
+/// The producers of a topic; clones share them.
+#[derive(Clone)]
+pub(super) struct Load {
+    pub(super) topic: Topic,
+    profile: Profile,
+    responses: Arc<Mutex<Responses>>,
+}
+
+impl Load {
+    pub(super) fn new(topic: Topic, profile: Profile) -> Load {
+        Load {
+            topic,
+            profile,
+            responses: Arc::default(),
+        }
+    }
+
+    pub(super) fn responses(&self) -> MutexGuard<'_, Responses> {
+        self.responses.lock().unwrap()
+    }
+
+    pub(super) fn acknowledged_bytes(&self) -> usize {
+        self.responses().offsets.len() * self.profile.record_bytes
+    }
+
+    /// A percentile of the latencies since the last call.
+    pub(super) fn take_latency_ms(&self, percentile: usize) -> u64 {
+        let mut latencies = std::mem::take(&mut self.responses().latencies_ms);
+        latencies.sort_unstable();
+        assert!(!latencies.is_empty(), "no record was acknowledged");
+        latencies[(latencies.len() * percentile).div_ceil(100) - 1]
+    }
+
+    /// Runs one connection until the load is stopped.
+    pub(super) async fn run(self, mut client: Client, place: Place) {
+        let request = request(place, self.profile.record_bytes);
+        self.responses().active += 1;
+        while !self.responses().is_stopped {
+            let start_ms = now_ms();
+            while self.send(&mut client, place, &request).await.is_none() {
+                client.forget(&To::Leader(place));
+                sleep(RETRY_BACKOFF).await;
+            }
+            self.responses().latencies_ms.push(now_ms() - start_ms);
+            sleep(Duration::from_millis(self.profile.pause_ms)).await;
+        }
+        self.responses().active -= 1;
+    }
+
+    /// Returns `None` unless the record is acknowledged.
+    async fn send(
+        &self,
+        client: &mut Client,
+        place: Place,
+        request: &ProduceRequest,
+    ) -> Option<()> {
+        client.request_timeout = Some(METADATA_TIMEOUT);
+        let node = client.find(&To::Leader(place)).await?;
+        client.request_timeout = Some(REQUEST_TIMEOUT);
+        let (cluster, start_ms) = (client.cluster.clone(), now_ms());
+        // turmoil does not reset the connections that a killed process has not accepted yet.
+        let reset = async {
+            while *cluster.outage() != Some(node) {
+                sleep(METADATA_TIMEOUT).await;
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = client.call(node, PRODUCE_VERSION, request) => response?,
+            () = reset => return None,
+        };
+        let response = &response.responses[0].partition_responses[0];
+        let (error, offset) = (
+            ResponseError::try_from_code(response.error_code),
+            response.base_offset,
+        );
+        debug!(target: "simulation::load", ?place, node, ?error, ms = now_ms() - start_ms, "response");
+        let mut responses = self.responses();
+        if let Some(error) = error {
+            assert!(error.is_retriable(), "{place:?} returned {error}");
+            responses.not_leader_count += usize::from(error == ResponseError::NotLeaderOrFollower);
+            return None;
+        }
+        let is_new = responses.offsets.insert((place, offset));
+        assert!(
+            is_new,
+            "{place:?} lost the acknowledged record at offset {offset}"
+        );
+        responses.acknowledged_ms.insert(place, now_ms());
+        Some(())
+    }
+}
+
+fn request((topic, partition): Place, record_bytes: usize) -> ProduceRequest {
+    let mut builder = BatchBuilder::with_capacity(0);
+    builder.push_with_headers(now_ms() as i64, None, Some(&vec![b'v'; record_bytes]), &[]);
+    let batch = builder.finish(Compression::None, -1, -1, -1).unwrap();
+    let data = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(topic_name(topic))
+        .with_partition_data(vec![data]);
+    ProduceRequest::default()
+        .with_acks(-1)
+        .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
+        .with_topic_data(vec![topic])
+}

@@ -1,0 +1,121 @@
+//! Scenarios with saturated, slow and hung disks and links. They check liveness and resource use
+//! while the fault persists.
+//!
+//! Appends and flow control windows are 64 times smaller than in production, and so are the rates
+//! and sizes here: a disk of 250 kB/s stands for one of 16 MB/s. Times are not scaled.
+
+mod failover;
+mod lab;
+mod load;
+mod recovery;
+
+use self::lab::Lab;
+use self::recovery::Bottleneck;
+use crate::disk::Breakage;
+use crate::seeds::{assert_deterministic, number, replay, run_apart};
+use crate::trace;
+
+pub(crate) const SEED_BASE: u64 = 3_000_000;
+const SEEDS_PER_SCENARIO: u64 = 1_000;
+
+/// Defines a test for each scenario. The number selects the scenario's range of seeds.
+macro_rules! scenarios {
+    ($($number:literal $test:ident: $module:ident::$scenario:ident($($argument:expr),*);)*) => {
+        fn run_scenario(number: u64, lab: &mut Lab) -> anyhow::Result<()> {
+            match number {
+                $($number => $module::$scenario(lab, $($argument),*),)*
+                _ => anyhow::bail!("there is no scenario {number}"),
+            }
+        }
+
+        $(#[test]
+        fn $test() {
+            assert_passes($number);
+        })*
+    };
+}
+
+scenarios! {
+    0 a_healthy_majority_serves_during_random_faults: failover::random_faults();
+    1 failover_takes_3_s_on_saturated_disks: failover::kill_under_saturation();
+    2 elections_succeed_with_600_ms_syncs: failover::kill_with_slow_syncs(600);
+    3 elections_succeed_with_5_s_syncs: failover::kill_with_slow_syncs(5_000);
+    4 a_hung_disk_loses_its_leaderships: failover::hung_disk();
+    5 a_stalled_connection_is_replaced: failover::stalled_connection();
+    6 a_returning_broker_causes_one_leader_change: failover::returning_broker();
+    7 overload_causes_no_not_leader_errors: failover::overload();
+    8 packet_loss_causes_no_not_leader_errors: failover::packet_loss();
+    9 an_idle_partition_commits_in_one_round_trip: failover::idle_write();
+    10 equally_slow_disks_keep_their_leaders: failover::equally_slow_disks();
+    11 nothing_is_read_for_a_dead_peer: recovery::dead_peer();
+    12 catching_up_stays_within_the_budget: recovery::catch_up();
+    13 a_reassignment_fills_a_disk_at_2_ms: recovery::reassignment(2, Bottleneck::Disk);
+    14 a_reassignment_fills_a_link_at_30_ms: recovery::reassignment(30, Bottleneck::Link);
+    15 a_reassignment_fills_a_disk_at_70_ms: recovery::reassignment(70, Bottleneck::Disk);
+    16 a_changed_throttle_applies_within_1_s: recovery::changed_throttle();
+    17 retention_continues_beside_a_slow_voter: recovery::slow_voter();
+    18 retention_continues_beside_a_throttled_learner: recovery::throttled_learner();
+}
+
+/// Runs a seed. Returns its summary and its violation.
+pub(crate) fn run(seed: u64) -> (String, Option<String>) {
+    let mut lab = Lab::new(seed);
+    let result = run_scenario((seed - SEED_BASE) / SEEDS_PER_SCENARIO, &mut lab);
+    let (hash, ended_ms, figures) = (trace::hash(), trace::now_ms(), lab.figures());
+    let outcome = format!("seed {seed} trace {hash:016x} ended_ms {ended_ms} {figures:?}");
+    (outcome, result.err().map(|error| format!("{error:#}")))
+}
+
+fn assert_passes(scenario: u64) {
+    let first = SEED_BASE + scenario * SEEDS_PER_SCENARIO + number("SIM_FIRST").unwrap_or(1);
+    for seed in first..first + number("SIM_SEEDS").unwrap_or(1) {
+        let ended = run_apart(seed, Breakage::None, None);
+        let (violation, replay) = (ended.violation(), replay(seed, Breakage::None));
+        assert!(
+            ended.passed,
+            "seed {seed}: {violation}\nreplay: {replay}\n{}",
+            ended.output
+        );
+        println!("{}", ended.outcome());
+    }
+}
+
+#[test]
+fn stalled_connections_are_deterministic() {
+    let seed = SEED_BASE + 5 * SEEDS_PER_SCENARIO + 1;
+    assert_deterministic(seed..=seed);
+}
+
+#[test]
+#[cfg(feature = "planted-bugs")]
+fn the_scenarios_find_each_planted_bug() {
+    for (bug, test, violation) in [
+        (
+            "unbounded-queues",
+            "failover_takes_3_s",
+            "committed nothing",
+        ),
+        ("unbounded-queues", "overload_causes_no", "bytes queued"),
+        (
+            "ignore-stalled-disks",
+            "a_hung_disk_loses",
+            "committed nothing",
+        ),
+        (
+            "postpone-purges",
+            "beside_a_slow_voter",
+            "despite retention",
+        ),
+    ] {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args([test, "--nocapture"])
+            .env("DRAVE_PLANTED_BUG", bug)
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && printed.contains(violation),
+            "{bug} was not found: {printed}"
+        );
+    }
+}
