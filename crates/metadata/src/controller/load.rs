@@ -1,11 +1,11 @@
-//! Number of leaders and replicas of every broker, for the placement of new replicas.
+//! Number of leaders, followers and replicas of every broker, for the placement of new replicas.
 //!
 //! Owned by the controller, which counts all topics once and then only those that have changed.
 
 use std::collections::BTreeMap;
 
 use crate::controller::capacity::Disks;
-use crate::controller::placement::planner;
+use crate::controller::placement::{brokers_of, planner};
 use crate::placement::{self, Planner};
 use crate::state::image::{Image, Topic};
 
@@ -15,6 +15,7 @@ pub(crate) struct Load {
     image: Image,
     partitions: usize,
     brokers: BTreeMap<u32, placement::Load>,
+    followers: placement::Followers,
 }
 
 impl Load {
@@ -46,6 +47,8 @@ impl Load {
 
     fn count(&mut self, topic: &Topic, change: impl Fn(&mut usize, usize)) {
         for placement in &topic.partitions {
+            self.followers
+                .count(&brokers_of(&placement.replicas), &change);
             for (position, replica) in placement.replicas.iter().enumerate() {
                 let counts = self.brokers.entry(replica.broker).or_default();
                 change(&mut counts.leaders, usize::from(position == 0));
@@ -62,12 +65,13 @@ impl Load {
     /// A planner for the registered brokers, with their counts.
     pub(crate) fn planner(&self, disks: &Disks) -> Planner {
         let counts = |id| self.brokers.get(&id).copied().unwrap_or_default();
-        planner(&self.image, disks, counts)
+        planner(&self.image, disks, counts).with_followers(self.followers.clone())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::sync::Arc;
 
     use drave_raft::ReplicaId;
@@ -116,6 +120,50 @@ mod tests {
         let brokers = planner.open_brokers();
         let counts = brokers.map(|(id, it)| (id, it.load.leaders, it.load.replicas));
         counts.collect()
+    }
+
+    /// Creates 240 partitions on 12 brokers, with a new planner for each topic.
+    fn place_topics(racks: u32, factor: usize, per_topic: usize) -> (Load, Vec<Vec<u32>>) {
+        let mut image = Image::default();
+        for broker in 1..=12 {
+            register(&mut image, broker);
+            let registration = Arc::make_mut(image.brokers.get_mut(&broker).unwrap());
+            registration.rack = Some((broker % racks).to_string());
+        }
+        let (mut load, mut all) = (Load::of(&image), Vec::new());
+        for topic in 0..240 / per_topic {
+            let placed = load
+                .planner(&Disks::new())
+                .create(per_topic, factor)
+                .unwrap();
+            let partitions: Vec<&[u32]> = placed.iter().map(Vec::as_slice).collect();
+            create(&mut image, &topic.to_string(), &partitions);
+            load.update(&image);
+            all.extend(placed);
+        }
+        (load, all)
+    }
+
+    #[test]
+    fn no_survivor_inherits_over_a_third_of_a_brokers_leaderships() {
+        for (racks, factor) in [(12, 3), (12, 2), (12, 5), (2, 3), (3, 3), (4, 3)] {
+            for per_topic in [240, 6, 1] {
+                let case = format!("{racks} racks, factor {factor}, topics of {per_topic}");
+                let (load, placed) = place_topics(racks, factor, per_topic);
+                for (broker, leaders, replicas) in counts(&load) {
+                    assert_eq!(leaders, 20, "{case}");
+                    assert!(replicas.abs_diff(20 * factor) <= 1, "{case}: {replicas}");
+                    for survivor in 1..=12 {
+                        let inherited = placed.iter().filter(|it| it[..2] == [broker, survivor]);
+                        assert!(inherited.count() <= leaders / 3, "{case}");
+                    }
+                }
+                for replicas in placed {
+                    let used: BTreeSet<u32> = replicas.iter().map(|id| id % racks).collect();
+                    assert_eq!(used.len(), factor.min(racks as usize), "{case}");
+                }
+            }
+        }
     }
 
     #[test]

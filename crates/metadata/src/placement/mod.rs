@@ -9,6 +9,8 @@
 //!   it. Space that a departing replica frees is not counted, so a plan is safe in any order.
 //! - A replica goes to a rack that has no other replica of its partition, if a broker there can
 //!   take it.
+//! - The new partitions of a leader have their second replicas on as many brokers as possible.
+//!   Replicas campaign in placement order, so these brokers share the work if the leader fails.
 //!
 //! A new, empty replica adds no load. It avoids brokers that are down or above the limit, but is
 //! placed there if the replication factor or rack awareness leaves no choice.
@@ -51,6 +53,33 @@ pub struct Load {
     pub bytes: u64,
     /// Bytes that will be copied to the broker and are not on its disk yet.
     pub incoming_bytes: u64,
+}
+
+/// The partitions of one leader that have a follower on one other broker.
+#[derive(Clone, Copy, Debug, Default)]
+struct Followed {
+    /// Partitions in which that follower campaigns first.
+    as_successor: usize,
+    total: usize,
+}
+
+/// Counts of partitions, by the brokers of the preferred leader and of a follower.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Followers(BTreeMap<(u32, u32), Followed>);
+
+impl Followers {
+    /// Adds or subtracts a partition, depending on `change`.
+    pub(crate) fn count(&mut self, replicas: &[u32], change: impl Fn(&mut usize, usize)) {
+        for (position, follower) in replicas.iter().enumerate().skip(1) {
+            let followed = self.0.entry((replicas[0], *follower)).or_default();
+            change(&mut followed.as_successor, usize::from(position == 1));
+            change(&mut followed.total, 1);
+        }
+    }
+
+    fn of(&self, leader: u32, follower: u32) -> Followed {
+        self.0.get(&(leader, follower)).copied().unwrap_or_default()
+    }
 }
 
 /// An existing partition or coordinator group, whose replicas the planner may change.
@@ -144,6 +173,8 @@ pub struct Stranded {
 #[derive(Clone, Debug)]
 pub struct Planner {
     brokers: BTreeMap<u32, Broker>,
+    /// Affects only new partitions. Reassignments neither use nor update it.
+    followers: Followers,
 }
 
 impl Planner {
@@ -151,7 +182,13 @@ impl Planner {
     pub fn new(brokers: impl IntoIterator<Item = (u32, Broker)>) -> Planner {
         Planner {
             brokers: brokers.into_iter().collect(),
+            followers: Followers::default(),
         }
+    }
+
+    /// Sets the followers of the existing partitions.
+    pub(crate) fn with_followers(self, followers: Followers) -> Planner {
+        Planner { followers, ..self }
     }
 
     /// Brokers that accept replicas, whether they are up or not.
@@ -197,6 +234,7 @@ impl Planner {
         let place = |_| {
             let mut replicas = Vec::with_capacity(factor);
             self.add_replicas(&mut replicas, factor, |_| true);
+            self.followers.count(&replicas, |count, by| *count += by);
             replicas
         };
         Ok((0..partitions).map(place).collect())
@@ -218,7 +256,13 @@ impl Planner {
             let leads = replicas.is_empty();
             let free = self.open_brokers();
             let free = free.filter(|(id, broker)| !replicas.contains(id) && is_eligible(broker));
-            let Some(id) = self.best(free, replicas, leads) else {
+            let rank = |id, broker: &Broker| match replicas[..] {
+                [] => (broker.load.leaders, 0),
+                [leader] => (self.followers.of(leader, id).as_successor, 0),
+                // A later replica takes over if it has more of the log than the second.
+                [leader, ..] => (0, self.followers.of(leader, id).total),
+            };
+            let Some(id) = self.best(free, replicas, rank) else {
                 return;
             };
             replicas.push(id);
@@ -230,11 +274,12 @@ impl Planner {
     }
 
     /// Ranks the candidates for a replica whose partition is also on the brokers `others`.
+    /// `rank` returns the leaderships that a candidate has or would inherit, and a tie-breaker.
     fn best<'a>(
         &self,
         candidates: impl Iterator<Item = (u32, &'a Broker)>,
         others: &[u32],
-        leads: bool,
+        rank: impl Fn(u32, &Broker) -> (usize, usize),
     ) -> Option<u32> {
         let racks: Vec<&str> = others.iter().filter_map(|id| self.rack(*id)).collect();
         let best = candidates.min_by_key(|(id, broker)| {
@@ -242,9 +287,9 @@ impl Planner {
             let shares_rack = rack.is_some_and(|rack| racks.contains(&rack));
             let drawbacks = (!broker.is_up, shares_rack, !broker.has_capacity(0, 0.0));
             let load = broker.load;
-            let leaders = if leads { load.leaders } else { 0 };
+            let (leaders, tie_breaker) = rank(*id, broker);
             let size = load.bytes / SIGNIFICANT_BYTES;
-            (drawbacks, leaders, size, load.replicas, *id)
+            (drawbacks, leaders, size, load.replicas, tie_breaker, *id)
         });
         best.map(|(id, _)| id)
     }
@@ -313,7 +358,8 @@ impl Planner {
         let mut staying = partition.replicas.clone();
         staying.retain(|id| !leaving.contains(id));
         let leads = partition.replicas.first() == Some(&from);
-        let best = self.best(fitting, &staying, leads);
+        let rank = |_, broker: &Broker| (if leads { broker.load.leaders } else { 0 }, 0);
+        let best = self.best(fitting, &staying, rank);
         best.ok_or(NoTarget::NoCapacity)
     }
 
