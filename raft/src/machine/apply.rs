@@ -22,7 +22,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotMetaOf;
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, RwLock, mpsc, oneshot};
 use tracing::{debug, error};
 
 use crate::blocking;
@@ -44,6 +44,8 @@ pub(crate) struct Progress {
     /// Notified when an entry of Raft itself was applied, as a new leader's first one is.
     raft_entry: Notify,
     pub(crate) checkpoints: Checkpoints,
+    /// Shared by the appends in openraft, and exclusive to the installation of a snapshot.
+    pub(crate) install_gate: RwLock<()>,
 }
 
 impl Progress {

@@ -12,5 +12,6 @@ pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;
 mod search;
+mod snapshot_install;
 pub(crate) mod snapshot_pieces;
 pub(crate) mod streams;

@@ -29,6 +29,7 @@ use crate::replication::admission;
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::network::VOTE_TIMEOUT;
 use crate::replication::past_requests::is_shared;
+use crate::replication::snapshot_install;
 use crate::replication::snapshot_pieces::Transfers;
 use crate::runtime::mpsc;
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender};
@@ -140,6 +141,7 @@ async fn next_or_end(
 /// Runs one pipelined stream into openraft. Returns when no append is in flight, after one that
 /// openraft refused, which ends its stream, or when the past has to be compared again.
 async fn pass_on(group: &ReplicaInner, first: FeedItem, items: &mut mpsc::Receiver<FeedItem>) {
+    let _appending = group.progress.install_gate.read().await;
     let (appends, mut queue) = mpsc::channel::<Append>(APPENDS_QUEUED_MAX);
     let input = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
     let mut results = std::pin::pin!(group.raft.core.stream_append(input));
@@ -317,12 +319,7 @@ async fn on_snapshot(
         meta,
         snapshot: state,
     };
-    if let Ok(answer) = group
-        .raft
-        .core
-        .install_full_snapshot(header.vote.into(), snapshot)
-        .await
-    {
+    if let Some(answer) = snapshot_install::install(&group, header.vote.into(), snapshot).await {
         if let Some(side_data) = side_data {
             side_data.adopt(group.id).await;
         }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_storage::{Engine, EngineOptions, Entry, GroupId};
+use drave_storage::memory::{MemoryDisk, Sync};
+use drave_storage::{Engine, EngineOptions, Entry, GroupId, SharedStore};
+use futures_util::future::join_all;
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::codec::{self, FormatError};
-use crate::log::entry::{LogEntry, entry_id};
+use crate::log::entry::{LogEntry, encode_membership, entry_id};
+use crate::machine::checkpoint::{self, StoredMembership};
 use crate::machine::state_machine::{Applied, COMMAND_TAG_MIN, Command, StateMachine};
 use crate::node::lifecycle::GroupSpec;
 use crate::node::raft_node::{NodeConfig, RaftNode};
@@ -21,6 +24,8 @@ use crate::types::{Levels, ReplicaId};
 const GROUP: GroupId = GroupId(1024);
 const TERM: u64 = 3;
 const SOON: Duration = Duration::from_secs(20);
+/// A response that does not wait for the disk usually arrives within this time.
+const PROMPT: Duration = Duration::from_millis(200);
 
 /// A command that is its bytes.
 struct Payload(Bytes);
@@ -91,17 +96,13 @@ fn append(first: u64, end: u64) -> Message {
     messages::encode_append(GROUP.0, replica(2), append)
 }
 
-/// A commit notice that overtook the entries it follows would be a conflict:
-/// openraft's leader then gives up its stream and waits before the next one.
-#[tokio::test(flavor = "multi_thread")]
-async fn appends_without_entries_keep_their_place() {
+/// Starts a follower on `store`, and connects the leader to it.
+async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
     let (at_leader, at_follower) = (bind().await.expect("binds"), bind().await.expect("binds"));
     let address =
         |listener: &TcpListener| crate::HostPort::from(listener.local_addr().expect("bound"));
     let peers = vec![(1, address(&at_leader)), (2, address(&at_follower))];
-    let dir = tempfile::tempdir().expect("a directory");
-    let store = Engine::open(dir.path(), EngineOptions::default()).expect("opens");
     let node = NodeConfig {
         replica: replica(2),
         directory: None,
@@ -142,7 +143,16 @@ async fn appends_without_entries_keep_their_place() {
         assert!(Instant::now() < deadline, "the follower does not answer");
         sleep(Duration::from_millis(10)).await;
     }
+    (leader, follower)
+}
 
+/// A commit notice that overtook the entries it follows would be a conflict:
+/// openraft's leader then gives up its stream and waits before the next one.
+#[tokio::test(flavor = "multi_thread")]
+async fn appends_without_entries_keep_their_place() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = Engine::open(dir.path(), EngineOptions::default()).expect("opens");
+    let (leader, follower) = start(store).await;
     for round in 0..50u64 {
         let first = round * 20;
         let requests: Vec<_> = (first..first + 20)
@@ -162,4 +172,95 @@ async fn appends_without_entries_keep_their_place() {
     }
     leader.shutdown().await;
     follower.shutdown().await;
+}
+
+/// An append without entries, from the leader of `term`, after the entry at `index`.
+fn probe(term: u64, index: u64, is_committed: bool) -> Message {
+    let prev_log_id = Some(entry_id(TERM, index));
+    let append = Append {
+        vote: RaftVote::new_committed(term, replica(1)),
+        prev_log_id,
+        entries: Vec::new(),
+        leader_commit: prev_log_id.filter(|_| is_committed),
+    };
+    messages::encode_append(GROUP.0, replica(2), append)
+}
+
+fn snapshot(term: u64, index: u64) -> Message {
+    let voters = vec![[replica(1), replica(2)].into()];
+    let membership = openraft::Membership::new_with_defaults(voters, []);
+    let header = messages::SnapshotHeader {
+        to: replica(2).directory,
+        vote: (&RaftVote::new_committed(term, replica(1))).into(),
+        last: Some(messages::id_record(&entry_id(TERM, index))),
+        membership_at: None,
+        membership: encode_membership(&membership).to_vec(),
+    };
+    Message {
+        kind: kind::SNAPSHOT,
+        group: GROUP.0,
+        header: codec::encode_message(&header),
+        payload: vec![checkpoint::encode(
+            &StoredMembership::new(None, membership),
+            Some(&[]),
+        )],
+    }
+}
+
+/// Syncs the disk until `work` is done.
+async fn syncing<T>(disk: &MemoryDisk, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        disk.sync();
+        if let Ok(done) = timeout(Duration::from_millis(1), &mut work).await {
+            return done;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_redundant_snapshot_is_acknowledged_only_when_durable() {
+    for earlier in [
+        vec![snapshot(TERM, 9)],
+        vec![append(0, 10), probe(TERM, 9, true)],
+    ] {
+        let disk = MemoryDisk::new(Sync::Manual);
+        let (leader, follower) = syncing(&disk, start(Arc::new(disk.clone()))).await;
+        let request = |message| leader.request(2, message, SOON);
+        let earlier = join_all(earlier.into_iter().map(request));
+        assert!(timeout(PROMPT, earlier).await.is_err());
+        let mut redundant = Box::pin(request(snapshot(TERM, 9)));
+        let early = timeout(PROMPT, &mut redundant).await;
+        assert!(early.is_err(), "acknowledged before the sync");
+        syncing(&disk, redundant).await.expect("acknowledged");
+        leader.shutdown().await;
+        syncing(&disk, follower.shutdown()).await;
+    }
+}
+
+/// In openraft's queue, the probes wait for the first snapshot, and the second snapshot for them.
+#[tokio::test]
+async fn an_apply_does_not_overtake_a_queued_snapshot() {
+    let disk = MemoryDisk::new(Sync::Manual);
+    let (leader, follower) = syncing(&disk, start(Arc::new(disk.clone()))).await;
+    let request = |message| leader.request(2, message, SOON);
+    syncing(&disk, request(append(0, 40)))
+        .await
+        .expect("stored");
+    let voted = syncing(&disk, request(probe(TERM + 1, 0, false))).await;
+    voted.expect("accepted");
+    assert!(
+        timeout(PROMPT, request(snapshot(TERM + 1, 9)))
+            .await
+            .is_err()
+    );
+    let probes = join_all((20..30).map(|index| request(probe(TERM + 1, index, false))));
+    assert!(timeout(PROMPT, probes).await.is_err());
+    let mut installed = Box::pin(request(snapshot(TERM + 1, 99)));
+    assert!(timeout(PROMPT, &mut installed).await.is_err());
+    syncing(&disk, installed).await.expect("installed");
+    let status = follower.group(GROUP).expect("open").status();
+    assert_eq!(status.applied, Some(99));
+    leader.shutdown().await;
+    syncing(&disk, follower.shutdown()).await;
 }
