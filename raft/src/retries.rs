@@ -82,6 +82,14 @@ impl Retries {
         failing.insert(key, failures);
     }
 
+    /// Forgets the failures of a group whose replica was deleted.
+    pub fn forget(&self, group: GroupId) {
+        self.0
+            .lock()
+            .unpoisoned()
+            .retain(|key, _| key.1 != Some(group));
+    }
+
     /// Whether the last attempt has failed.
     pub fn is_failing(&self, task: &'static str, group: Option<GroupId>) -> bool {
         self.0.lock().unpoisoned().contains_key(&(task, group))
@@ -145,5 +153,8 @@ mod tests {
         assert_eq!(retries.stuck_at(at(130)), [], "an unrelated failure");
         fail(2, 160);
         assert_eq!(retries.stuck_at(at(250)), [], "no longer attempted");
+        fail(3, 250);
+        retries.forget(GroupId(3));
+        assert!(!retries.is_failing("purge", Some(GroupId(3))));
     }
 }

@@ -88,6 +88,33 @@ pub(crate) enum Reply {
     Tiered(bool),
 }
 
+/// The part of the state that a command changes, apart from the effects of its batches.
+pub(crate) enum StatePart {
+    /// The log start offset and the manifest.
+    Start,
+    Import,
+    Rounds,
+    ProducerBound,
+    Withheld,
+    Shares,
+}
+
+impl StatePart {
+    pub(crate) fn changed_by(command: Command) -> Option<StatePart> {
+        Some(match command {
+            Command::Append(_) => return None,
+            Command::TrimPrefix { .. } | Command::Tiers(_) => StatePart::Start,
+            Command::BeginImport { .. } | Command::Import(_) | Command::EndImport(_) => {
+                StatePart::Import
+            }
+            Command::Clean(_) | Command::ConfirmRound { .. } => StatePart::Rounds,
+            Command::BoundProducers { .. } => StatePart::ProducerBound,
+            Command::Withhold { .. } => StatePart::Withheld,
+            Command::Share(_) => StatePart::Shares,
+        })
+    }
+}
+
 /// The state machine of one partition.
 pub(crate) struct PartitionMachine {
     view: Arc<PartitionView>,

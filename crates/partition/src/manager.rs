@@ -50,6 +50,7 @@ async fn erase(raft: &RaftNode, erasure: Confirmed<Erasure>) {
         DataAfterClose::Deleted
     };
     raft.close_group(erasure.group, data).await;
+    raft.retries().forget(erasure.group);
 }
 
 /// A finished change of a replica.

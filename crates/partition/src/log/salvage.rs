@@ -26,7 +26,7 @@ use super::retained::FirstEntry;
 use super::scan::Reach;
 use super::{PartitionLog, ReadError};
 use crate::command::{Command, has_batches};
-use crate::machine::{PartitionMachine, decode, encode};
+use crate::machine::{PartitionMachine, StatePart, decode, encode};
 use crate::producers::rewind::ActiveProducers;
 use crate::view::{PartitionView, Shared};
 
@@ -120,25 +120,19 @@ impl<R: RaftLog> PartitionLog<R> {
                         batches.filter(|(place, _)| !dead.is_some_and(|it| it.contains(*place)));
                     live.for_each(|(_, batch)| active.add(&batch));
                 }
-                match command {
-                    None | Some(Command::Append(_)) => {}
-                    Some(Command::TrimPrefix { .. } | Command::Tiers(_)) => {
+                match command.and_then(StatePart::changed_by) {
+                    None => {}
+                    Some(StatePart::Start) => {
                         start_offset = replayed.log.start_offset();
                         state.manifest.clone_from(&replayed.manifest);
                     }
-                    Some(
-                        Command::BeginImport { .. } | Command::Import(_) | Command::EndImport(_),
-                    ) => {
-                        state.import.clone_from(&replayed.import);
-                    }
-                    Some(Command::Clean(_) | Command::ConfirmRound { .. }) => {
-                        state.rounds = replayed.rounds
-                    }
-                    Some(Command::BoundProducers { .. }) => {
+                    Some(StatePart::Import) => state.import.clone_from(&replayed.import),
+                    Some(StatePart::Rounds) => state.rounds = replayed.rounds,
+                    Some(StatePart::ProducerBound) => {
                         state.producers.bound = replayed.producers.bound
                     }
-                    Some(Command::Withhold { .. }) => state.withheld = replayed.withheld,
-                    Some(Command::Share(_)) => {
+                    Some(StatePart::Withheld) => state.withheld = replayed.withheld,
+                    Some(StatePart::Shares) => {
                         if let Some(shares) = shares.take() {
                             state.shares = shares;
                         }
