@@ -1,5 +1,6 @@
 //! The parts of a running broker, for request handlers and metrics.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use drave_auth::accounts::Accounts;
@@ -56,4 +57,6 @@ pub struct Broker {
     pub collectors: Collectors,
     /// Describes a table that the device has repeatedly failed to read.
     pub unreadable_table: Mutex<Option<String>>,
+    /// Whether the scrubber has found a table with a wrong checksum.
+    pub has_corrupt_table: AtomicBool,
 }

@@ -155,6 +155,7 @@ pub(crate) async fn assemble(
         request_metrics: Arc::default(),
         collectors: Default::default(),
         unreadable_table: Default::default(),
+        has_corrupt_table: Default::default(),
     });
     broker_records::serve(&broker);
     tasks.push(dead_letters::start(&broker));

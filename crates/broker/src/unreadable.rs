@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
@@ -34,7 +35,7 @@ const TRANSFERS_MAX: usize = 64;
 /// A follower that lacks more entries has to catch up before it leads.
 const LAG_ENTRIES_MAX: u64 = 16;
 
-/// Queries whether a broker has an unreadable table. Sent between brokers.
+/// Queries whether a broker has an unreadable or corrupt table. Sent between brokers.
 #[derive(Serialize, Deserialize)]
 struct HasUnreadableTable;
 
@@ -60,6 +61,17 @@ pub(crate) async fn poll(raft: &RaftNode) -> BTreeMap<u32, bool> {
     join_all(calls).await.into_iter().flatten().collect()
 }
 
+/// Whether all other live brokers have intact tables. A broker with a bad table can exit at any
+/// time, so no other broker may give up its data meanwhile.
+pub(crate) async fn are_peers_readable(raft: &RaftNode) -> bool {
+    let (polled, here) = (poll(raft).await, raft.replica().broker);
+    let mut others = raft
+        .peers()
+        .into_iter()
+        .filter(|it| it.alive && it.broker != here);
+    others.all(|peer| polled.get(&peer.broker) == Some(&false))
+}
+
 /// Runs until the task is aborted.
 pub(crate) async fn run(broker: Arc<Broker>) {
     peer_calls::serve(
@@ -67,6 +79,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         &broker,
         |broker, _, _: HasUnreadableTable| async move {
             broker.unreadable_table.lock().unpoisoned().is_some()
+                || broker.has_corrupt_table.load(Ordering::Relaxed)
         },
     );
     let mut failures = 0;
@@ -90,11 +103,8 @@ pub(crate) async fn run(broker: Arc<Broker>) {
         }
         if failures >= TRANSFER_AFTER {
             *broker.unreadable_table.lock().unpoisoned() = reason;
-            let readable = transfer_leadership(&broker.raft).await;
-            // Two brokers must not replace their directories at the same time.
-            let is_only_one =
-                readable.len() + 1 >= broker.raft.peers().iter().filter(|it| it.alive).count();
-            if failures >= REPLACE_AFTER && is_only_one {
+            transfer_leadership(&broker.raft).await;
+            if failures >= REPLACE_AFTER && are_peers_readable(&broker.raft).await {
                 let broker = broker.clone();
                 let replace = move || {
                     if store_bytes(&broker.config.data).is_ok_and(|it| can_be_rebuilt(&broker, it))
@@ -108,9 +118,9 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     }
 }
 
-/// Transfers the leadership of all partitions to brokers whose tables are readable, and returns
-/// those brokers. The other groups serve from memory.
-async fn transfer_leadership(raft: &RaftNode) -> Vec<u32> {
+/// Transfers the leadership of all partitions to brokers whose tables are readable. The other
+/// groups serve from memory.
+async fn transfer_leadership(raft: &RaftNode) {
     let peers = poll(raft).await.into_iter();
     let readable: Vec<u32> = peers
         .filter_map(|(id, is_unreadable)| (!is_unreadable).then_some(id))
@@ -123,7 +133,6 @@ async fn transfer_leadership(raft: &RaftNode) -> Vec<u32> {
         }
     });
     transfers.await;
-    readable
 }
 
 /// Chooses a voter on one of `brokers` that has caught up and has disk space.

@@ -10,6 +10,7 @@
 mod progress;
 
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use tracing::{error, info, warn};
 use crate::broker::Broker;
 use crate::metrics::collectors::ScrubMetrics;
 use crate::restart::{can_be_rebuilt, restart_process};
+use crate::unreadable::are_peers_readable;
 use progress::{Progress, pause_after};
 
 /// The file with the progress, in the store's directory.
@@ -70,6 +72,7 @@ async fn scrub(
         interval,
         progress: spawn_blocking(move || Progress::load(&file, now_ms)).await?,
         saved: None,
+        has_proven_corruption: false,
         repairs_checked_at: Instant::now(),
         metrics: ScrubMetrics::default(),
     };
@@ -94,6 +97,8 @@ struct Scrubber {
     /// What was last written to the file, and when.
     saved: Option<(Progress, Instant)>,
     repairs_checked_at: Instant,
+    /// The current pass has found a table with a wrong checksum.
+    has_proven_corruption: bool,
     metrics: ScrubMetrics,
 }
 
@@ -126,8 +131,15 @@ impl Scrubber {
         Ok(match step {
             Ok(mut step) => {
                 let failed_table = step.failed_table.take();
-                let (stored_bytes, is_first) =
-                    (step.stored_bytes, !self.progress.has_skipped_table);
+                let stored_bytes = step.stored_bytes;
+                // Each pass handles its first I/O error and its first proven corruption.
+                let is_first = match failed_table {
+                    Some(StorageError::Damaged { .. }) => {
+                        self.broker.has_corrupt_table.store(true, Ordering::Relaxed);
+                        !std::mem::replace(&mut self.has_proven_corruption, true)
+                    }
+                    _ => !self.progress.has_skipped_table,
+                };
                 self.progress.has_skipped_table |= failed_table.is_some();
                 let pause = self.advance(step);
                 if let Some(error) = failed_table.filter(|_| is_first) {
@@ -158,6 +170,10 @@ impl Scrubber {
         self.progress.cursor = step.next;
         if self.progress.cursor.is_none() {
             self.metrics.passes += 1;
+            let is_corrupt = std::mem::take(&mut self.has_proven_corruption);
+            self.broker
+                .has_corrupt_table
+                .store(is_corrupt, Ordering::Relaxed);
             self.progress.completed_at_ms = self.broker.raft.clock().now_ms();
             self.progress.has_corrupt_table = std::mem::take(&mut self.progress.has_skipped_table);
             let unrepaired = self.progress.unrepaired.len();
@@ -180,7 +196,11 @@ impl Scrubber {
         let is_saved = self.save().await?;
         // An I/O error has to repeat first: see `crate::unreadable`.
         let is_proven = matches!(damage, StorageError::Damaged { .. });
-        if is_saved && is_proven && can_be_rebuilt(&self.broker, stored_bytes) {
+        if is_saved
+            && is_proven
+            && are_peers_readable(&self.broker.raft).await
+            && can_be_rebuilt(&self.broker, stored_bytes)
+        {
             return spawn_blocking(move || restart_process(&damage)).await;
         }
         error!(error = %damage, "the scrubber found a corrupt table and can't repair it");

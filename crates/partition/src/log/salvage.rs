@@ -55,12 +55,23 @@ impl PartitionLog {
                 let live = log.view.read();
                 (live.log.applied_end().0 - 1, encode(&live))
             });
+            // A new replica may compute another input for that round. Once the round is confirmed,
+            // such a replica copies the majority's result.
+            if log.view.read().rounds.unconfirmed().is_some() {
+                return Err(io::Error::other(
+                    "a round of compaction is not confirmed yet",
+                ));
+            }
+            let is_deleted = log.view.log_start_offset() >= first.0.base_offset.0;
             match log.salvage(first.0, replayed, index, &reference) {
                 Ok(Salvage::Verified(state)) => Ok(state),
-                Ok(Salvage::DependsUntil(offset)) => Err(io::Error::other(format!(
-                    "retained records depend on a corrupt entry that was deleted; delete the \
-                     records before offset {offset} too"
+                Ok(Salvage::DependsUntil(offset)) if is_deleted => Err(io::Error::other(format!(
+                    "the records before offset {offset} depend on a corrupt entry that was \
+                     deleted; see \"Corrupt records\" in docs/MAINTENANCE.md"
                 ))),
+                Ok(Salvage::DependsUntil(_)) => Err(io::Error::other(
+                    "a corrupt entry remains until it is repaired, or purged with later entries",
+                )),
                 Err(error) => Err(io::Error::other(error)),
             }
         };
