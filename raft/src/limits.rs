@@ -74,6 +74,8 @@ pub(crate) const FLOW_BUDGET_BYTES_DEFAULT: usize = 256 * APPEND_BYTES_MAX;
 pub(crate) const LIVE_ALLOWANCE_BYTES_MAX: usize = 32 * APPEND_BYTES_MAX;
 /// Smaller commands, such as transaction markers and deletions, are proposed without credit.
 pub(crate) const CONTROL_COMMAND_BYTES_MAX: usize = APPEND_BYTES_MAX / 64;
+/// A write measures the unloaded disk if it shared the queue with at most this many bytes.
+pub(crate) const UNLOADED_BYTES_MAX: u64 = APPEND_BYTES_MAX as u64 / 16;
 /// Reads from disk that the groups of a node run at once, to replicate or to apply entries.
 pub(crate) const LOG_READS_MAX: usize = 8;
 /// Bytes of a snapshot in one message. The snapshot itself has no limit.

@@ -6,10 +6,8 @@ use std::time::Duration;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 
-use crate::limits::APPEND_BYTES_MAX;
+use crate::limits::UNLOADED_BYTES_MAX;
 
-/// A write measures the unloaded disk if it shared the queue with at most this many bytes.
-const UNLOADED_BYTES_MAX: u64 = APPEND_BYTES_MAX as u64 / 4;
 /// A lower sample replaces a peak after this time.
 const PEAK_HOLD: Duration = Duration::from_secs(1);
 /// The latency of the last write stops counting after this time.

@@ -229,10 +229,13 @@ impl Gate {
     }
 
     /// Charges the `bytes` that were read, and keeps their credit for [`Gate::take_credit`].
-    pub(crate) fn charge(&self, mut admitted: Admitted, bytes: usize) {
+    pub(crate) async fn charge(&self, mut admitted: Admitted, bytes: usize) {
         admitted.credit.resize(bytes);
         if let Some(tokens) = admitted.tokens {
             tokens.settle(bytes);
+        }
+        if admitted.class.is_paced() {
+            Box::pin(admitted.credit.pace()).await;
         }
         let mut state = self.lock();
         if admitted.class == Class::Live {

@@ -88,6 +88,7 @@ impl Flow {
                 bytes_min: APPEND_BYTES_MAX / 8,
                 bytes_initial: 2 * APPEND_BYTES_MAX,
                 credits_min: 1,
+                appends: 1,
             }),
             peers: RwLock::default(),
             state: Mutex::default(),

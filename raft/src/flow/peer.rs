@@ -38,6 +38,11 @@ impl Class {
     /// The classes whose windows count against the memory budget.
     pub(crate) const LIMITED: usize = Class::ALL.len() - 1;
 
+    /// Whether the appends are small and evenly spaced, which producers notice less.
+    pub(crate) fn is_paced(self) -> bool {
+        self == Class::Reassignment
+    }
+
     fn shape(self) -> Shape {
         let (bytes_min, bytes_initial) = match self {
             Class::Control => (usize::MAX / 2, usize::MAX / 2),
@@ -49,6 +54,7 @@ impl Class {
             bytes_min,
             bytes_initial,
             credits_min: 2,
+            appends: if self.is_paced() { 12 } else { 4 },
         }
     }
 

@@ -23,6 +23,7 @@ fn window(target: Duration) -> Arc<Window> {
         bytes_min: MIB / 8,
         bytes_initial: MIB,
         credits_min: 1,
+        appends: 4,
     });
     window.configure(Mode::Target(target), 64 * MIB);
     window

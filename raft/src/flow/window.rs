@@ -14,12 +14,15 @@ use std::time::Duration;
 
 use drave_storage::Unpoisoned;
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
 use crate::limits::{APPEND_BYTES_MAX, APPEND_BYTES_MIN};
 use crate::planted_bugs;
 
-/// A window is filled by at least this many appends, so that the link and the disk work at once.
-const APPENDS_PER_WINDOW: usize = 4;
+/// A paced window is sent within this share of a round trip, so that the pace is not its limit.
+const PACE_SHARE: f64 = 0.85;
+/// The timer cannot wait for less.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Each round trip adds this fraction of the minimum, so that competing windows become equal.
 const GROWTH_DIVISOR: f64 = 8.0;
 
@@ -32,6 +35,8 @@ pub(crate) struct Shape {
     pub(crate) bytes_initial: usize,
     /// Credits that may be in flight whatever their size.
     pub(crate) credits_min: usize,
+    /// This many appends fill the window, so that the link and the disk work at the same time.
+    pub(crate) appends: usize,
 }
 
 /// How a window admits writes.
@@ -58,6 +63,10 @@ struct State {
     credits: usize,
     /// Size of the last append if one entry exceeded the suggested size, else 0.
     oversize_bytes: usize,
+    /// The smoothed latency of writes, up to the target.
+    latency: Duration,
+    /// When the next paced write is due.
+    paced_until: Instant,
     /// The virtual finish time of the last admitted waiter.
     clock: u64,
     turns: u64,
@@ -80,7 +89,7 @@ impl State {
     }
 
     fn append_bytes(&self) -> usize {
-        (self.limit() / APPENDS_PER_WINDOW).clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX)
+        (self.limit() / self.shape.appends).clamp(APPEND_BYTES_MIN, APPEND_BYTES_MAX)
     }
 
     fn expected_bytes(&self) -> usize {
@@ -94,6 +103,7 @@ impl State {
             return;
         };
         let (bytes_min, bytes) = (self.shape.bytes_min as f64, self.limit.min(bytes as f64));
+        self.latency = (self.latency * 7 + latency.min(target)) / 8;
         let may_grow = !self.waiters.is_empty()
             || self.limit < self.shape.bytes_initial.max(2 * self.bytes) as f64;
         let growth = bytes_min / GROWTH_DIVISOR / self.limit;
@@ -122,6 +132,8 @@ impl Window {
             bytes: 0,
             credits: 0,
             oversize_bytes: 0,
+            latency: Duration::ZERO,
+            paced_until: Instant::now(),
             clock: 0,
             turns: 0,
             waiters: BTreeMap::new(),
@@ -241,6 +253,22 @@ impl Credit {
         state.oversize_bytes = if bytes > self.append_bytes { bytes } else { 0 };
         self.bytes = bytes;
         self.window.admit_waiters(state);
+    }
+
+    /// Spreads the window's writes over a round trip. One sync acknowledges many writes, so they
+    /// would otherwise travel as a burst that alternately floods and starves the disk.
+    pub(crate) async fn pace(&self) {
+        let now = Instant::now();
+        let due = {
+            let mut state = self.window.lock();
+            let share = self.bytes as f64 / state.limit().max(state.bytes).max(1) as f64;
+            let due = state.paced_until.max(now);
+            state.paced_until = due + state.latency.mul_f64(share * PACE_SHARE);
+            due
+        };
+        if due > now + PAUSE_MIN {
+            sleep_until(due - PAUSE_MIN).await;
+        }
     }
 
     /// Returns the credit of a write that has become durable.

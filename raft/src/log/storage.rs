@@ -270,7 +270,8 @@ impl LogStorage {
             };
             let admitted = gate.admit(read).await;
             let read = self.try_read(from, to, admitted.bytes_max).await?;
-            gate.charge(admitted, read.iter().flatten().map(LogEntry::weight).sum());
+            let bytes = read.iter().flatten().map(LogEntry::weight).sum();
+            gate.charge(admitted, bytes).await;
             match read {
                 Ok(entries) => return Ok(entries),
                 Err(error) => self.recover(error).await?,
