@@ -333,6 +333,11 @@ fn a_cluster_goes_to_this_program_and_back_and_forward_again_under_load() {
         assert_eq!(level(&cluster), before, "nobody raised it");
         is_whole(&kafka);
     }
+    if before == newest_level() {
+        // Both programs have the same feature level, so there is nothing to finalize.
+        check(&kafka, "written", &writers.stop());
+        return;
+    }
     let finalized = upgrade(&cluster, "finalize");
     assert_eq!(finalized["before"], before);
     assert!(level(&cluster) > before);

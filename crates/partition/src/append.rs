@@ -252,7 +252,9 @@ impl Appender {
 
     /// Proposes the first queued batches, if any are left.
     async fn send(&self, credit: Credit) -> Option<InFlight> {
-        let batches = Some(self.take_batches()).filter(|it| !it.is_empty())?;
+        // On a slow disk, a large entry would delay the other partitions.
+        let bytes_max = credit.append_bytes().min(APPEND_ENTRY_BYTES_MAX);
+        let batches = Some(self.take_batches(bytes_max)).filter(|it| !it.is_empty())?;
         let submitted = if self.min_insync.prepare() {
             let command = Self::command_of(&batches);
             self.group.submit_admitted(command, credit).await
@@ -298,12 +300,12 @@ impl Appender {
     }
 
     /// Takes the batches of the next entry from the queue.
-    fn take_batches(&self) -> Vec<QueuedBatch> {
+    fn take_batches(&self, bytes_max: usize) -> Vec<QueuedBatch> {
         let mut queue = self.lock();
         let mut batches = Vec::new();
         let mut bytes = 0;
         while let Some(first) = queue.batches.front() {
-            if !batches.is_empty() && bytes + first.batch.len() > APPEND_ENTRY_BYTES_MAX {
+            if !batches.is_empty() && bytes + first.batch.len() > bytes_max {
                 break;
             }
             let Some(first) = queue.batches.pop_front() else {

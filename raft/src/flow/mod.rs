@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drave_storage::Unpoisoned;
+use drave_storage::{SharedLog, Unpoisoned};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ use self::stall::StallDetector;
 use self::throttle::Throttles;
 use self::window::{Credit, Mode, Shape, Window};
 use crate::limits::{APPEND_BYTES_MAX, FLOW_BUDGET_BYTES_DEFAULT, LOG_READS_MAX};
-use crate::planted_bugs;
+use crate::{blocking, planted_bugs};
 
 /// How long proposals may queue for the local disk …
 const QUEUEING: Duration = Duration::from_millis(100);
@@ -73,7 +73,7 @@ pub(crate) struct Flow {
     pub(crate) disk: Arc<DiskMeter>,
     pub(crate) throttles: Throttles,
     /// Bounds the threads and buffers with which groups read their logs from disk.
-    pub(crate) reads: Semaphore,
+    reads: Semaphore,
 }
 
 impl Flow {
@@ -88,7 +88,7 @@ impl Flow {
                 bytes_min: APPEND_BYTES_MAX / 8,
                 bytes_initial: 2 * APPEND_BYTES_MAX,
                 credits_min: 1,
-                appends: 1,
+                appends: 2,
             }),
             peers: RwLock::default(),
             state: Mutex::default(),
@@ -118,6 +118,16 @@ impl Flow {
             self.has_proposed.store(true, Ordering::Relaxed);
         }
         self.proposals.acquire(Some(bytes)).await
+    }
+
+    /// Runs a blocking read of a group's log, in turn with those of the other groups.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        log: &SharedLog,
+        read: impl FnOnce(&SharedLog) -> T + Send + 'static,
+    ) -> std::io::Result<T> {
+        let (_turn, log) = (self.reads.acquire().await, log.clone());
+        blocking::run(log.never_blocks(), move || read(&log)).await
     }
 
     fn has_producers(&self) -> bool {

@@ -238,8 +238,8 @@ pub struct Credit {
 }
 
 impl Credit {
-    /// The size that the append should have.
-    pub(crate) fn append_bytes(&self) -> usize {
+    /// The size that the write should have.
+    pub fn append_bytes(&self) -> usize {
         self.append_bytes
     }
 

@@ -180,9 +180,12 @@ impl LogStorage {
         (head.committed_end, head.lineage.clone())
     }
 
-    /// The log in the store.
-    pub(crate) fn stored(&self) -> &SharedLog {
-        &self.log
+    /// Runs a blocking read of the log in the store.
+    pub(crate) async fn read_stored<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&SharedLog) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        self.flow.read(&self.log, read).await
     }
 
     /// Leadership that the stored vote tells of.
@@ -228,8 +231,8 @@ impl LogStorage {
         } else if let Some(entries) = self.log.read_tail(from, to, bytes_max) {
             Ok(entries)
         } else {
-            let (_turn, log) = (self.flow.reads.acquire().await, self.log.clone());
-            blocking::run(log.never_blocks(), move || log.read(from, to, bytes_max)).await?
+            self.read_stored(move |log| log.read(from, to, bytes_max))
+                .await?
         };
         Ok(read.map(|entries| entries.into_iter().map(LogEntry::from).collect()))
     }

@@ -34,6 +34,8 @@ const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 pub(crate) const ATTEMPT: Duration = Duration::from_millis(500);
 /// A successor that has proved that it keeps up is asked this many times before another one.
 const PROVEN_ATTEMPTS: u32 = 4;
+/// The name of a failing transfer in the broker's health.
+const TASK: &str = "leadership transfer";
 
 /// Transfers the leadership of a group, to `to` if possible. Returns when this replica no longer
 /// leads, or at once if another task hands it over.
@@ -96,7 +98,13 @@ async fn transfer(
         // The log no longer grows, so a voter that still lags may never catch up.
         let next = again.or_else(|| successor_within(node, group, 0));
         actions = group.step(Event::TransferTimedOut(next));
+        if actions.iter().any(is_attempt) {
+            node.repairs
+                .retries
+                .failed(TASK, Some(group.id), &"no other voter has taken over");
+        }
     }
+    node.repairs.retries.succeeded(TASK, Some(group.id));
 }
 
 fn is_attempt(action: &Action) -> bool {

@@ -2,6 +2,8 @@
 
 mod admission;
 mod appends;
+#[cfg(test)]
+mod appends_tests;
 pub(crate) mod confirmations;
 pub(crate) mod messages;
 pub(crate) mod network;

@@ -20,7 +20,6 @@ use drave_storage::{Entry, GroupId, SharedLog, SharedStore, Unpoisoned};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::blocking;
 use crate::limits::OFFLINE_READ_BYTES_MAX;
 use crate::log::lineage::TermHistory;
 use crate::log::storage::LogStorage;
@@ -220,9 +219,10 @@ impl ReplicaHistory {
     /// What is committed in the log.
     pub(crate) async fn committed(&self) -> std::io::Result<Committed> {
         let (end, lineage) = self.log.committed();
-        let log = self.log.stored().clone();
-        let read = move || last_command(&log, end);
-        let command = blocking::run(self.log.stored().never_blocks(), read).await?;
+        let command = self
+            .log
+            .read_stored(move |log| last_command(log, end))
+            .await?;
         Ok(Committed {
             end,
             lineage,

@@ -27,7 +27,7 @@ use crate::types::ReplicaId;
 pub(crate) const PAST_SERVICE: u8 = 0;
 const VERSION: u8 = 1;
 /// A leader that does not answer in this time is asked again.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Question {
@@ -208,9 +208,9 @@ async fn past_of(node: &NodeInner, question: &Question) -> Option<LeaderHistory>
         return None;
     }
     let lineage = group.past.lineage();
-    let (log, index) = (group.log.clone(), question.command);
-    let read = move || index.and_then(|index| entry_at(&log, index));
-    let command = blocking::run(group.log.never_blocks(), read).await.ok()?;
+    let index = question.command;
+    let read = node.flow.read(&group.log, move |log| entry_at(log, index?));
+    let command = read.await.ok()?;
     // Only a leader is sure to have everything.
     leads().then(|| LeaderHistory {
         lineage,

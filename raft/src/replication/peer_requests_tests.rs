@@ -21,14 +21,14 @@ use crate::replication::messages::{self, Append, AppendReply, RaftVote, kind};
 use crate::transport::{Inbound, Message, PeerEvent, ReplySender, Transport, TransportConfig};
 use crate::types::{Levels, ReplicaId};
 
-const GROUP: GroupId = GroupId(1024);
+pub(super) const GROUP: GroupId = GroupId(1024);
 const TERM: u64 = 3;
-const SOON: Duration = Duration::from_secs(20);
+pub(super) const SOON: Duration = Duration::from_secs(20);
 /// A response that does not wait for the disk usually arrives within this time.
-const PROMPT: Duration = Duration::from_millis(200);
+pub(super) const PROMPT: Duration = Duration::from_millis(200);
 
 /// A command that is its bytes.
-struct Payload(Bytes);
+pub(super) struct Payload(pub(super) Bytes);
 
 impl Command for Payload {
     fn encode(self) -> (u8, Bytes) {
@@ -41,7 +41,7 @@ impl Command for Payload {
 }
 
 /// A machine without a state.
-struct Nothing;
+pub(super) struct Nothing;
 
 impl StateMachine for Nothing {
     type Command = Payload;
@@ -69,7 +69,7 @@ impl Inbound for Deaf {
     fn on_resync_needed(&self, _: u32) {}
 }
 
-fn replica(broker: u32) -> ReplicaId {
+pub(super) fn replica(broker: u32) -> ReplicaId {
     let directory = u128::from(broker);
     ReplicaId { broker, directory }
 }
@@ -96,34 +96,38 @@ fn append(first: u64, end: u64) -> Message {
     messages::encode_append(GROUP.0, replica(2), append)
 }
 
-/// Starts a follower on `store`, and connects the leader to it.
-async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
+/// Starts broker 1 with `script`, and broker 2 as a real node on `store`.
+pub(super) async fn start_pair(
+    store: SharedStore,
+    voters: Vec<ReplicaId>,
+    script: Arc<dyn Inbound>,
+) -> (Arc<Transport>, Arc<RaftNode>) {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let (at_leader, at_follower) = (bind().await.expect("binds"), bind().await.expect("binds"));
+    let (at_scripted, at_real) = (bind().await.expect("binds"), bind().await.expect("binds"));
     let address =
         |listener: &TcpListener| crate::HostPort::from(listener.local_addr().expect("bound"));
-    let peers = vec![(1, address(&at_leader)), (2, address(&at_follower))];
+    let peers = vec![(1, address(&at_scripted)), (2, address(&at_real))];
     let node = NodeConfig {
         replica: replica(2),
         directory: None,
         cluster_id: Some(1),
         peers: peers.clone(),
-        listener: at_follower,
+        listener: at_real,
         peer_dead_after: Duration::from_secs(5),
         peers_max: 16,
         levels: Levels::default(),
         security: None,
     };
-    let follower = RaftNode::start(node, store).await.expect("starts");
+    let real = RaftNode::start(node, store).await.expect("starts");
     let spec = GroupSpec {
         group: GROUP,
-        replica: follower.replica(),
-        voters: Vec::new(),
+        replica: real.replica(),
+        voters,
         checkpoint_bytes: 1 << 30,
         purge_behind_checkpoints: None,
         commit_notice_wait: Duration::ZERO,
     };
-    follower.open_group(spec, Nothing).await.expect("opens");
+    real.open_group(spec, Nothing).await.expect("opens");
     let config = TransportConfig {
         local: replica(1),
         incarnation: 1,
@@ -136,8 +140,14 @@ async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
         levels: Levels::default(),
         security: None,
     };
-    let leader = Transport::new(config, Arc::new(|| 0), Arc::new(Deaf));
-    leader.start(at_leader).expect("starts");
+    let scripted = Transport::new(config, Arc::new(|| 0), script);
+    scripted.start(at_scripted).expect("starts");
+    (scripted, real)
+}
+
+/// Starts a follower on `store`, and connects the leader to it.
+async fn start(store: SharedStore) -> (Arc<Transport>, Arc<RaftNode>) {
+    let (leader, follower) = start_pair(store, Vec::new(), Arc::new(Deaf)).await;
     let deadline = Instant::now() + SOON;
     while leader.request(2, append(0, 0), SOON).await.is_err() {
         assert!(Instant::now() < deadline, "the follower does not answer");
@@ -263,4 +273,19 @@ async fn an_apply_does_not_overtake_a_queued_snapshot() {
     assert_eq!(status.applied, Some(99));
     leader.shutdown().await;
     syncing(&disk, follower.shutdown()).await;
+}
+
+#[tokio::test]
+async fn a_commit_index_of_a_later_term_is_ignored() {
+    let (leader, follower) = start(Arc::new(MemoryDisk::new(Sync::Always))).await;
+    let (_, mut stale) = messages::decode_append(&append(0, 10)).expect("decodes");
+    stale.leader_commit = Some(entry_id(TERM + 1, 9));
+    let stale = messages::encode_append(GROUP.0, replica(2), stale);
+    for message in [stale, probe(TERM, 4, true), probe(TERM, 9, false)] {
+        leader.request(2, message, SOON).await.expect("stored");
+    }
+    let group = follower.group(GROUP).expect("open");
+    assert_eq!(group.inner.network.log.committed().0, 5);
+    leader.shutdown().await;
+    follower.shutdown().await;
 }

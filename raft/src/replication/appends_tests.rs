@@ -1,0 +1,128 @@
+//! Tests a real leader against a scripted follower.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use drave_storage::memory::{MemoryDisk, Sync};
+use openraft::RaftLogReader;
+use openraft::entry::RaftEntry;
+use openraft::storage::RaftLogStorage;
+use tokio::time::{Duration, sleep, timeout};
+
+use super::peer_requests_tests::{GROUP, Nothing, PROMPT, Payload, SOON, replica, start_pair};
+use crate::log::entry::entry_id;
+use crate::replication::messages::{self, AppendReply, VoteHeader, VoteReply, kind};
+use crate::transport::{Inbound, Message, PeerEvent, ReplySender, Transport};
+use crate::{Group, RaftNode, ReplicaId, codec};
+
+/// Grants every vote and acknowledges every append.
+#[derive(Default)]
+struct Follower {
+    /// If set, the responses to appends wait here, each with whether its append had entries.
+    held: Mutex<Option<VecDeque<(bool, Message, ReplySender)>>>,
+}
+
+impl Inbound for Follower {
+    fn on_request(&self, _: ReplicaId, mut message: Message, reply: ReplySender) {
+        if let kind::PRE_VOTE | kind::VOTE = message.kind {
+            let VoteHeader { vote, last, .. } = codec::decode_message(&message.header).unwrap();
+            let granted = true;
+            message.header = codec::encode_message(&VoteReply {
+                vote,
+                granted,
+                last,
+            });
+            reply.send(message);
+        } else if message.kind == kind::APPEND {
+            let (_, append) = messages::decode_append(&message).unwrap();
+            let last = append.entries.last().map(RaftEntry::log_id);
+            let stored = last
+                .or(append.prev_log_id)
+                .map(|id| messages::id_record(&id));
+            message.header = codec::encode_message(&AppendReply::Stored(stored));
+            message.payload.clear();
+            match &mut *self.held.lock().unwrap() {
+                Some(held) => held.push_back((last.is_some(), message, reply)),
+                None => reply.send(message),
+            }
+        }
+    }
+
+    fn on_peer(&self, _: PeerEvent) {}
+    fn on_resync_needed(&self, _: u32) {}
+}
+
+impl Follower {
+    fn held_entries(&self) -> usize {
+        let held = self.held.lock().unwrap();
+        held.iter().flatten().filter(|it| it.0).count()
+    }
+
+    /// Sends the held responses up to the first that acknowledges entries.
+    fn release_entry(&self) {
+        let mut held = self.held.lock().unwrap();
+        while let Some((has_entries, message, reply)) = held.as_mut().unwrap().pop_front() {
+            reply.send(message);
+            if has_entries {
+                return;
+            }
+        }
+    }
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let polling = async {
+        while !condition() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(SOON, polling).await.unwrap();
+}
+
+async fn start(follower: Arc<Follower>) -> (Arc<Transport>, Arc<RaftNode>, Group<Nothing>) {
+    let store = Arc::new(MemoryDisk::new(Sync::Always));
+    let (transport, node) = start_pair(store, vec![replica(2), replica(1)], follower).await;
+    let group = node.group_of::<Nothing>(GROUP).unwrap();
+    until(|| group.ready_term().is_some()).await;
+    (transport, node, group)
+}
+
+/// After those responses, the follower may have restarted and voted for another leader.
+#[tokio::test]
+async fn responses_to_earlier_requests_do_not_confirm_a_read_barrier() {
+    let follower = Arc::new(Follower::default());
+    let (_transport, node, group) = start(follower.clone()).await;
+    group.read_barrier(SOON).await.unwrap();
+    *follower.held.lock().unwrap() = Some(VecDeque::new());
+    let mut proposals = Vec::new();
+    for count in 1..=2 {
+        proposals.push(group.submit(Payload(Bytes::new())).await.unwrap());
+        until(|| follower.held_entries() == count).await;
+    }
+    let mut barrier = Box::pin(group.read_barrier(SOON));
+    for proposal in proposals {
+        assert!(timeout(PROMPT / 4, &mut barrier).await.is_err());
+        follower.release_entry();
+        proposal.await.unwrap();
+    }
+    assert!(timeout(PROMPT, &mut barrier).await.is_err());
+    drop(follower.held.lock().unwrap().take());
+    barrier.await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_read_that_a_purge_has_overtaken_returns_no_entries() {
+    let (_transport, node, group) = start(Arc::default()).await;
+    let last = group.propose(Payload(Bytes::new()), SOON).await.unwrap();
+    let mut log = group.inner.network.log.clone();
+    log.purge(entry_id(last.term, last.index - 1))
+        .await
+        .unwrap();
+    for (from, count) in [(0, 0), (last.index - 1, 0), (last.index, 1)] {
+        let entries = log.limited_get_log_entries(from, last.index + 1).await;
+        assert_eq!(entries.unwrap().len(), count, "from {from}");
+    }
+    node.shutdown().await;
+}
