@@ -1,10 +1,10 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has four threads: the committer ([`crate::engine::committer`]), the housekeeper
-//! ([`crate::background::upkeep`]), the reclaimer ([`crate::background::reclaim`]) and the
-//! read-ahead thread ([`crate::engine::read_ahead`]). The first three run step functions, which the
-//! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
-//! stops the threads.
+//! An engine has five threads: the committer ([`crate::engine::committer`]), the housekeeper
+//! ([`crate::background::upkeep`]), the reclaimer ([`crate::background::reclaim`]), the deleter
+//! ([`crate::background::deleter`]) and the read-ahead thread ([`crate::engine::read_ahead`]). The
+//! first four run step functions, which the simulation runs on one thread. Dropping the engine
+//! writes and syncs what is queued, and then stops the threads.
 
 mod blocks;
 pub(crate) mod committer;
@@ -25,14 +25,15 @@ pub(crate) mod writer;
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
-use crate::background::upkeep;
+use crate::background::{deleter, upkeep};
 use crate::engine::committer::Committer;
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::recovery::Refusal;
@@ -60,6 +61,8 @@ use crate::store::{LogStore, StoreActivity};
 const JOURNAL: &str = "journal";
 /// Name of the ballast file.
 const BALLAST: &str = "ballast";
+/// Name of the file that reserves space for a startup.
+const STARTUP_RESERVE: &str = "startup-reserve";
 /// The size that is assumed for a file system that reports none.
 const UNKNOWN_DISK_BYTES: u64 = 64 << 30;
 /// Files and buffers are no smaller than on a disk of this size.
@@ -110,6 +113,7 @@ struct Threads {
     committer: JoinHandle<()>,
     housekeeper: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
+    deleter: JoinHandle<()>,
     read_ahead: JoinHandle<()>,
 }
 
@@ -137,13 +141,13 @@ impl Parts {
             reason,
         };
         let io = |doing| move |source: io::Error| StorageError::Io { doing, source };
-        let ballast = Ballast::open(
-            device.clone(),
-            path.join(BALLAST),
-            sizes.ballast_bytes,
-            options.keeps_ballast,
-        );
-        let ballast = Arc::new(ballast.map_err(io("measuring disk space"))?);
+        // Each file is deleted only if the startup still lacks space.
+        let [ballast, startup_reserve] = [BALLAST, STARTUP_RESERVE].map(|name| {
+            let (bytes, is_wanted) = (sizes.ballast_bytes, options.keeps_ballast);
+            Ballast::open(device.clone(), path.join(name), bytes, is_wanted)
+                .map_err(io("measuring disk space"))
+        });
+        let (ballast, startup_reserve) = (Arc::new(ballast?), startup_reserve?);
         let watermark_path = path.join(WATERMARK);
         let watermark = watermark::read(&watermark_path).map_err(|error| {
             if !watermark::is_damage(&error) {
@@ -200,16 +204,21 @@ impl Parts {
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
             packed_bytes: AtomicU64::new(0),
+            is_packing_paused: AtomicBool::new(false),
+            failures: Failures::default(),
             corrupt: Mutex::default(),
             sizes,
             device,
             ballast,
+            startup_reserve,
             ledger: Ledger::new(options.reserve_bytes),
             writer: Writer::new(options.queue_bytes_max),
             housekeeper,
             read_ahead: ReadAhead::default(),
         });
         shared.restore_ballast();
+        let reserved = shared.startup_reserve.restore_part();
+        shared.failures.check("reserving disk space", reserved);
         shared.measure_space().map_err(io("measuring disk space"))?;
         Ok(Parts {
             reclaimer: Reclaimer::new(compacts),
@@ -232,6 +241,7 @@ impl Parts {
             )?,
             housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
+            deleter: spawn("store-delete", Box::new(deleter::run))?,
             read_ahead: spawn(
                 "store-readahead",
                 Box::new(|shared| read_ahead::run(&shared.read_ahead, &shared.index)),
@@ -314,6 +324,7 @@ impl Threads {
         shared.housekeeper.close();
         join(self.housekeeper);
         join(self.reclaimer);
+        join(self.deleter);
         shared.writer.close();
         join(self.committer);
         finish(shared);
@@ -389,6 +400,10 @@ impl LogStore for Engine {
 
     fn measure_space(&self) -> io::Result<()> {
         self.shared.measure_space().map(drop)
+    }
+
+    fn housekeeping_failure(&self) -> Option<String> {
+        self.shared.failures.first()
     }
 
     fn start_packing(&self, interval: Duration) {

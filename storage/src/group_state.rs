@@ -4,6 +4,8 @@
 //! A gap in the log, a decreasing term or an index that is written twice is a bug in the caller. It
 //! causes a panic here, before anything reaches the disk.
 
+use std::sync::Arc;
+
 use crate::group_id::GroupId;
 use crate::log::{GroupState, TermStart, Write};
 
@@ -65,7 +67,10 @@ impl GroupState {
                 assert!(ascend, "{group}: records of a run out of order");
                 Effects::default()
             }
-            Write::Keys(_) | Write::TrimRun { .. } | Write::Repair(_) => Effects::default(),
+            Write::Keys(_)
+            | Write::DeleteKeys { .. }
+            | Write::TrimRun { .. }
+            | Write::Repair(_) => Effects::default(),
             Write::Drop => {
                 *self = GroupState::default();
                 Effects::default()
@@ -157,22 +162,26 @@ impl GroupState {
             }
         }
         let kept = self.checkpoints.partition_point(|at| *at < index);
-        effects.checkpoints_removed = self.checkpoints.drain(..kept).collect();
+        effects.checkpoints_removed = Arc::make_mut(&mut self.checkpoints).drain(..kept).collect();
         effects
     }
 
     fn add_checkpoint(&mut self, index: u64, keep: &[u64]) -> Effects {
         let first = self.first_index();
-        let mut removed = Vec::new();
-        self.checkpoints.retain(|at| {
-            let is_removed = *at < index && *at >= first && !keep.contains(at);
-            if is_removed {
-                removed.push(*at);
-            }
-            !is_removed
-        });
-        if let Err(place) = self.checkpoints.binary_search(&index) {
-            self.checkpoints.insert(place, index);
+        let checkpoints = Arc::make_mut(&mut self.checkpoints);
+        let [from, to] =
+            [first.min(index), index].map(|it| checkpoints.partition_point(|at| *at < it));
+        // Both lists ascend, so one pass compares them.
+        let mut keep = keep.to_vec();
+        keep.sort_unstable();
+        let mut keep = keep.into_iter().peekable();
+        let is_removed = |at: &mut u64| {
+            while keep.next_if(|kept| *kept < *at).is_some() {}
+            keep.peek() != Some(&*at)
+        };
+        let removed = checkpoints.extract_if(from..to, is_removed).collect();
+        if let Err(place) = checkpoints.binary_search(&index) {
+            checkpoints.insert(place, index);
         }
         Effects {
             checkpoints_removed: removed,

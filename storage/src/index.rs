@@ -7,6 +7,7 @@
 
 mod blocks;
 pub(crate) mod change;
+pub(crate) mod checkpoint_list;
 pub(crate) mod damage;
 pub(crate) mod entries;
 pub(crate) mod keys;
@@ -163,15 +164,12 @@ impl Index {
             let before = purged.map_or(0, |(index, _)| index.saturating_add(1));
             self.occupancy().know(group, before);
         }
-        let mut occupancy = self.occupancy();
-        let live = occupancy.live_in(segment, stored);
-        occupancy.looked_at(segment, &live, deletions);
-        Ok(live)
+        Ok(self.occupancy().estimate(segment, stored, deletions))
     }
 
-    /// Updates the oldest estimate of a segment's live bytes. Returns `false` if all are current.
+    /// Updates one outdated estimate of a segment's live bytes. Returns `false` if all are current.
     pub(crate) fn estimate_next(&self) -> Result<bool, Error> {
-        let Some(segment) = self.occupancy().to_look_at() else {
+        let Some(segment) = self.occupancy().next_outdated() else {
             return Ok(false);
         };
         self.held_in(segment).map(|_| true)

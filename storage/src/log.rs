@@ -98,8 +98,8 @@ pub struct GroupState {
     /// First index of every term in the log, ascending. After a purge, the first term left starts
     /// at the first entry left.
     pub term_starts: Vec<TermStart>,
-    /// Indexes of the stored checkpoints, ascending.
-    pub checkpoints: Vec<u64>,
+    /// Indexes of the stored checkpoints, ascending. A long log has many, so clones share them.
+    pub checkpoints: Arc<Vec<u64>>,
 }
 
 /// Called once: when a write is durable, or with the error that ends the store.
@@ -147,6 +147,14 @@ pub enum Write {
     /// Puts (`Some`) and deletes (`None`) key-value pairs of the group's owner, which the store
     /// does not interpret.
     Keys(Vec<(Bytes, Option<Bytes>)>),
+    /// Deletes the owner's pairs with `from <= key < to`, in constant time. Each such write slows
+    /// down reads until the next flush, so [`Write::Keys`] is better for a few pairs.
+    DeleteKeys {
+        /// The first key to delete.
+        from: Bytes,
+        /// The first key to keep.
+        to: Bytes,
+    },
     /// Adds records to a run, behind those that it has.
     Run {
         /// Number of the run.

@@ -113,6 +113,7 @@ impl View {
                 }
             }
             Write::Keys(pairs) => group.change_keys(pairs),
+            Write::DeleteKeys { from, to } => group.keys.retain(|key, _| *key < from || *key >= to),
             Write::Run { run, records } => {
                 let records = records.into_iter();
                 let records = records.map(|record| ((run, record.position), record.bytes));

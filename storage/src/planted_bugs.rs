@@ -77,6 +77,26 @@ pub(crate) const FORGET_OPEN_PACKS: PlantedBug = PlantedBug::named("forget-open-
 /// A block includes a pack whose checksum is wrong.
 pub(crate) const SKIP_BLOCK_CHECKSUM: PlantedBug = PlantedBug::named("skip-block-checksum");
 
+/// A gap between a group's ranges in a segment includes the first entry after it.
+pub(crate) const GAP_INCLUDES_END: PlantedBug = PlantedBug::named("gap-includes-end");
+
+/// Hole punching overlooks a payload that starts in an earlier window.
+pub(crate) const PUNCH_ACROSS_WINDOWS: PlantedBug = PlantedBug::named("punch-across-windows");
+
+/// The listing of a segment continues at the next key, although a slice can get a lower one.
+pub(crate) const RESUME_AT_NEXT_KEY: PlantedBug = PlantedBug::named("resume-at-next-key");
+
+/// A pack segment is not recorded as holding the single payloads that were moved to it.
+pub(crate) const FORGET_SURVIVORS: PlantedBug = PlantedBug::named("forget-survivors");
+
+/// A deletion of a key range includes the first key to keep.
+pub(crate) const DELETE_KEYS_INCLUDES_END: PlantedBug =
+    PlantedBug::named("delete-keys-includes-end");
+
+/// A purge of many checkpoints includes the one at the purge point.
+pub(crate) const PURGE_BOUNDARY_CHECKPOINT: PlantedBug =
+    PlantedBug::named("purge-boundary-checkpoint");
+
 /// Steps of the store. Each can be the last thing that a process does.
 pub mod last_step {
     use super::PlantedBug;

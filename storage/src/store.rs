@@ -59,6 +59,11 @@ pub trait LogStore: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Describes a background job whose last attempt has failed. The store retries the job.
+    fn housekeeping_failure(&self) -> Option<String> {
+        None
+    }
+
     /// Rewrites small entries as contiguous packs from now on, at most once per `interval`. The
     /// first pack raises the format version, so that releases without packs refuse the store.
     fn start_packing(&self, _interval: Duration) {}

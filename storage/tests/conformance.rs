@@ -199,7 +199,7 @@ claims! {
             assert_eq!(state.last, Some((59, 5)));
             let starts = [TermStart { term: 2, index: 26 }, TermStart { term: 5, index: 40 }];
             assert_eq!(state.term_starts, starts);
-            assert_eq!(state.checkpoints, [25, 35]);
+            assert_eq!(*state.checkpoints, [25, 35]);
             assert_eq!(store.checkpoint(G, 5).unwrap(), None);
             assert_eq!(store.checkpoint(G, 25).unwrap(), Some(checkpoint(25, 1)));
             assert_eq!(store.read(G, 25, 60, ALL).unwrap(), vec![]);
@@ -255,7 +255,7 @@ claims! {
         keep(bench.store(), 6, &[2]);
         for _ in 0..2 {
             let store = bench.store();
-            assert_eq!(store.open_group(G).unwrap().checkpoints, [2, 6]);
+            assert_eq!(*store.open_group(G).unwrap().checkpoints, [2, 6]);
             assert_eq!(store.checkpoint(G, 4).unwrap(), None);
             assert_eq!(store.checkpoint(G, 6).unwrap(), Some(checkpoint(6, 1)));
             bench.reopen();
@@ -275,7 +275,7 @@ claims! {
         }
         for _ in 0..2 {
             let store = bench.store();
-            assert_eq!(store.open_group(G).unwrap().checkpoints, [4]);
+            assert_eq!(*store.open_group(G).unwrap().checkpoints, [4]);
             assert_eq!(store.scan(G, b"", b"z", ALL).unwrap(), [(Bytes::from("b"), Bytes::from("3"))]);
             bench.reopen();
         }

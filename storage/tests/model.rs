@@ -106,7 +106,7 @@ fn write_of(store: &dyn LogStore, group: GroupId, step: &Step, term: &mut u64) -
         Step::Checkpoint { part, keep } => {
             let index = within(part)?;
             let keep = if keep {
-                state.checkpoints.clone()
+                state.checkpoints.to_vec()
             } else {
                 vec![]
             };
@@ -152,7 +152,7 @@ fn assert_same(engine: &dyn LogStore, model: &dyn LogStore) {
             engine.read(group, first, u64::MAX, ALL).unwrap(),
             model.read(group, first, u64::MAX, ALL).unwrap()
         );
-        for index in state.checkpoints {
+        for &index in state.checkpoints.iter() {
             assert_eq!(
                 engine.checkpoint(group, index).unwrap(),
                 model.checkpoint(group, index).unwrap()

@@ -289,6 +289,8 @@ pub(crate) fn disk_bytes(folder: &Path) -> u64 {
         return 0;
     };
     let size = |entry: std::fs::DirEntry| match entry.path() {
+        // Reserved space of a fixed size, whatever the topics hold.
+        path if path.ends_with("startup-reserve") => 0,
         path if path.is_dir() => disk_bytes(&path),
         // The file may have been deleted since.
         path => path.metadata().map_or(0, |metadata| {

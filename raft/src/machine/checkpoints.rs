@@ -44,9 +44,21 @@ impl Held {
 }
 
 impl Inner {
+    /// The number of checkpoints before `index`.
+    fn count_before(&self, index: u64) -> usize {
+        self.held.partition_point(|held| held.index < index)
+    }
+
+    fn get_mut(&mut self, index: u64) -> Option<&mut Held> {
+        let at = self.count_before(index);
+        self.held.get_mut(at).filter(|held| held.index == index)
+    }
+
     fn newest_before(&self, index: u64) -> Option<u64> {
-        let is_usable = |held: &&Held| held.stored && held.retained && held.index < index;
-        self.held.iter().rfind(is_usable).map(|held| held.index)
+        let mut before = self.held[..self.count_before(index)].iter();
+        before
+            .rfind(|held| held.stored && held.retained)
+            .map(|held| held.index)
     }
 
     /// Drops the restart checkpoint, if there is one, for a new one at `index`. Returns `false` if
@@ -132,13 +144,12 @@ impl Checkpoints {
     /// if it is of no use: the boundary has reached it, or there is one at `index` already.
     pub(crate) fn insert(&self, index: u64) -> bool {
         let mut inner = self.lock();
-        let is_held = |held: &Held| held.retained && held.index == index;
-        if inner.boundary >= Some(index) || inner.held.iter().any(is_held) {
+        if inner.boundary >= Some(index) || inner.get_mut(index).is_some_and(|held| held.retained) {
             return false;
         }
         // Only the newest one may be a restart checkpoint.
         (inner.held).pop_if(|last| !last.retained && last.index <= index);
-        let place = inner.held.partition_point(|held| held.index < index);
+        let place = inner.count_before(index);
         let held = Held {
             index,
             stored: false,
@@ -156,7 +167,7 @@ impl Checkpoints {
     /// Notes that the store has written the checkpoint.
     pub(crate) fn mark_stored(&self, index: u64) {
         let mut inner = self.lock();
-        if let Some(held) = inner.held.iter_mut().find(|held| held.index == index) {
+        if let Some(held) = inner.get_mut(index) {
             held.stored = true;
         }
     }

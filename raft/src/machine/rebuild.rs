@@ -78,7 +78,7 @@ pub(crate) async fn store(
     let write = Write::Checkpoint {
         checkpoint,
         // The purge deletes the earlier ones. Until then one of them is the group's snapshot.
-        keep: log.state().checkpoints,
+        keep: log.state().checkpoints.to_vec(),
         keys: Vec::new(),
     };
     let (done, stored) = oneshot::channel();

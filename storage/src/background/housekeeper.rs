@@ -1,5 +1,6 @@
 //! The mailbox of the background threads ([`crate::background::upkeep`],
-//! [`crate::background::reclaim`]), and the writer of the watermark.
+//! [`crate::background::reclaim`], [`crate::background::deleter`]), and
+//! the writer of the watermark.
 //!
 //! The watermark is a small separate file that records how far the journal is known to be synced.
 //! If recovery ends below the watermark, synced data was lost, and the replica must not vote.
@@ -36,6 +37,7 @@ struct Mailbox {
     /// The next round of upkeep begins without a pause.
     is_upkeep_urgent: bool,
     is_reclaim_due: bool,
+    is_deletion_due: bool,
     closing: bool,
 }
 
@@ -164,6 +166,20 @@ impl Housekeeper {
         drop(self.wait(deadline, |it| it.is_reclaim_due));
         let mut mailbox = self.wait(Some(Instant::now() + pause), |_| false);
         mailbox.is_reclaim_due = false;
+        !mailbox.closing
+    }
+
+    /// Notes that spare journal files may be surplus.
+    pub(crate) fn request_deletion(&self) {
+        if !std::mem::replace(&mut self.lock().is_deletion_due, true) {
+            self.wake.notify_all();
+        }
+    }
+
+    /// Waits for [`Housekeeper::request_deletion`]. Returns `false` when the store closes.
+    pub(crate) fn wait_for_surplus(&self) -> bool {
+        let mut mailbox = self.wait(None, |it| it.is_deletion_due);
+        mailbox.is_deletion_due = false;
         !mailbox.closing
     }
 

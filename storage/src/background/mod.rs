@@ -1,12 +1,17 @@
 //! Background jobs: packing, garbage collection, flushes and the watermark.
 
 pub(crate) mod collector;
+pub(crate) mod deleter;
+mod evacuation;
+pub(crate) mod failures;
 pub(crate) mod housekeeper;
 pub(crate) mod idle;
 mod pack_batch;
 mod pack_schedule;
+mod pack_segment;
 pub(crate) mod packer;
 pub(crate) mod reclaim;
 mod rewrite;
 mod slices;
+mod survey;
 pub(crate) mod upkeep;

@@ -120,6 +120,7 @@ fn read_log(
             break;
         }
     }
+    batch.rewrite.group.lock().packer_index = next;
     let settled = plan.pieces[..plan.settled].last();
     if let Some((last, position)) = skipped.or(settled.map(|it| (it.last(), it.end()))) {
         let cursor = PackCursor {

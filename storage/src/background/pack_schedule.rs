@@ -77,10 +77,10 @@ impl Packing {
             }
             Ok(progress != Progress::Idle)
         });
-        let has_work = has_work.unwrap_or_else(|error| {
-            tracing::warn!(%error, "failed to pack small entries; they stay in the journal");
-            self.packer.is_in_pass()
-        });
+        // A log that has failed waits for the next pass.
+        let is_complete = |_: &bool| !self.packer.has_failed_logs();
+        let has_work = shared.failures.check_part("packing", has_work, is_complete);
+        let has_work = has_work.unwrap_or(self.packer.is_in_pass());
         has_work.then_some(if is_urgent { SLICE } else { PAUSE })
     }
 }

@@ -8,12 +8,12 @@
 //! entirely dead and need no moves. The packer pauses while the disk is under pressure.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::background::collector::Progress;
 use crate::background::pack_batch::{Batch, Stop, visit_log};
+use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
 use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
@@ -21,10 +21,9 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::change::PackChange;
 use crate::index::reader::io_error;
-use crate::journal::PackWriter;
-use crate::planted_bugs::{PACK_INTO_OLD_SEGMENT, last_step};
+use crate::planted_bugs::last_step;
 use crate::poison::Unpoisoned;
-use crate::space::ledger::{Pressure, Priority};
+use crate::space::ledger::Pressure;
 
 /// Full packs per chunk. A sync of the journal can wait for one chunk.
 const CHUNK_PACKS: usize = 2;
@@ -69,9 +68,10 @@ pub(crate) struct Packer {
     needs_pass: bool,
     /// The index that each unfinished search for a last blob has reached.
     blob_searches: HashMap<GroupId, u64>,
+    /// The logs whose last visit has ended with an error.
+    failed: HashSet<GroupId>,
     phase: Phase,
-    writer: Option<PackWriter>,
-    has_format: bool,
+    segment: PackSegment,
     unflushed_packs: usize,
 }
 
@@ -84,10 +84,15 @@ impl Packer {
         let pending: HashSet<GroupId> = self.pending.iter().map(|group| group.id).collect();
         self.blob_searches
             .retain(|group, _| pending.contains(group));
+        self.failed = (groups.iter().map(|it| it.id))
+            .filter(|id| self.failed.contains(id))
+            .collect();
         groups.retain(|it| !pending.contains(&it.id) && !self.finished.contains_key(&it.id));
         groups.sort_unstable_by_key(|group| group.id);
         self.pending.extend(groups);
         self.needs_pass = false;
+        // A pass that is behind may never end.
+        shared.index.occupancy().end_deferrals();
     }
 
     pub(crate) fn is_in_pass(&self) -> bool {
@@ -104,12 +109,20 @@ impl Packer {
         self.needs_pass
     }
 
+    pub(crate) fn has_failed_logs(&self) -> bool {
+        !self.failed.is_empty()
+    }
+
     pub(crate) fn step(
         &mut self,
         shared: &Shared,
         pressure: Pressure,
         is_urgent: bool,
     ) -> Result<Progress, StorageError> {
+        let is_paused = pressure > Pressure::None || !self.segment.has_space(shared);
+        if !shared.is_packing_paused.swap(is_paused, Ordering::Relaxed) && is_paused {
+            shared.index.occupancy().end_deferrals();
+        }
         match std::mem::take(&mut self.phase) {
             Phase::Queued(ticket) if !shared.writer.is_written(ticket) => {
                 self.phase = Phase::Queued(ticket);
@@ -124,16 +137,14 @@ impl Packer {
             }
             _ if pressure > Pressure::None => {
                 // Garbage collection may then free the dead parts of the segment.
-                let was_open = self.seal(shared);
+                let was_open = self.segment.seal(shared);
                 Ok(if was_open {
                     Progress::Worked
                 } else {
                     Progress::Idle
                 })
             }
-            // A new segment must not cause the pressure that would seal it at once.
-            _ if self.writer.is_none() && !has_space_for_segments(shared) => Ok(Progress::Idle),
-            _ if self.pending.is_empty() => Ok(Progress::Idle),
+            _ if is_paused || self.pending.is_empty() => Ok(Progress::Idle),
             _ if self.unflushed_packs >= UNFLUSHED_PACKS_MAX => {
                 self.unflushed_packs = 0;
                 (shared.index.flush())
@@ -148,15 +159,6 @@ impl Packer {
     fn retry(&mut self, group: GroupId) {
         self.finished.remove(&group);
         self.needs_pass = true;
-    }
-
-    /// Ends the writes to the pack segment. No change that refers to it may be queued.
-    fn seal(&mut self, shared: &Shared) -> bool {
-        let was_open = self.writer.take().is_some();
-        if was_open {
-            shared.index.occupancy().seal_packs();
-        }
-        was_open
     }
 
     /// Reads the next chunk.
@@ -186,9 +188,11 @@ impl Packer {
                         .iter()
                         .for_each(|it: &Batch| self.retry(it.rewrite.group.id));
                     self.retry(group.id);
+                    self.failed.insert(group.id);
                     return Err(error);
                 }
             };
+            self.failed.remove(&group.id);
             batches.extend(Some(batch).filter(|batch| !batch.rewrite.packs.is_empty()));
             work += VISIT_BYTES + visit.work;
             let turn_bytes = std::mem::take(&mut self.turn_bytes) + visit.work;
@@ -206,6 +210,9 @@ impl Packer {
                 }
             }
         }
+        if self.pending.is_empty() {
+            shared.index.occupancy().end_deferrals();
+        }
         if !batches.is_empty() {
             self.phase = Phase::Read(batches);
         }
@@ -218,16 +225,9 @@ impl Packer {
         shared: &Shared,
         mut batches: Vec<Batch>,
     ) -> Result<Progress, StorageError> {
-        let written = self.require_format(shared).and_then(|()| {
-            self.append(shared, &mut batches)
-                .map_err(|source| StorageError::Io {
-                    doing: "writing packs",
-                    source,
-                })
-        });
-        if let Err(error) = written {
-            // A failed sync may have lost any of the new pages.
-            self.seal(shared);
+        if let Err(error) = self.append(shared, &mut batches) {
+            self.failed
+                .extend(batches.iter().map(|it| it.rewrite.group.id));
             batches
                 .iter()
                 .for_each(|it| self.retry(it.rewrite.group.id));
@@ -247,66 +247,23 @@ impl Packer {
         Ok(Progress::Waiting(last_ticket))
     }
 
-    fn require_format(&mut self, shared: &Shared) -> Result<(), StorageError> {
-        if !self.has_format {
-            (shared.index.require_format_with_packs())
-                .map_err(|it| io_error(shared.index.db.path(), "writing the format version", it))?;
-            self.has_format = true;
-        }
-        Ok(())
-    }
-
     /// Writes and syncs the extents of a chunk, and sets the places of its packs.
-    fn append(&mut self, shared: &Shared, batches: &mut [Batch]) -> io::Result<()> {
+    fn append(&mut self, shared: &Shared, batches: &mut [Batch]) -> Result<(), StorageError> {
         let extents = batches.iter().flat_map(|batch| &batch.extents);
         let chunk = extents.map(|it| &it[..]).collect::<Vec<_>>().concat();
-        if chunk.is_empty() {
-            return Ok(());
-        }
-        if !shared
-            .ledger
-            .take(Priority::Replication, chunk.len() as u64)
-        {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        // The occupancy ignores a group in all segments that began before its deletion.
-        let is_usable = |writer: &PackWriter| {
-            let occupancy = shared.index.occupancy();
-            let is_ignored = |it: &Batch| occupancy.ignores(it.rewrite.group.id, writer.segment());
-            writer.has_room(chunk.len())
-                && (!batches.iter().any(is_ignored) || PACK_INTO_OLD_SEGMENT.is_planted())
-        };
-        let writer = match self.writer.take() {
-            Some(writer) if is_usable(&writer) => self.writer.insert(writer),
-            _ => self.writer.insert(begin_segment(shared)?),
-        };
+        let groups: Vec<_> = batches.iter().map(|it| it.rewrite.group.id).collect();
         let bytes = chunk.len() as u64;
-        let mut offset = writer.append(chunk)?;
+        let Some(mut at) = self.segment.append(shared, &groups, chunk)? else {
+            return Ok(());
+        };
         last_step::PACKED.end_here();
         shared.packed_bytes.fetch_add(bytes, Ordering::Relaxed);
         for change in batches.iter_mut().flat_map(|it| &mut it.rewrite.packs) {
             if let PackChange::New { pack, .. } = change {
-                (pack.place.segment, pack.place.offset) = (writer.segment(), offset);
-                offset += pack.place.bytes;
+                (pack.place.segment, pack.place.offset) = (at.segment, at.offset);
+                at.offset += pack.place.bytes;
             }
         }
         Ok(())
     }
-}
-
-fn has_space_for_segments(shared: &Shared) -> bool {
-    let bytes = 2 * u64::from(shared.sizes.segment_bytes);
-    shared.ledger.pressure_after(bytes) == Pressure::None
-}
-
-/// Seals the open pack segment, if there is one, and starts another.
-fn begin_segment(shared: &Shared) -> io::Result<PackWriter> {
-    let index = &shared.index;
-    index.occupancy().seal_packs();
-    let after = index.end().segment;
-    let writer = PackWriter::begin(&index.segments, after, shared.sizes.segment_bytes)?;
-    index.occupancy().open_packs(writer.segment());
-    // Every record that refers to a pack segment is in a journal segment with a higher number.
-    shared.writer.roll();
-    Ok(writer)
 }

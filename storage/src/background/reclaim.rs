@@ -36,7 +36,9 @@ const BLOB_BYTES_MIN: u64 = 16 << 20;
 /// RocksDB approximates the size of a range in whole blocks.
 const BLOCK_BYTES: u64 = 16 << 10;
 const PAUSE: Duration = Duration::from_millis(500);
-/// The pause after a survey is at least this multiple of its duration.
+/// A survey that waited for a hung disk must not suspend the reclaimer long after it.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Within these limits, the pause after a survey is this multiple of its duration.
 const SURVEY_PAUSE_RATIO: u32 = 10;
 
 /// A key range with few or no live keys.
@@ -100,19 +102,21 @@ impl Reclaimer {
             while !shared.housekeeper.is_closing() {
                 let step = self.step(shared);
                 surveying.get_or_insert(began.elapsed());
-                match step {
-                    Ok(true) => {}
-                    Ok(false) => break,
-                    Err(error) => {
-                        tracing::warn!(%error, "can't reclaim space in the index");
-                        break;
-                    }
+                let has_work = shared
+                    .failures
+                    .check_part("compacting the index", step, |more| !more);
+                if has_work.is_none() {
+                    // The failed survey has consumed the deletions that made it due.
+                    self.surveyed_at = None;
+                }
+                if has_work != Some(true) {
+                    break;
                 }
             }
             // Another program can free or take space at any time.
             let is_waiting = !self.compacts || self.surveyed_at != Some(Pressure::None);
             deadline = is_waiting.then_some(began);
-            pause = PAUSE.max(surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO);
+            pause = (surveying.unwrap_or_default() * SURVEY_PAUSE_RATIO).clamp(PAUSE, PAUSE_MAX);
         }
     }
 

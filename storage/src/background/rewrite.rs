@@ -11,6 +11,7 @@ use crate::engine::shared::Shared;
 use crate::group_state::Effects;
 use crate::index::change::{Change, Garbage, PackChange};
 use crate::index::damage::Repair;
+use crate::journal::{Place, Position};
 use crate::limits::RECORD_OVERHEAD_BYTES;
 use crate::log::{GroupState, Write};
 use crate::planted_bugs::{IGNORE_REWRITES, MOVE_TRUNCATED};
@@ -60,6 +61,39 @@ impl Rewrite {
         .sum()
     }
 
+    /// The payloads and packs that the change writes again.
+    pub(super) fn moved(&self) -> impl Iterator<Item = &[u8]> {
+        let packs = self.packs.iter().filter_map(|change| match change {
+            PackChange::Moved(encoded) => Some(&encoded.extent[..]),
+            _ => None,
+        });
+        packs.chain(self.moves.iter().map(|entry| &entry.payload[..]))
+    }
+
+    /// Refers to a durable copy of [`Rewrite::moved`] that starts `at`, instead of writing those
+    /// bytes to the journal. Advances `at` to the end of the copy.
+    pub(super) fn refer_to_copy(&mut self, at: &mut Position) {
+        let mut next_place = |bytes: usize| {
+            let (Position { segment, offset }, bytes) = (*at, bytes as u32);
+            at.offset += bytes;
+            Place {
+                segment,
+                offset,
+                bytes,
+            }
+        };
+        for change in &mut self.packs {
+            if let PackChange::Moved(encoded) = change {
+                encoded.pack.place = next_place(encoded.extent.len());
+                *change = PackChange::CopiedPack(encoded.pack);
+            }
+        }
+        for Repair { key, payload } in self.moves.drain(..) {
+            self.packs
+                .push(PackChange::CopiedEntry(key, next_place(payload.len())));
+        }
+    }
+
     /// Queues the change unless it is outdated. Returns a ticket and whether it is queued. The
     /// ticket also follows every earlier write of the group.
     pub(super) fn queue(mut self, shared: &Shared) -> (u64, bool) {
@@ -73,7 +107,8 @@ impl Rewrite {
         let first = inner.state.first_index();
         self.moves.retain(|entry| entry.key.index >= first);
         self.packs.retain(|change| match change {
-            PackChange::New { pack, .. } => pack.last >= first,
+            PackChange::New { pack, .. } | PackChange::CopiedPack(pack) => pack.last >= first,
+            PackChange::CopiedEntry(key, _) => key.index >= first,
             PackChange::Moved(encoded) => encoded.pack.last >= first,
             PackChange::Split(_) | PackChange::Cursor(_) => true,
         });
@@ -91,6 +126,7 @@ impl Rewrite {
             garbage: self.garbage,
             submission: inner.submission,
             table: None,
+            marker_corrections: None,
         };
         inner.rewrite_ticket = shared.writer.push(Some(change), None, bytes);
         (inner.rewrite_ticket, true)

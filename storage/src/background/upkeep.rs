@@ -24,6 +24,8 @@ const PAUSE_PRESSED: Duration = Duration::from_millis(100);
 const ESTIMATING: Duration = Duration::from_millis(20);
 /// Garbage collection tries pinned segments again after this time.
 const PINNED: Duration = Duration::from_secs(60);
+/// Empty segments that one step frees.
+const FREED_SEGMENTS_MAX: usize = 256;
 
 impl Shared {
     /// Flushes the index if a startup would replay too much, or if enough dead bytes wait for the
@@ -74,10 +76,11 @@ impl Shared {
         Ok(self.ballast.make_room(needed)? >= needed)
     }
 
-    /// Frees the segments that have no live payload. Returns whether there were any.
+    /// Frees some segments that have no live payload. Returns whether there were any.
     pub(crate) fn free_empty_segments(&self) -> Result<bool, StorageError> {
         let index = &self.index;
-        let empty = index.occupancy().empty_before(index.flushed_segment());
+        let mut empty = index.occupancy().empty_before(index.flushed_segment());
+        empty.truncate(FREED_SEGMENTS_MAX);
         if empty.is_empty() {
             return Ok(false);
         }
@@ -122,11 +125,7 @@ pub(crate) fn run(shared: &Shared) {
         }
         packing.schedule(shared, now, synced_bytes > 0);
         let packs_after = packing.run(shared);
-        let next = round(shared, &mut collector).unwrap_or_else(|error| {
-            // The journal keeps all data. If the error matters, the committer will get it too.
-            tracing::warn!(%error, "can't free disk space");
-            Next::After(PAUSE)
-        });
+        let next = round(shared, &mut collector);
         if index.occupancy().has_pinned() {
             unpin_at.get_or_insert(now + PINNED);
         }
@@ -144,16 +143,22 @@ pub(crate) fn run(shared: &Shared) {
 }
 
 /// When the next round begins.
-enum Next {
+pub(crate) enum Next {
     After(Duration),
     /// This long after something was written.
     OnWork(Duration),
 }
 
-fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageError> {
-    let index = &shared.index;
-    let measure = || shared.measure_space().map_err(io("measuring disk space"));
-    let pressure = measure()?;
+/// Gives each job a slice. A job that fails does not keep the others from freeing space.
+pub(crate) fn round(shared: &Shared, collector: &mut Collector) -> Next {
+    let (index, failures) = (&shared.index, &shared.failures);
+    let attempt =
+        |job, result: Result<bool, StorageError>| failures.check(job, result) == Some(true);
+    let measure = || {
+        let measured = failures.check("measuring disk space", shared.measure_space());
+        measured.unwrap_or_else(|| shared.ledger.pressure())
+    };
+    let pressure = measure();
     let (estimating, pause) = match pressure {
         Pressure::None => (ESTIMATING, PAUSE),
         Pressure::Tight | Pressure::Critical => (SLICE, PAUSE_PRESSED),
@@ -161,37 +166,48 @@ fn round(shared: &Shared, collector: &mut Collector) -> Result<Next, StorageErro
     let estimates = repeat(estimating, || {
         let estimated = index.estimate_next();
         estimated.map_err(|error| io_error(index.db.path(), "reading the index", error))
-    })?;
-    let free = |pressure| {
-        shared.free_empty_segments()?;
-        repeat(SLICE, || Ok(index.segments.delete_surplus(pressure)))
+    });
+    let estimates =
+        failures.check_part("estimating garbage", estimates, |more| !more) == Some(true);
+    // Under pressure, the following jobs need the space and cannot wait for the deleter.
+    let delete = || pressure > Pressure::None && index.segments.delete_surplus(pressure);
+    let free = || {
+        let frees = repeat(SLICE, || Ok(delete() || shared.free_empty_segments()?));
+        attempt("freeing segments", frees)
     };
     // Empty segments first: they cost nothing, and may end the pressure.
-    free(pressure)?;
-    let has_flushed = shared.flush_if_due(pressure)?;
+    free();
+    let has_flushed = attempt("flushing the index", shared.flush_if_due(pressure));
     if has_flushed {
-        free(pressure)?;
+        free();
     }
     let mut progress = Progress::Idle;
     let collects = repeat(SLICE, || {
-        progress = collector.step(shared, measure()?)?;
+        progress = collector.step(shared, measure())?;
         if collector.has_chunk() {
-            progress = collector.step(shared, measure()?)?;
+            progress = collector.step(shared, measure())?;
         }
         if let Progress::Waiting(ticket) = progress {
             shared.writer.wait_written(ticket);
         }
         Ok(!matches!(progress, Progress::Idle | Progress::Blocked))
-    })?;
-    let deletes = free(pressure)?;
+    });
+    let is_complete = |_: &bool| !index.occupancy().has_pinned();
+    let collects = failures.check_part("garbage collection", collects, is_complete) == Some(true);
+    let frees = free();
+    shared.housekeeper.request_deletion();
     shared.restore_ballast();
     let is_urgent = pressure > Pressure::None || collector.is_behind();
-    let is_unfinished = estimates || collects || has_flushed || progress == Progress::Blocked;
-    Ok(if deletes || is_urgent && (collects || estimates) {
+    let has_sealed = collector.take_sealed();
+    let is_unfinished =
+        estimates || collects || has_flushed || has_sealed || progress == Progress::Blocked;
+    if frees || is_urgent && (collects || estimates) {
         Next::After(Duration::ZERO)
     } else if is_unfinished || index.segments.awaits_readers() {
         Next::After(pause)
+    } else if failures.first().is_some() {
+        Next::After(PAUSE)
     } else {
         Next::OnWork(pause)
-    })
+    }
 }

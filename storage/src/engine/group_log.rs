@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::engine::tail_cache::Tail;
 use crate::group_id::GroupId;
+use crate::index::checkpoint_list::Corrections;
 use crate::log::GroupState;
 use crate::poison::Unpoisoned;
 
@@ -37,6 +38,10 @@ pub(crate) struct Inner {
     pub(crate) state_ticket: u64,
     /// The files of the database know which records of runs are deleted.
     pub(crate) runs_settled: bool,
+    /// The packer has visited the entries before this index since the group was opened.
+    pub(crate) packer_index: u64,
+    /// Written with the next change that is not an append.
+    pub(crate) marker_corrections: Option<Box<Corrections>>,
     /// The group was dropped. Opening it again creates another [`GroupLog`].
     pub(crate) dropped: bool,
 }

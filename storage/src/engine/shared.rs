@@ -5,12 +5,13 @@
 //! ahead of the database, and whatever is not in a group's tail cache is in the database.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use bytes::Bytes;
 use rocksdb::Options;
 
+use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::read_ahead::ReadAhead;
@@ -19,6 +20,7 @@ use crate::error::StorageError;
 use crate::group_id::GroupId;
 use crate::index::Index;
 use crate::index::change::{Change, Garbage, Preread};
+use crate::index::checkpoint_list;
 use crate::index::damage::Repair;
 use crate::index::entries::{Collected, ReadEnd};
 use crate::index::keys;
@@ -46,11 +48,16 @@ pub(crate) struct Shared {
     pub(crate) moved_bytes: AtomicU64,
     /// Bytes that the packer has written.
     pub(crate) packed_bytes: AtomicU64,
+    /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
+    pub(crate) is_packing_paused: AtomicBool,
+    pub(crate) failures: Failures,
     /// Corrupt entries that a background job has met, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,
     pub(crate) sizes: Sizes,
     pub(crate) device: Arc<dyn Device>,
     pub(crate) ballast: Arc<Ballast>,
+    /// A second ballast, which only a startup deletes.
+    pub(crate) startup_reserve: Ballast,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) writer: Writer,
     pub(crate) housekeeper: Housekeeper,
@@ -84,11 +91,14 @@ impl Shared {
         }
         let known = self.unloaded_ends.lock().unpoisoned().remove(&id);
         let reader = Reader::new(&self.index);
-        let (state, end) = reader.group(id, known)?;
+        let (mut state, end) = reader.group(id, known)?;
+        let (checkpoints, corrections) = checkpoint_list::read(&reader, id)?;
+        state.checkpoints = Arc::new(checkpoints);
         let start = (state.last == state.purged).then_some(end);
         let entries = reader.small_log(id, &state, end);
         let group = GroupLog::new(id, state, start, end);
         group.lock().tail.load(entries, end);
+        group.lock().marker_corrections = corrections;
         let mut groups = self.groups.write().unpoisoned();
         match groups.get(&id) {
             // Another thread has loaded it meanwhile.
@@ -319,6 +329,8 @@ impl Shared {
         let (repairs, packs) = preread.map(|it| (it.repairs, it.packs)).unwrap_or_default();
         Change {
             group: group.clone(),
+            marker_corrections: (inner.marker_corrections)
+                .take_if(|_| !matches!(write, Write::Append(_))),
             is_move: false,
             empties_tables: garbage.table_bytes >= self.sizes.table_bytes / 2,
             write,
@@ -513,6 +525,7 @@ fn weight(write: &Write) -> usize {
                 checkpoint, keys, ..
             } => checkpoint.bytes.len() + pairs_weight(keys),
             Write::Keys(pairs) => pairs_weight(pairs),
+            Write::DeleteKeys { from, to } => from.len() + to.len(),
             Write::Run { records, .. } => (records.iter())
                 .map(|record| RECORD_OVERHEAD_BYTES + record.bytes.len())
                 .sum(),

@@ -9,16 +9,19 @@ use rocksdb::{ColumnFamilyRef, DB, WriteBatch};
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::group_id::GroupId;
 use crate::group_state::Effects;
+use crate::index::checkpoint_list::{self, Corrections};
 use crate::index::damage::{Repair, Split};
 use crate::index::keys::{self, EntryKey, Kind, RunRange};
 use crate::index::run_table::RunTable;
-use crate::journal::{Content, Record};
+use crate::journal::{Content, Place, Record};
 use crate::legacy::blob_garbage::blob_bytes;
 use crate::limits::PLACED_BYTES_MIN;
 use crate::log::Write;
 use crate::pack::extent::Encoded;
 use crate::pack::{Pack, PackCursor};
-use crate::planted_bugs::{HOLD_ONLY_LAST_ENTRY, TRIM_INCLUDES_END};
+use crate::planted_bugs::{
+    DELETE_KEYS_INCLUDES_END, FORGET_SURVIVORS, HOLD_ONLY_LAST_ENTRY, TRIM_INCLUDES_END,
+};
 
 /// An estimate of what deletions have left in the database's files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +52,10 @@ pub(crate) enum PackChange {
     },
     /// Writes a pack again, in the journal record.
     Moved(Encoded),
+    /// Refers to the copy of a pack that is durable in a pack segment.
+    CopiedPack(Pack),
+    /// Refers to the copy of a single payload that is durable in a pack segment.
+    CopiedEntry(EntryKey, Place),
     Split(Split),
     /// Sets or deletes the packer's progress.
     Cursor(Option<PackCursor>),
@@ -89,6 +96,8 @@ pub(crate) struct Change {
     pub(crate) submission: u64,
     /// Records of a run that go into the database as a table.
     pub(crate) table: Option<RunTable>,
+    /// Applied before the write.
+    pub(crate) marker_corrections: Option<Box<Corrections>>,
 }
 
 impl Change {
@@ -170,6 +179,9 @@ impl<'a> Families<'a> {
         change: &'b Change,
     ) {
         let group = change.group.id;
+        if let Some(corrections) = &change.marker_corrections {
+            corrections.add_to(batch, &self.state, group);
+        }
         for pack_change in &change.packs {
             self.add_pack_change(batch, record, group, pack_change);
         }
@@ -213,9 +225,18 @@ impl<'a> Families<'a> {
                 let key = keys::numbered(group, Kind::Checkpoint, checkpoint.index);
                 let value = keys::checkpoint_value(checkpoint.term, &checkpoint.bytes);
                 batch.put_cf(&self.state, key, value);
+                let marker = keys::numbered(group, Kind::CheckpointMarker, checkpoint.index);
+                batch.put_cf(&self.state, marker, []);
                 self.add_own(batch, group, pairs);
             }
             Write::Keys(pairs) => self.add_own(batch, group, pairs),
+            // RocksDB rejects a range whose end precedes its start.
+            Write::DeleteKeys { from, to } if from >= to => {}
+            Write::DeleteKeys { from, to } => {
+                let [from, mut to] = [from, to].map(|key| keys::own(group, key));
+                to.extend(DELETE_KEYS_INCLUDES_END.is_planted().then_some(0));
+                batch.delete_range_cf(&self.state, from, to);
+            }
             Write::Run { run, records } => {
                 let runs = self
                     .runs
@@ -273,18 +294,20 @@ impl<'a> Families<'a> {
             },
             bytes: 0,
         };
+        let holds_last = |index, Place { segment, bytes, .. }| Content::Holds {
+            segment,
+            group,
+            index,
+            bytes,
+        };
+        // `end_of_pack` relies on the order of a pack's two contents.
         match change {
             PackChange::New { pack, displaced } => {
                 let [from, to] = [pack.first, pack.last + 1].map(|it| keys::entry_bound(group, it));
                 batch.delete_range_cf(&self.log, from, to);
                 batch.put_cf(&self.log, pack.key(), pack.value());
                 record.add_content(holds_first(pack));
-                record.add_content(Content::Holds {
-                    segment: pack.place.segment,
-                    group,
-                    index: pack.last,
-                    bytes: pack.place.bytes,
-                });
+                record.add_content(holds_last(pack.last, pack.place));
                 for &(segment, bytes) in displaced {
                     record.add_content(Content::Displaced { segment, bytes });
                 }
@@ -294,6 +317,17 @@ impl<'a> Families<'a> {
                 pack.place = record.add_payload(group, pack.last, pack.checksum, extent);
                 batch.put_cf(&self.log, pack.key(), pack.value());
                 record.add_content(holds_first(&pack));
+            }
+            PackChange::CopiedPack(pack) => {
+                batch.put_cf(&self.log, pack.key(), pack.value());
+                record.add_content(holds_first(pack));
+                record.add_content(holds_last(pack.last, pack.place));
+            }
+            PackChange::CopiedEntry(key, place) => {
+                batch.put_cf(&self.log, key.encode_placed(), place.encode());
+                if !FORGET_SURVIVORS.is_planted() {
+                    record.add_content(holds_last(key.index, *place));
+                }
             }
             PackChange::Split(Split { pack, slices }) => {
                 batch.delete_cf(&self.log, pack.key());
@@ -336,8 +370,16 @@ impl<'a> Families<'a> {
             let key = keys::numbered(group, Kind::TermStart, start.term);
             batch.put_cf(&self.state, key, start.index.to_be_bytes());
         }
-        for index in &effects.checkpoints_removed {
-            batch.delete_cf(&self.state, keys::numbered(group, Kind::Checkpoint, *index));
-        }
+        let purged = match change.write {
+            Write::Purge { index, .. } => Some(index),
+            _ => None,
+        };
+        checkpoint_list::delete(
+            batch,
+            &self.state,
+            group,
+            &effects.checkpoints_removed,
+            purged,
+        );
     }
 }

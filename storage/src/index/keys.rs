@@ -73,6 +73,8 @@ pub(crate) enum Kind {
     Own = 5,
     /// The packer's progress.
     PackCursor = 6,
+    /// By index: a checkpoint exists. The value is empty.
+    CheckpointMarker = 7,
 }
 
 /// Decoded key of an entry.
@@ -173,6 +175,11 @@ pub(crate) fn entry_bound(group: GroupId, index: u64) -> [u8; 16] {
     key[..8].copy_from_slice(&group.0.to_be_bytes());
     key[8..].copy_from_slice(&index.to_be_bytes());
     key
+}
+
+/// Returns the index in the key of an entry or a pack.
+pub(crate) fn index_of(key: &[u8]) -> Option<u64> {
+    u64_at(key, 8)
 }
 
 /// Upper bound of all entries of the group: index `u64::MAX` is never written.

@@ -17,6 +17,7 @@ use crate::journal::{Place, Segments};
 use crate::log::GroupState;
 use crate::pack::extent::Table;
 use crate::pack::{Pack, PackCursor};
+use crate::planted_bugs::RESUME_AT_NEXT_KEY;
 
 /// What is on disk at an index of a log.
 #[derive(Debug)]
@@ -171,13 +172,39 @@ impl<'a> Reader<'a> {
         segment: u32,
         group: GroupId,
         indexes: RangeInclusive<u64>,
-        mut visit: impl FnMut(Piece, Place),
+        visit: impl FnMut(Piece, Place),
     ) -> Result<(), StorageError> {
+        let mut unlimited = usize::MAX;
+        (self.visit_some_placed(segment, group, indexes, &mut unlimited, visit)).map(drop)
+    }
+
+    /// As [`Reader::visit_placed`], but stops when it has used up `keys_left`. Returns the index
+    /// after the last key that it has read, if more keys follow.
+    pub(crate) fn visit_some_placed(
+        &self,
+        segment: u32,
+        group: GroupId,
+        indexes: RangeInclusive<u64>,
+        keys_left: &mut usize,
+        mut visit: impl FnMut(Piece, Place),
+    ) -> Result<Option<u64>, StorageError> {
+        let mut next = *indexes.start();
         let lower = keys::entry_bound(group, *indexes.start());
         let upper = keys::entry_bound(group, indexes.end().saturating_add(1));
         let mut iterator = self.iterate(&self.log, &lower, &upper, 0);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
+            // An earlier release could leave two keys with the same index.
+            if let Some(index) = keys::index_of(key).filter(|index| *index >= next) {
+                if *keys_left == 0 {
+                    return Ok(Some(if RESUME_AT_NEXT_KEY.is_planted() {
+                        index
+                    } else {
+                        next
+                    }));
+                }
+                (next, *keys_left) = (index.saturating_add(1), *keys_left - 1);
+            }
             if key.len() != keys::ENTRY_KEY_BYTES {
                 let piece = Piece::decode(group, key, value)?;
                 if let Some(place) = piece.place().filter(|place| place.segment == segment) {
@@ -186,7 +213,8 @@ impl<'a> Reader<'a> {
             }
             iterator.next();
         }
-        (iterator.status()).map_err(|error| self.failed("listing a segment's payloads", error))
+        (iterator.status()).map_err(|error| self.failed("listing a segment's payloads", error))?;
+        Ok(None)
     }
 
     /// Returns the packer's progress in a log.
@@ -287,8 +315,8 @@ impl<'a> Reader<'a> {
         Ok(Some((header.end.saturating_sub(bytes), header.end)))
     }
 
-    /// Loads a group. Returns its state and the byte position of its end, which is read from disk
-    /// unless it is `known`.
+    /// Loads a group. Returns its state without the checkpoints, and the byte position of its end,
+    /// which is read from disk unless it is `known`.
     pub(crate) fn group(
         &self,
         group: GroupId,
@@ -297,8 +325,7 @@ impl<'a> Reader<'a> {
         let format = |what| StorageError::Format { group, what };
         let mut state = GroupState::default();
         let from = keys::state_start(group);
-        // The owner's pairs come last and are not read.
-        let to = keys::kind_start(group, Kind::Own);
+        let to = keys::kind_start(group, Kind::Checkpoint);
         let mut iterator = self.iterate(&self.state, &from, &to, 0);
         iterator.seek_to_first();
         while let Some((key, value)) = iterator.item() {
@@ -312,10 +339,6 @@ impl<'a> Reader<'a> {
                 Some(kind) if *kind == Kind::TermStart as u8 => {
                     let start = keys::decode_term_start(key, value).ok_or(format("term start"))?;
                     state.term_starts.push(start);
-                }
-                Some(kind) if *kind == Kind::Checkpoint as u8 => {
-                    let index = keys::number_of(key).ok_or(format("checkpoint"))?;
-                    state.checkpoints.push(index);
                 }
                 _ => return Err(format("state")),
             }

@@ -2,6 +2,9 @@
 //!
 //! The store deletes the ballast only when it needs the space: at startup, or for a write that
 //! would otherwise fail. An earlier deletion would give the space to the other program.
+//!
+//! That program can take the released space too. The *startup reserve* is a second file of this
+//! kind, which a running store never deletes.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +19,7 @@ const FREE_MULTIPLE_MIN: u64 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The file may exist, but this process has not allocated it.
+    /// The file may exist, but this process has not allocated all of it.
     Missing,
     Allocated,
     /// The store is to have no ballast, or the file system cannot allocate one.
@@ -80,14 +83,33 @@ impl Ballast {
         if *state != State::Missing || self.device.space()?.free < FREE_MULTIPLE_MIN * self.bytes {
             return Ok(());
         }
-        let file = (self.device.open(&self.path)).or_else(|_| self.device.create(&self.path))?;
-        // Without the sync, a power cut could give the space to another program.
-        match file.allocate(0..self.bytes).and_then(|()| file.sync()) {
-            Ok(()) => *state = State::Allocated,
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => *state = State::Unwanted,
-            Err(error) => return Err(error),
+        *state = self.allocate(self.bytes)?;
+        Ok(())
+    }
+
+    /// Reserves a part of the space that a startup has left, so that another startup can follow on
+    /// a disk that stays full. The rest is for deletions.
+    pub(crate) fn restore_part(&self) -> io::Result<()> {
+        let mut state = self.state.lock().unpoisoned();
+        if *state == State::Missing {
+            let free = self.device.space()?.free;
+            let bytes = free.saturating_sub(self.bytes).max(free / 4);
+            if bytes > 0 {
+                *state = self.allocate(bytes.min(self.bytes))?;
+            }
         }
         Ok(())
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<State> {
+        let file = (self.device.open(&self.path)).or_else(|_| self.device.create(&self.path))?;
+        // Without the sync, a power cut could give the space to another program.
+        match file.allocate(0..bytes).and_then(|()| file.sync()) {
+            Ok(()) if bytes < self.bytes => Ok(State::Missing),
+            Ok(()) => Ok(State::Allocated),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(State::Unwanted),
+            Err(error) => Err(error),
+        }
     }
 
     /// Deletes the ballast if fewer than `bytes` are free. Returns the free bytes afterwards.

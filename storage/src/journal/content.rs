@@ -21,7 +21,8 @@ pub(crate) enum Content {
     Purged(GroupId, u64),
     /// All entries of a group are deleted.
     Dropped(GroupId),
-    /// A pack in `segment` holds this entry. `bytes` is the pack's size at its last entry, else 0.
+    /// A pack or a moved payload in `segment` holds this entry. `bytes` is its size at its last
+    /// entry, and 0 at the first entry of a pack.
     Holds {
         segment: u32,
         group: GroupId,
@@ -30,6 +31,19 @@ pub(crate) enum Content {
     },
     /// A new pack replaces this many bytes of `segment`, including their overhead.
     Displaced { segment: u32, bytes: u64 },
+}
+
+/// The last index of the pack whose first index is in `contents[at]`. It precedes the first index
+/// if the record itself has the pack, and otherwise follows it.
+pub(super) fn end_of_pack(contents: &[Content], at: usize, is_in_record: bool) -> u64 {
+    match contents.get(if is_in_record {
+        at.wrapping_sub(1)
+    } else {
+        at + 1
+    }) {
+        Some(Content::Payload { index, .. } | Content::Holds { index, .. }) => *index,
+        _ => 0,
+    }
 }
 
 /// Payloads lie one behind the other, in this order.

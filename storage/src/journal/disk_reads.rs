@@ -249,7 +249,7 @@ impl Drop for Turn<'_> {
             let share = (self.bytes - free) as f64 / state.depth.bytes(true) as f64;
             let pause = (now - self.began).mul_f64(state.depth.pause_ratio() * share);
             let from = state.pause_end.map_or(now, |end| end.max(now));
-            state.pause_end = Some(from + pause.min(PAUSE_MAX));
+            state.pause_end = Some((from + pause).min(now + PAUSE_MAX));
         }
         drop(state);
         self.reads.ended.notify_one();
@@ -296,6 +296,17 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn reads_that_have_hung_together_cause_only_one_pause() {
+        let reads = DiskReads::default();
+        reads.state.lock().unpoisoned().written = Some(Instant::now() + Duration::from_secs(3600));
+        for mut turn in [(); 4].map(|()| reads.take(DISK_READ_BYTES_MIN)) {
+            turn.began -= Duration::from_secs(5);
+        }
+        let end = reads.state.lock().unpoisoned().pause_end.unwrap();
+        assert!(end <= Instant::now() + PAUSE_MAX);
+    }
 
     #[test]
     fn no_more_than_the_limit_is_read_at_a_time_and_everybody_gets_a_turn() {

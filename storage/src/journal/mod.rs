@@ -45,6 +45,7 @@ mod disk_reads;
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod fuzz_tests;
 mod gather;
+mod holdings;
 mod loading;
 mod occupancy;
 mod pack_writer;
@@ -72,8 +73,9 @@ pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use gather::Gather;
+pub(crate) use holdings::Held;
 pub(crate) use loading::Need;
-pub(crate) use occupancy::{Held, Occupancy, Victim};
+pub(crate) use occupancy::{Baseline, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;
 pub(crate) use read_buffers::BUFFER_LIFETIME;
 pub(crate) use record::{Place, ReadRecord, Record};

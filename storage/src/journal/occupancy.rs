@@ -10,16 +10,16 @@
 //! nor freed until it is sealed and every record that refers to it is flushed.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use super::content::end_of_pack;
+use super::holdings::{Held, Holdings, decode};
 use super::{Content, Position, RECORDS_START};
 use crate::group_id::GroupId;
 use crate::limits::ENTRY_DISK_OVERHEAD_BYTES;
 use crate::planted_bugs::{FORGET_OPEN_PACKS, REUSE_SEGMENTS_EARLY};
 use crate::space::ledger::Pressure;
 
-/// Group, first and last index, bytes.
-const HELD_BYTES: usize = 4 * 8;
 /// Segment, bytes.
 const DISPLACED_BYTES: usize = 4 + 8;
 /// The payloads of a segment are moved if at least one byte in this many of its file is dead …
@@ -31,17 +31,6 @@ const LIVE_FRACTION_AFTER_PACKING: u64 = 8;
 /// Under pressure, a segment is examined again when one more byte in this many may be dead. Under
 /// critical pressure, that is enough to move its payloads, and any deletion to examine it.
 const DEAD_FRACTION_MIN_PRESSED: u64 = 50;
-
-/// Payloads of one group in one segment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Held {
-    /// No entry has a lower index.
-    pub(crate) first: u64,
-    /// No entry has a greater one.
-    pub(crate) last: u64,
-    /// Bytes in the journal, with overhead.
-    bytes: u64,
-}
 
 /// What of a group's payloads is deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,6 +77,17 @@ struct Known {
     is_pinned: bool,
     /// It was pinned, and is examined next.
     is_unpinned: bool,
+    /// Estimate of the bytes that were purged or dropped.
+    deleted: u64,
+    /// Garbage collection waits for the packer, unless the disk is under pressure.
+    is_deferred: bool,
+}
+
+/// The estimates of a segment before its payloads are looked up.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Baseline {
+    estimate: Option<u64>,
+    displaced: u64,
 }
 
 /// The result of looking up every payload of a segment in the index.
@@ -165,41 +165,23 @@ pub(crate) struct Unstored {
 pub(crate) struct Occupancy {
     segments: BTreeMap<u32, Known>,
     /// Who is in the segments that changed since this was last stored, and in the newest one.
-    written: BTreeMap<u32, HashMap<GroupId, Held>>,
+    written: BTreeMap<u32, Holdings>,
     /// By group, as far as anybody asked.
     deleted: HashMap<GroupId, Deleted>,
     /// Counts what was deleted since the start.
     deletions: u64,
     /// Groups that were dropped since this was last stored.
     dropped: Vec<GroupId>,
-    /// The pack segment that is being written.
-    open_packs: Option<u32>,
-    /// The open pack segment, and those that an unflushed record refers to, with the end of the
+    /// The pack segments that are being written.
+    open_packs: BTreeSet<u32>,
+    /// The search for an outdated estimate continues at this segment.
+    next_estimate: u32,
+    /// The open pack segments, and those that an unflushed record refers to, with the end of the
     /// last such record.
     unflushed_packs: BTreeMap<u32, Position>,
     has_new_displaced: bool,
     /// It counts all records up to here, and the database has them.
     position: Position,
-}
-
-fn encode(groups: &HashMap<GroupId, Held>) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(groups.len() * HELD_BYTES);
-    for (group, held) in groups {
-        for number in [group.0, held.first, held.last, held.bytes] {
-            bytes.extend(number.to_be_bytes());
-        }
-    }
-    bytes
-}
-
-/// Decodes who is in a segment.
-fn decode(stored: &[u8]) -> impl Iterator<Item = (GroupId, Held)> + '_ {
-    let (records, _) = stored.as_chunks::<HELD_BYTES>();
-    records.iter().map(|record| {
-        let (numbers, _) = record.as_chunks::<8>();
-        let [group, first, last, bytes] = [0, 1, 2, 3].map(|at| u64::from_be_bytes(numbers[at]));
-        (GroupId(group), Held { first, last, bytes })
-    })
 }
 
 impl Occupancy {
@@ -210,7 +192,7 @@ impl Occupancy {
 
     /// Adds what was stored of the segment whose records a start replays from its middle.
     pub(crate) fn resume(&mut self, segment: u32, stored: &[u8]) {
-        self.written.insert(segment, decode(stored).collect());
+        self.written.insert(segment, Holdings::from_stored(stored));
     }
 
     /// Whether the groups of a segment are in memory.
@@ -227,16 +209,16 @@ impl Occupancy {
         }
     }
 
-    /// Adds the pack segment that is written from now on.
+    /// Adds a pack segment that is written from now on.
     pub(crate) fn open_packs(&mut self, segment: u32) {
         self.segments.entry(segment).or_default().live = Some(0);
         self.unflushed_packs.insert(segment, self.position);
-        self.open_packs = Some(segment);
+        self.open_packs.insert(segment);
     }
 
-    /// Notes that every record that refers to the open pack segment is applied.
-    pub(crate) fn seal_packs(&mut self) {
-        self.open_packs = None;
+    /// Notes that every record that refers to an open pack segment is applied.
+    pub(crate) fn seal_packs(&mut self, segment: u32) {
+        self.open_packs.remove(&segment);
     }
 
     /// Whether payloads of a group in a segment count as deleted, because the group was dropped
@@ -259,7 +241,7 @@ impl Occupancy {
     }
 
     /// Counts a record that ends at `position`.
-    pub(crate) fn apply(&mut self, content: &[Content], position: Position) {
+    pub(crate) fn apply(&mut self, contents: &[Content], position: Position) {
         self.position = position;
         let segment = position.segment;
         // One that a start goes on to replay has payloads from before.
@@ -268,7 +250,7 @@ impl Occupancy {
             ..Known::default()
         });
         self.written.entry(segment).or_default();
-        for content in content {
+        for (at, content) in contents.iter().enumerate() {
             match *content {
                 Content::Payload {
                     group,
@@ -278,7 +260,7 @@ impl Occupancy {
                 } => self.hold(
                     segment,
                     group,
-                    index,
+                    [index, index],
                     u64::from(place.bytes) + ENTRY_DISK_OVERHEAD_BYTES,
                 ),
                 Content::Holds {
@@ -287,12 +269,11 @@ impl Occupancy {
                     index,
                     bytes,
                 } => {
-                    let overhead = if bytes == 0 {
-                        0
-                    } else {
-                        ENTRY_DISK_OVERHEAD_BYTES
+                    let (last, bytes) = match bytes {
+                        0 => (end_of_pack(contents, at, holder == segment).max(index), 0),
+                        _ => (index, u64::from(bytes) + ENTRY_DISK_OVERHEAD_BYTES),
                     };
-                    self.hold(holder, group, index, u64::from(bytes) + overhead);
+                    self.hold(holder, group, [index, last], bytes);
                     if holder != segment {
                         self.unflushed_packs.insert(holder, position);
                     }
@@ -309,7 +290,7 @@ impl Occupancy {
                     self.deletions += 1;
                 }
                 Content::Dropped(group) => {
-                    self.written.entry(segment).or_default().remove(&group);
+                    self.written.entry(segment).or_default().remove(group);
                     let before = Some(0);
                     self.deleted.insert(group, Deleted { before, segment });
                     self.dropped.push(group);
@@ -319,24 +300,19 @@ impl Occupancy {
         }
     }
 
-    fn hold(&mut self, segment: u32, group: GroupId, index: u64, bytes: u64) {
-        let groups = self.written.entry(segment).or_default();
-        let held = groups.entry(group).or_insert(Held {
-            first: index,
-            ..Held::default()
-        });
-        held.first = held.first.min(index);
-        held.last = held.last.max(index);
-        held.bytes += bytes;
+    fn hold(&mut self, segment: u32, group: GroupId, [first, last]: [u64; 2], bytes: u64) {
+        let holdings = self.written.entry(segment).or_default();
+        holdings.add(group, Held { first, last, bytes });
         if let Some(live) = &mut self.segments.entry(segment).or_default().live {
             *live += bytes;
         }
     }
 
-    /// The segments that are no longer written.
-    fn complete(&self) -> impl Iterator<Item = (&u32, &Known)> {
-        let segments = self.segments.range(..self.position.segment);
-        segments.filter(|(number, _)| Some(**number) != self.open_packs)
+    /// The segments from `from` on that are no longer written.
+    fn complete(&self, from: u32) -> impl Iterator<Item = (&u32, &Known)> {
+        let end = self.position.segment;
+        let segments = self.segments.range(from.min(end)..end);
+        segments.filter(|(number, _)| !self.open_packs.contains(number))
     }
 
     /// The segments that no startup reads or refers to, if the replay starts in segment `flushed`.
@@ -345,19 +321,20 @@ impl Occupancy {
         segments.filter(|(number, _)| !self.unflushed_packs.contains_key(number))
     }
 
-    /// The complete segment at which nobody has looked for the most deletions.
-    pub(crate) fn to_look_at(&self) -> Option<u32> {
-        let unseen = self.complete().filter(|(_, known)| {
-            let is_seen = known.live.is_some() && known.deletions == self.deletions;
-            !is_seen && !known.is_empty()
-        });
-        let oldest = unseen.min_by_key(|(_, known)| (known.live.is_some(), known.deletions));
-        oldest.map(|(number, _)| *number)
+    /// The next complete segment with an outdated estimate, in round-robin order.
+    pub(crate) fn next_outdated(&mut self) -> Option<u32> {
+        let is_outdated = |(_, known): &(&u32, &Known)| {
+            (known.live.is_none() || known.deletions != self.deletions) && !known.is_empty()
+        };
+        let (&number, _) =
+            (self.complete(self.next_estimate).chain(self.complete(0))).find(is_outdated)?;
+        self.next_estimate = number + 1;
+        Some(number)
     }
 
     /// Who is in a segment, as it will be stored, unless the database has that.
     pub(crate) fn unstored(&self, segment: u32) -> Option<Vec<u8>> {
-        self.written.get(&segment).map(encode)
+        self.written.get(&segment).map(Holdings::encode)
     }
 
     /// How many deletions there were.
@@ -372,8 +349,10 @@ impl Occupancy {
                 .get(group)
                 .is_some_and(|it| it.before.is_some())
         };
-        let groups = decode(stored).map(|(group, _)| group);
-        groups.filter(|group| !is_known(group)).collect()
+        let groups = decode(stored).into_iter().map(|(group, _)| group);
+        let mut groups: Vec<_> = groups.filter(|group| !is_known(group)).collect();
+        groups.dedup();
+        groups
     }
 
     /// Notes that the entries of a group before `index` are deleted, which the database has said.
@@ -382,25 +361,30 @@ impl Occupancy {
         (self.deleted.entry(group).or_default().before).get_or_insert(index);
     }
 
-    /// Who still has payloads in a segment, of those `stored`.
-    pub(crate) fn live_in(&self, segment: u32, stored: &[u8]) -> Vec<(GroupId, Held)> {
-        let rest = |(group, held)| Some((group, self.rest_of(group, segment, held)?));
-        let mut live: Vec<_> = decode(stored).filter_map(rest).collect();
-        live.sort_unstable_by_key(|(group, _)| *group);
+    /// Returns the `stored` ranges of a segment that are not deleted, by group and index. Updates
+    /// the segment's estimate, which is current as of this number of `deletions`.
+    pub(crate) fn estimate(
+        &mut self,
+        segment: u32,
+        stored: &[u8],
+        deletions: u64,
+    ) -> Vec<(GroupId, Held)> {
+        let all = decode(stored);
+        let rest = |&(group, held): &_| Some((group, self.rest_of(group, segment, held)?));
+        let mut live: Vec<_> = all.iter().filter_map(rest).collect();
+        live.sort_unstable_by_key(|(group, held)| (*group, held.first));
+        if let Some(known) = self.segments.get_mut(&segment) {
+            let [all, live] = [&all, &live].map(|it| it.iter().map(|it| it.1.bytes).sum::<u64>());
+            known.is_deferred &= known.live == Some(live);
+            (known.live, known.deleted) = (Some(live), all.saturating_sub(live));
+            known.deletions = deletions;
+        }
         live
     }
 
     fn rest_of(&self, group: GroupId, segment: u32, held: Held) -> Option<Held> {
         let deleted = self.deleted.get(&group).copied().unwrap_or_default();
         deleted.rest_of(segment, held)
-    }
-
-    /// Notes who has payloads in a segment, when there had been so many deletions.
-    pub(crate) fn looked_at(&mut self, segment: u32, live: &[(GroupId, Held)], deletions: u64) {
-        if let Some(known) = self.segments.get_mut(&segment) {
-            known.live = Some(live.iter().map(|(_, held)| held.bytes).sum());
-            known.deletions = deletions;
-        }
     }
 
     /// Segments before `number` in which nobody has anything.
@@ -431,17 +415,33 @@ impl Occupancy {
     /// Dead bytes in the complete segments that wait for a flush.
     pub(crate) fn dead_in_unflushed(&self, flushed: u32, bytes_of: impl Fn(u32) -> u64) -> u64 {
         let is_unflushed = |it: &u32| *it >= flushed || self.unflushed_packs.contains_key(it);
-        let unflushed = self.complete().filter(|(number, _)| is_unflushed(number));
+        let unflushed = self.complete(0).filter(|(number, _)| is_unflushed(number));
         (unflushed.map(|(number, known)| known.dead(bytes_of(*number)))).sum()
     }
 
     /// Dead bytes in the segment that is being written.
     pub(crate) fn dead_in_current(&self) -> u64 {
         let Position { segment, offset } = self.position;
-        let groups = self.written.get(&segment).into_iter().flatten();
-        let live = groups.filter_map(|(group, held)| self.rest_of(*group, segment, *held));
-        let live: u64 = live.map(|held| held.bytes).sum();
+        let (_, live) = self.bytes_in_open(segment);
         u64::from(offset.saturating_sub(RECORDS_START)).saturating_sub(live)
+    }
+
+    /// The bytes of all payloads in an open segment, and of those that are not deleted.
+    pub(crate) fn bytes_in_open(&self, segment: u32) -> (u64, u64) {
+        let ranges = self
+            .written
+            .get(&segment)
+            .into_iter()
+            .flat_map(Holdings::iter);
+        ranges.fold((0, 0), |(all, live), (group, held)| {
+            let rest = self.rest_of(group, segment, held);
+            (all + held.bytes, live + rest.map_or(0, |rest| rest.bytes))
+        })
+    }
+
+    /// The bytes of a complete segment that were purged or dropped, as of its last estimate.
+    pub(crate) fn deleted_in(&self, segment: u32) -> u64 {
+        self.segments.get(&segment).map_or(0, |known| known.deleted)
     }
 
     /// The segment before `number` that frees the most space for the least work.
@@ -460,6 +460,7 @@ impl Occupancy {
         let is_due = pressure > Pressure::None || all_dead * ALL_DEAD_FRACTION_MIN >= all;
         let segments = self.flushed(number);
         let segments = segments.filter(|(_, known)| is_due || known.displaced > 0);
+        let segments = segments.filter(|(_, it)| !it.is_deferred || pressure > Pressure::None);
         let ranked = segments.filter_map(|(number, known)| {
             let bytes = bytes_of(*number);
             let dead = known.dead(bytes);
@@ -494,8 +495,21 @@ impl Occupancy {
 
     /// Notes the exact live bytes of a complete segment.
     pub(crate) fn examined(&mut self, segment: u32, live: u64) {
+        self.examined_since(segment, live, self.baseline(segment));
+    }
+
+    pub(crate) fn baseline(&self, segment: u32) -> Baseline {
+        let known = self.segments.get(&segment).copied().unwrap_or_default();
+        Baseline {
+            estimate: known.live,
+            displaced: known.displaced,
+        }
+    }
+
+    /// Notes live bytes that may still include payloads which died after `baseline`.
+    pub(crate) fn examined_since(&mut self, segment: u32, live: u64, baseline: Baseline) {
         if let Some(known) = self.segments.get_mut(&segment) {
-            let (estimate, displaced) = (known.live.unwrap_or(live), known.displaced);
+            let (estimate, displaced) = (baseline.estimate.unwrap_or(live), baseline.displaced);
             known.examined = Some(Examined {
                 live,
                 estimate,
@@ -503,6 +517,17 @@ impl Occupancy {
             });
             known.is_unpinned = false;
         }
+    }
+
+    /// Leaves a segment to the packer until [`Occupancy::end_deferrals`] or a deletion in it.
+    pub(crate) fn defer(&mut self, segment: u32) {
+        if let Some(known) = self.segments.get_mut(&segment) {
+            (known.is_deferred, known.is_unpinned) = (true, false);
+        }
+    }
+
+    pub(crate) fn end_deferrals(&mut self) {
+        (self.segments.values_mut()).for_each(|known| known.is_deferred = false);
     }
 
     /// Excludes a segment from garbage collection until [`Occupancy::unpin_all`].
@@ -525,7 +550,7 @@ impl Occupancy {
     /// Takes what is to be stored: segments with who is in them, and the groups that were dropped.
     pub(crate) fn take_written(&mut self) -> Unstored {
         let written = self.written.iter();
-        let written = written.map(|(number, groups)| (*number, encode(groups)));
+        let written = written.map(|(number, groups)| (*number, groups.encode()));
         let dropped = std::mem::take(&mut self.dropped).into_iter();
         let dropped = dropped.map(|group| (group, self.deleted[&group].segment));
         let displaced = self
@@ -544,7 +569,7 @@ impl Occupancy {
 
     /// Notes that what was taken at `position` is stored.
     pub(crate) fn stored(&mut self, position: Position) {
-        let is_open = |number: u32| Some(number) == self.open_packs;
+        let is_open = |number: u32| self.open_packs.contains(&number);
         (self.unflushed_packs).retain(|number, last| *last > position || is_open(*number));
         // The newest journal segment and the unflushed pack segments can still change.
         self.written.retain(|number, _| {

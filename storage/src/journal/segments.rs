@@ -5,8 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
-use std::thread;
-use std::time::Duration;
 
 use super::Position;
 use super::device::{Device, DeviceFile, FileSize};
@@ -23,12 +21,10 @@ const EXTENSION: &str = "journal";
 const IN_USE_FOR_SPARE: usize = 16;
 /// With fewer files none is kept: the store is small, and stays so.
 const IN_USE_MIN: usize = 4;
-/// Bytes that are freed at a time …
+/// Bytes of a surplus file that one step frees.
 const FREED_BYTES: u64 = 1 << 20;
-/// … and the pause after them while something is written …
-const FREED_PAUSE: Duration = Duration::from_millis(8);
-/// … unless that is so much in a pause.
-const FREED_BYTES_BESIDE: u64 = 128 << 10;
+/// The same under disk pressure.
+const FREED_BYTES_PRESSED: u64 = 32 << 20;
 
 /// The segments by number.
 pub(crate) struct Segments {
@@ -52,6 +48,8 @@ pub(crate) struct Segments {
 #[derive(Default)]
 struct Spare {
     files: Vec<(PathBuf, FileSize)>,
+    /// Surplus files that are partly truncated. They are never reused.
+    shrinking: Vec<(PathBuf, FileSize)>,
     /// Segments that were freed while a reader held them.
     being_read: Vec<Arc<Segment>>,
     /// The next new file gets this name.
@@ -189,6 +187,16 @@ impl Segments {
         self.reads.is_write_bound()
     }
 
+    /// Whether the journal was written just now.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.reads.has_writes()
+    }
+
+    /// Bytes that were written to the journal since the startup.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.reads.written_bytes()
+    }
+
     /// Bytes of all files, including the spare ones.
     pub(crate) fn bytes(&self) -> u64 {
         let in_use = self.in_use.read().unpoisoned();
@@ -215,18 +223,25 @@ impl Segments {
         !self.spare.lock().unpoisoned().being_read.is_empty()
     }
 
-    /// Deletes one surplus spare file. Under pressure all of them are surplus, because RocksDB
-    /// cannot use their space. Returns whether there was one.
+    /// Truncates a surplus spare file by one step, or deletes its rest. Under pressure all spare
+    /// files are surplus, because RocksDB cannot use their space. Returns whether there was one.
     pub(crate) fn delete_surplus(&self, pressure: Pressure) -> bool {
-        let Some((path, size)) = self.take_surplus(pressure) else {
+        let Some((path, mut size)) = self.take_surplus(pressure) else {
             return false;
         };
-        let deleted = match pressure {
-            Pressure::None => self.shrink(&path, size.length),
-            Pressure::Tight | Pressure::Critical => Ok(()),
-        };
-        if let Err(error) = deleted.and(self.device.remove(&path)) {
-            tracing::warn!(path = %path.display(), %error, "failed to delete a journal file");
+        size.length = size.length.saturating_sub(match pressure {
+            Pressure::None => FREED_BYTES,
+            Pressure::Tight | Pressure::Critical => FREED_BYTES_PRESSED,
+        });
+        let truncate = || self.device.open(&path)?.truncate(size.length);
+        // A file that cannot be truncated is deleted at once.
+        if size.length > 0 && truncate().is_ok() {
+            self.spare.lock().unpoisoned().shrinking.push((path, size));
+        } else if let Err(error) = self.device.remove(&path) {
+            tracing::warn!(
+                path = %path.display(), %error,
+                "failed to delete a journal file; the next startup will try again"
+            );
         }
         true
     }
@@ -239,28 +254,13 @@ impl Segments {
         };
         let mut spare = self.spare.lock().unpoisoned();
         spare.collect();
+        if let Some(file) = spare.shrinking.pop() {
+            return Some(file);
+        }
         let surplus = (spare.files.iter())
             .position(|(_, size)| !self.is_reusable(*size))
             .or_else(|| (spare.files.len() > kept).then_some(0))?;
         Some(spare.files.remove(surplus))
-    }
-
-    /// Truncates a file in steps: with `discard`, a sync waits for all blocks freed before it.
-    fn shrink(&self, path: &Path, mut length: u64) -> io::Result<()> {
-        let file = self.device.open(path)?;
-        let mut pauses = true;
-        while length > FREED_BYTES {
-            length -= FREED_BYTES;
-            file.truncate(length)?;
-            if pauses {
-                let before = self.reads.written_bytes();
-                thread::sleep(FREED_PAUSE);
-                let written = self.reads.written_bytes() - before;
-                // Producers at full speed need the room, and wait for each other more than for this.
-                pauses = written < FREED_BYTES_BESIDE && self.reads.has_writes();
-            }
-        }
-        Ok(())
     }
 }
 

@@ -366,3 +366,23 @@ fn a_release_frees_only_whole_pages_between_live_ranges() {
     expected.truncate(40_960);
     assert!(fs::read(&path).unwrap() == expected);
 }
+
+#[test]
+fn a_surplus_file_is_freed_in_steps_and_is_not_reused_meanwhile() {
+    let device = SimulatedDevice::new(0, 1 << 30);
+    let segments =
+        Segments::open(Arc::new(device.clone()), Path::new("journal"), 4 << 20, 9).unwrap();
+    segments
+        .begin(START)
+        .unwrap()
+        .allocate(4 << 20, 4 << 20)
+        .unwrap();
+    segments.free(segments.numbers()[0]);
+    let step = || segments.delete_surplus(crate::space::ledger::Pressure::None);
+    assert!(step());
+    let next = segments.begin(START).unwrap();
+    for mebibytes in [3, 2, 1, 0] {
+        assert_eq!(device.state().used(), (mebibytes << 20) + next.bytes());
+        assert_eq!(step(), mebibytes > 0);
+    }
+}

@@ -38,10 +38,35 @@ impl World {
     pub(super) fn truncate_beside_collection(&mut self, group: GroupId) -> Result<(), Violation> {
         self.submit(group, Write::Truncate { last: None })?;
         self.append(group)?;
-        for _ in 0..self.random.below(5) {
+        self.collect()
+    }
+
+    /// Runs a few steps of garbage collection.
+    pub(super) fn collect(&mut self) -> Result<(), Violation> {
+        for _ in 0..=self.random.below(8) {
             self.process().step(Job::Collect)?;
         }
         Ok(())
+    }
+
+    /// Fails a write or a sync of the collector, which continues. Then cuts the power.
+    pub(super) fn fail_in_collection(&mut self) -> Result<(), Violation> {
+        let (process, mut fails_after) = (self.process(), Some(self.random.below(4)));
+        process.shared.index.flush().unwrap();
+        for _ in 0..30 {
+            process.drain()?;
+            process.step(Job::Estimate)?;
+            self.device.state().fails_after = fails_after;
+            match process.step(Job::Collect) {
+                Ok(_) | Err(StorageError::Io { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+            fails_after = self.device.state().fails_after.take();
+        }
+        process.step(Job::FreeEmpty)?;
+        drop(process);
+        self.crash(true);
+        self.start()
     }
 
     /// Flips a bit in a payload. It is under the watermark: in the last record beyond the
@@ -132,6 +157,14 @@ impl World {
         self.write(group)?;
         process.step(Job::Pack)?;
         Ok(())
+    }
+
+    /// Drops a group while a pack segment is open, and packs its new entries.
+    pub(super) fn recreate_beside_packing(&mut self, group: GroupId) -> Result<(), Violation> {
+        self.process().pack()?;
+        self.submit(group, Write::Drop)?;
+        self.append(group)?;
+        Ok(self.process().pack()?)
     }
 
     /// Fails a write or a sync of the packer, which continues. Then cuts the power.

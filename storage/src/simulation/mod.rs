@@ -12,9 +12,11 @@
 
 mod cases;
 mod faults;
+mod housekeeping_cases;
 mod oracle;
 mod pack_cases;
 mod process;
+mod scale;
 mod workload;
 mod world;
 
@@ -101,4 +103,9 @@ planted! {
     finds_a_segment_that_forgets_its_slices: HOLD_ONLY_LAST_ENTRY,
     finds_packs_in_a_segment_from_before_a_drop: PACK_INTO_OLD_SEGMENT,
     finds_a_flush_that_forgets_the_open_pack_segment: FORGET_OPEN_PACKS,
+    finds_a_gap_that_includes_its_end: GAP_INCLUDES_END,
+    finds_a_hole_in_a_payload_of_an_earlier_window: PUNCH_ACROSS_WINDOWS,
+    finds_a_segment_that_forgets_its_survivors: FORGET_SURVIVORS,
+    finds_a_key_deletion_that_includes_its_end: DELETE_KEYS_INCLUDES_END,
+    finds_a_purge_of_the_boundary_checkpoint: PURGE_BOUNDARY_CHECKPOINT,
 }

@@ -116,7 +116,7 @@ impl Oracle {
             return Ok(());
         }
         let differs = |what: &'static str| move || format!("{group} has other {what}");
-        for index in state.checkpoints {
+        for &index in state.checkpoints.iter() {
             ensure(
                 log.checkpoint(index)? == model.checkpoint(index)?,
                 differs("checkpoints"),

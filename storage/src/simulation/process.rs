@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::background::collector::{Collector, Progress};
 use crate::background::packer::Packer;
@@ -156,6 +157,7 @@ impl Process {
 
     /// Gives the packer work. It has none otherwise.
     pub(super) fn begin_pass(&self) {
+        self.shared.housekeeper.start_packing(Duration::ZERO);
         self.packer.lock().unpoisoned().begin_pass(&self.shared);
     }
 

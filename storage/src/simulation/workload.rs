@@ -63,7 +63,7 @@ impl Workload {
             .run_position(run, 1 << 40)
             .unwrap()
             .map_or(0, |last| last + 1);
-        Some(match random.below(40) {
+        Some(match random.below(47) {
             0..20 => self.append(random, model),
             20..24 => Write::Truncate {
                 last: index?.checked_sub(1).filter(|last| *last >= first),
@@ -77,16 +77,18 @@ impl Workload {
                 term: self.term,
             },
             29 => Write::Vote(noise(random, 24)),
-            30 => Write::Checkpoint {
+            30 | 40..44 => Write::Checkpoint {
                 checkpoint: Checkpoint {
                     index: index?,
                     term: state.term_at(index?)?,
                     bytes: noise(random, 200),
                 },
-                keep: Vec::new(),
+                keep: (state.checkpoints.iter().copied())
+                    .filter(|_| !random.one_in(6))
+                    .collect(),
                 keys: Vec::new(),
             },
-            31 => {
+            31 | 44 => {
                 let key = Bytes::from(vec![random.below(6) as u8]);
                 Write::Keys(vec![(key, random.one_in(2).then(|| noise(random, 80)))])
             }
@@ -105,6 +107,15 @@ impl Workload {
                 Write::TrimRun { run, before }
             }
             39 if random.one_in(2) => Write::Drop,
+            45 => {
+                let [from, to] = [3, 7].map(|end| Bytes::from(vec![random.below(end) as u8]));
+                Write::DeleteKeys { from, to }
+            }
+            46 => {
+                let index = *state.checkpoints.last()?;
+                let term = state.term_at(index)?;
+                Write::Purge { index, term }
+            }
             _ => return None,
         })
     }

@@ -14,7 +14,6 @@ use crate::journal::simulated_device::{Random, SimulatedDevice};
 use crate::log::Write;
 use crate::space::ledger::Priority;
 use crate::space::sizes::Sizes;
-use crate::store::LogStore;
 
 /// The disk for which the engine is sized.
 const DISK_BYTES: u64 = 2 << 20;
@@ -31,7 +30,7 @@ pub(super) struct World {
     /// Whether the packer gets work.
     pub(super) packs: bool,
     workload: Workload,
-    sizes: Sizes,
+    pub(super) sizes: Sizes,
     directory: TempDir,
 }
 
@@ -49,6 +48,7 @@ impl World {
             packs: false,
             sizes: Sizes {
                 is_stepped: true,
+                step_keys: [2_048, 16, 3][(seed % 3) as usize],
                 ..Sizes::of(DISK_BYTES, usize::MAX)
             },
             directory: directory.unwrap(),
@@ -119,7 +119,8 @@ impl World {
         match self.random.below(if self.packs { 250 } else { 200 }) {
             0..80 => return self.write(group),
             80..110 => drop(self.process().step(Job::Commit)?),
-            110..135 => drop(self.process().step(Job::Collect)?),
+            110..134 => self.collect()?,
+            134 => return self.fail_in_collection(),
             135..155 => drop(self.process().step(self.random.pick(&Job::ALL))?),
             155..175 => drop(self.process().round()?),
             175..179 => self.process().shared.index.flush().unwrap(),
@@ -134,7 +135,8 @@ impl World {
             198 => return self.restart(),
             199 => return self.restart_with_corruption(),
             200..208 => self.process().begin_pass(),
-            208..230 => drop(self.process().step(Job::Pack)?),
+            208 => self.recreate_beside_packing(group)?,
+            209..230 => drop(self.process().step(Job::Pack)?),
             230..238 => self.process().pack()?,
             238..246 => self.write_beside_packing(group)?,
             246..249 => self.flip_pack(group)?,
@@ -162,9 +164,10 @@ impl World {
             _ => true,
         };
         if is_granted {
-            let log = process.engine.log(group)?;
+            let log = process.shared.group(group)?;
             let completion = self.oracle.record(group, &write);
-            log.submit(write, Some(completion));
+            // `Log::submit` would abort the process instead of returning an error.
+            process.shared.submit(&log, write, Some(completion))?;
         }
         Ok(is_granted)
     }
@@ -273,6 +276,10 @@ impl World {
         })?;
         if self.random.one_in(2) {
             let cuts_power = self.random.one_in(2);
+            if self.random.one_in(2) {
+                // The other program also takes the ballast.
+                self.process().shared.ballast.make_room(u64::MAX).unwrap();
+            }
             self.crash(cuts_power);
             let mut state = self.device.state();
             state.foreign_bytes += state.free();

@@ -17,7 +17,8 @@ impl Shared {
             let queued = self.writer.activity().queued_bytes as u64;
             let unflushed = self.index.unflushed_changes();
             let compaction = (self.sizes).compaction_bytes(self.index.table_bytes() + unflushed);
-            let needed = queued + unflushed + compaction + self.ballast.missing_bytes();
+            let missing = self.ballast.missing_bytes() + self.startup_reserve.missing_bytes();
+            let needed = queued + unflushed + compaction + missing;
             let DiskSpace { total, free } = self.device.space()?;
             // Deletions arrive as small entries, and a deleted ballast is meant for them.
             let of_ballast = (free.saturating_sub(queued)).min(self.ballast.missing_bytes());
@@ -47,10 +48,9 @@ impl Shared {
         Ok(self.ballast.make_room(kept + needed)?.saturating_sub(kept))
     }
 
-    /// Creates the ballast if it is missing and the disk has space for it.
+    /// Creates the startup reserve and the ballast if they are missing and the disk has space.
     pub(crate) fn restore_ballast(&self) {
-        if let Err(error) = self.ballast.restore() {
-            tracing::warn!(%error, "can't create the ballast file");
-        }
+        let restored = self.startup_reserve.restore().and(self.ballast.restore());
+        self.failures.check("reserving disk space", restored);
     }
 }

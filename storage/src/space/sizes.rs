@@ -14,6 +14,7 @@ const TABLES_MIN: u64 = 256;
 /// A pack takes this share of a small disk, because a purge frees only whole packs.
 const PACK_FRACTION: u64 = 2_048;
 const BALLAST_FRACTION: u64 = 50;
+const STEP_KEYS: usize = 2_048;
 /// A compaction of RocksDB reads and writes at most about this many tables.
 const TABLES_OF_A_COMPACTION: u64 = 24;
 
@@ -32,7 +33,10 @@ pub(crate) struct Sizes {
     pub(crate) unflushed_bytes_max: u64,
     /// The weight at which a pack is full.
     pub(crate) pack_bytes: usize,
+    /// Bytes of the ballast, and of the startup reserve.
     pub(crate) ballast_bytes: u64,
+    /// Keys that a step of garbage collection reads or moves.
+    pub(crate) step_keys: usize,
     /// RocksDB flushes and compacts only on request, and not at shutdown. For the simulation.
     pub(crate) is_stepped: bool,
 }
@@ -51,6 +55,7 @@ impl Sizes {
             unflushed_bytes_max: UNFLUSHED_BYTES_MAX.min(disk_bytes / 8),
             pack_bytes: (disk_bytes / PACK_FRACTION).clamp(PACK_BYTES_MIN, PACK_BYTES_MAX) as usize,
             ballast_bytes: (disk_bytes / BALLAST_FRACTION).min(BALLAST_BYTES_MAX),
+            step_keys: STEP_KEYS,
             is_stepped: false,
         }
     }

@@ -30,6 +30,16 @@ fn writes_resume_after_one_of_eight_equal_topics_is_deleted() {
 
 #[test]
 fn a_broker_starts_and_deletes_on_a_disk_that_another_program_has_filled() {
+    check_startups_on_a_full_disk(1);
+}
+
+#[test]
+fn a_broker_starts_and_deletes_after_another_program_has_also_taken_the_ballast() {
+    check_startups_on_a_full_disk(2);
+}
+
+/// Another program takes all free space before each startup.
+fn check_startups_on_a_full_disk(startups: usize) {
     let Some((mut cluster, disk)) = small_disk::start(DISK, &[]) else {
         return;
     };
@@ -41,10 +51,12 @@ fn a_broker_starts_and_deletes_on_a_disk_that_another_program_has_filled() {
         small.write(1);
         deleted.write(8 * MIB);
     }
-    cluster.node_mut(1).kill();
-    disk.take_every_byte();
-    cluster.node_mut(1).start();
-    cluster.wait_ready();
+    for _ in 0..startups {
+        cluster.node_mut(1).kill();
+        disk.take_every_byte();
+        cluster.node_mut(1).start();
+        cluster.wait_ready();
+    }
     for filler in [&mut kept, &mut small, &mut deleted] {
         filler.reconnect(&cluster);
         filler.check();

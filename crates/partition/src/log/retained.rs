@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use drave_base::limits::{INDEX_KEYS_SCANNED_MAX, LOG_READ_BYTES_MIN};
+use drave_base::limits::{LOG_READ_BYTES_MIN, scaled};
 use drave_raft::StateMachine;
 use drave_storage::{SharedLog, Write};
 
-use super::keys::{self, Keys, Point};
+use super::keys::{self, Point};
 use super::position::{Offset, Position, RaftIndex};
 use super::raft_log::RaftLog;
 use super::scan::Reach;
@@ -18,6 +18,8 @@ use super::{PartitionLog, ReadError};
 
 /// Bytes that an entry takes in the store besides its payload, approximately.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
+/// Fewer keys are deleted one by one, because each range deletion slows down reads of the store.
+const INDEX_RANGE_DELETION_KEYS_MIN: usize = scaled!(64, 3);
 
 impl<R: RaftLog> PartitionLog<R> {
     /// Bytes from the entry with `offset` on. Blocks.
@@ -189,50 +191,30 @@ impl<R: RaftLog> PartitionLog<R> {
         self.raft.store().submit(Write::Keys(vec![by_offset]), None);
         self.dead_start.fetch_max(index.0, Ordering::SeqCst);
         let index_start = Offset(self.index_start.load(Ordering::Relaxed));
-        let (mut from, end) = (keys::offset_key(index_start), keys::offset_key(base_offset));
-        loop {
-            let points = self.raft.keys(&from, &end, INDEX_KEYS_SCANNED_MAX)?;
-            let mut deleted = Vec::with_capacity(points.len() * 2);
-            for (key, value) in &points {
-                let Point {
-                    position,
-                    timestamp_before,
-                } = Point::of_pair(key, value)?;
-                let by_time = keys::timestamp_key(timestamp_before, position.base_offset);
-                deleted.extend([key.clone(), by_time]);
-            }
-            self.delete_keys(deleted);
-            match points.last() {
-                Some((last, _)) if points.len() == INDEX_KEYS_SCANNED_MAX => from = last.clone(),
-                _ => break,
-            }
+        let (from, end) = (keys::offset_key(index_start), keys::offset_key(base_offset));
+        if let Some((key, value)) = self.raft.keys(&from, &end, 1)?.first() {
+            // `timestamp_before` never decreases, so both kinds of keys have the same order.
+            let [oldest, kept] = [Point::of_pair(key, value)?, point]
+                .map(|it| keys::timestamp_key(it.timestamp_before, it.position.base_offset));
+            self.delete_between(oldest, kept)?;
+            self.delete_between(from, end)?;
         }
         let aborted_from = keys::aborted_key(index_start.0);
-        self.delete_between(aborted_from, &keys::aborted_key(base_offset.0))?;
-        self.delete_between(keys::dead_key(RaftIndex(0)), &keys::dead_key(index))?;
+        self.delete_between(aborted_from, keys::aborted_key(base_offset.0))?;
+        self.delete_between(keys::dead_key(RaftIndex(0)), keys::dead_key(index))?;
         self.index_start.store(base_offset.0, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Deletes the keys from `from` to before `end`.
-    fn delete_between(&self, mut from: Bytes, end: &[u8]) -> Result<(), ReadError> {
-        loop {
-            let pairs = self.raft.keys(&from, end, INDEX_KEYS_SCANNED_MAX)?;
-            let keys: Vec<Bytes> = pairs.into_iter().map(|(key, _)| key).collect();
-            let more = keys.last().filter(|_| keys.len() == INDEX_KEYS_SCANNED_MAX);
-            let more = more.cloned();
-            self.delete_keys(keys);
-            match more {
-                Some(last) => from = last,
-                None => return Ok(()),
-            }
-        }
-    }
-
-    fn delete_keys(&self, deleted: Vec<Bytes>) {
-        if !deleted.is_empty() {
-            let deleted: Keys = deleted.into_iter().map(|key| (key, None)).collect();
-            self.raft.store().submit(Write::Keys(deleted), None);
-        }
+    /// Deletes the keys in `from..to` with one write, however many they are.
+    fn delete_between(&self, from: Bytes, to: Bytes) -> Result<(), ReadError> {
+        let pairs = self.raft.keys(&from, &to, INDEX_RANGE_DELETION_KEYS_MIN)?;
+        let write = match pairs.len() {
+            0 => return Ok(()),
+            INDEX_RANGE_DELETION_KEYS_MIN => Write::DeleteKeys { from, to },
+            _ => Write::Keys(pairs.into_iter().map(|(key, _)| (key, None)).collect()),
+        };
+        self.raft.store().submit(write, None);
+        Ok(())
     }
 }

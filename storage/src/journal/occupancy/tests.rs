@@ -27,10 +27,9 @@ fn apply(occupancy: &mut Occupancy, segment: u32, contents: &[Content]) {
 
 /// Whether the group has something in a segment.
 fn is_live(occupancy: &mut Occupancy, segment: u32, stored: &[u8]) -> bool {
-    let live = occupancy.live_in(segment, stored);
-    let deletions = occupancy.deletions();
-    occupancy.looked_at(segment, &live, deletions);
-    !live.is_empty()
+    !occupancy
+        .estimate(segment, stored, occupancy.deletions())
+        .is_empty()
 }
 
 #[test]
@@ -39,15 +38,15 @@ fn a_segment_is_empty_when_its_last_entry_is_purged() {
     apply(&mut occupancy, 1, &[payload(4), payload(5)]);
     apply(&mut occupancy, 2, &[payload(6)]);
     let stored = occupancy.unstored(1).expect("it was written");
-    assert_eq!(occupancy.to_look_at(), None, "nothing was deleted");
+    assert_eq!(occupancy.next_outdated(), None, "nothing was deleted");
     apply(&mut occupancy, 2, &[Content::Purged(GROUP, 4)]);
-    assert_eq!(occupancy.to_look_at(), Some(1));
+    assert_eq!(occupancy.next_outdated(), Some(1));
     assert!(is_live(&mut occupancy, 1, &stored));
     apply(&mut occupancy, 3, &[Content::Purged(GROUP, 5)]);
     assert!(!is_live(&mut occupancy, 1, &stored));
     assert_eq!(occupancy.empty_before(3), [1]);
     occupancy.forget(1);
-    assert_eq!(occupancy.to_look_at(), Some(2));
+    assert_eq!(occupancy.next_outdated(), Some(2));
 }
 
 #[test]
@@ -105,7 +104,7 @@ fn a_segment_that_is_replayed_from_its_middle_keeps_what_came_before() {
     apply(&mut occupancy, 1, &[]);
     apply(&mut occupancy, 2, &[]);
     assert!(occupancy.empty_before(2).is_empty(), "nobody has looked");
-    assert_eq!(occupancy.to_look_at(), Some(1));
+    assert_eq!(occupancy.next_outdated(), Some(1));
     let stored = occupancy.unstored(1).expect("it was written");
     assert!(is_live(&mut occupancy, 1, &stored));
     assert!(occupancy.empty_before(2).is_empty());

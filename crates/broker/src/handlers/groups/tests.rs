@@ -493,7 +493,7 @@ async fn groups_are_stored_by_themselves_from_their_feature_level_on() {
     let checkpoints = || {
         let coordinators = disk.groups().unwrap().into_iter();
         let states = coordinators.map(|id| disk.log(id).unwrap().state());
-        states.flat_map(|state| state.checkpoints).max()
+        states.flat_map(|state| state.checkpoints.to_vec()).max()
     };
     // Enough for a checkpoint, twice.
     for level in [1, 2] {

@@ -256,3 +256,31 @@ fn a_consumer_that_continues_at_cursors_gets_each_offset_once_beside_purges() {
         assert!(cursors > 0, "no read ended early");
     }
 }
+
+#[test]
+fn the_index_is_deleted_exactly_up_to_the_first_entry() {
+    for start in [1, 2, 63, 64, 65, 66, 99] {
+        let mut replica = Replica::new();
+        for number in 0..100 {
+            // Each batch gets a point. Timestamps repeat and decrease.
+            let (timestamp, body) = (number / 4 * 10 - number % 2, 64 << 10);
+            replica.append_one(Spec {
+                timestamp,
+                body,
+                ..PLAIN
+            });
+        }
+        replica.trim(start);
+        let mut expected = replica.pairs();
+        let deleted = keys::offset_key(Offset(0))..keys::offset_key(Offset(start));
+        for (key, value) in replica.pairs().iter().filter(|it| deleted.contains(&it.0)) {
+            let pairs = keys::Point::of_pair(key, value).expect("a point").keys();
+            expected.retain(|(key, _)| pairs.iter().all(|pair| pair.0 != key));
+        }
+        assert_eq!(expected.len(), 2 * (100 - start as usize));
+        let first = replica.log.first_entry(start).expect("readable");
+        let deleted = replica.log.delete_index_before(first.expect("not purged"));
+        deleted.expect("readable");
+        assert_eq!(replica.pairs(), expected, "from {start}");
+    }
+}
