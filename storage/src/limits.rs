@@ -45,6 +45,8 @@ pub(crate) const PACKED_KEY_BYTES_MAX: u64 = 1 << 10;
 pub(crate) const UNFLUSHED_BYTES_MAX: u64 = 256 * MIB as u64;
 /// Bytes that garbage collection moves at a time unless it is urgent: producers wait for them.
 pub(crate) const MOVED_BYTES: usize = 512 * KIB;
+/// A step of garbage collection punches holes in at most this many bytes of a file.
+pub(crate) const PUNCHED_BYTES_MAX: u32 = 2 * MIB as u32;
 /// Payloads with less between them are read at once.
 pub(crate) const READ_GAP_BYTES_MAX: u32 = 4 * KIB as u32;
 /// Default of the block cache: keys, indexes and state.

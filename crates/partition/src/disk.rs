@@ -62,6 +62,8 @@ impl Disk {
                     }
                     Err(_) => return,
                 }
+                let outcome = store.housekeeping_failure().map_or(Ok(()), Err);
+                (raft.retries()).report("storage housekeeping", None, &outcome);
                 was_refusing = disk.log_change(was_refusing);
                 (store.take_corrupt_entries().iter()).for_each(|corrupt| raft.repair(corrupt));
                 tokio::time::sleep(if is_busy || disk.is_under_pressure() {

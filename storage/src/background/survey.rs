@@ -14,12 +14,10 @@ use crate::group_id::GroupId;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, io_error};
 use crate::journal::{Baseline, Held, Place, RECORDS_START};
-use crate::limits::ENTRY_DISK_OVERHEAD_BYTES;
+use crate::limits::{ENTRY_DISK_OVERHEAD_BYTES, PUNCHED_BYTES_MAX};
 use crate::planted_bugs::PUNCH_ACROSS_WINDOWS;
 use crate::poison::Unpoisoned;
 
-/// A step punches holes in at most this many bytes of the file.
-const WINDOW_BYTES_MAX: u32 = 2 << 20;
 /// The cost of a seek, in keys.
 pub(super) const SEEK_KEYS: usize = 8;
 
@@ -204,7 +202,7 @@ impl Survey {
 
 /// The bytes of a file that one step frees. It is a multiple of the page size.
 pub(super) fn window_bytes(shared: &Shared) -> u64 {
-    let bytes = (shared.sizes.segment_bytes / 2).clamp(1, WINDOW_BYTES_MAX);
+    let bytes = (shared.sizes.segment_bytes / 2).clamp(1, PUNCHED_BYTES_MAX);
     bytes.next_multiple_of(RECORDS_START).into()
 }
 
