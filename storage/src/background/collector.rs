@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 
 use crate::background::evacuation::Evacuation;
 use crate::background::pack_segment::PackSegment;
+use crate::background::slices::Progress;
 use crate::background::survey::{Mode, Outcome, Survey, release, window_bytes, write_watermark};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
@@ -30,18 +31,6 @@ use crate::space::ledger::Pressure;
 
 /// The collector is behind when one byte in this many of the journal is dead.
 const DEAD_FRACTION_BEHIND: u64 = 3;
-
-/// The result of a step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
-    /// The job has no work.
-    Idle,
-    /// Not even one payload fits on the disk.
-    Blocked,
-    Worked,
-    /// The next step does nothing until this ticket is written.
-    Waiting(u64),
-}
 
 /// The work on one segment.
 enum Task {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use crate::background::collector::Progress;
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
+use crate::background::slices::Progress;
 use crate::background::survey::{Live, SEEK_KEYS, Survey, freeing, release, write_watermark};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;

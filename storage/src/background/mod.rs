@@ -12,6 +12,6 @@ mod pack_segment;
 pub(crate) mod packer;
 pub(crate) mod reclaim;
 mod rewrite;
-mod slices;
+pub(crate) mod slices;
 mod survey;
 pub(crate) mod upkeep;

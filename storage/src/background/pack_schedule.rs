@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::background::collector::Progress;
 use crate::background::packer::Packer;
-use crate::background::slices::{PAUSE, SLICE, repeat};
+use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
 use crate::space::ledger::Pressure;
 

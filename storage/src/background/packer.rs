@@ -11,10 +11,10 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::background::collector::Progress;
 use crate::background::pack_batch::{Batch, Stop, visit_log};
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
+use crate::background::slices::Progress;
 use crate::engine::group_log::GroupLog;
 use crate::engine::shared::Shared;
 use crate::error::StorageError;

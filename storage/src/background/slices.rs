@@ -9,6 +9,18 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// Time in each round for each job.
 pub(super) const SLICE: Duration = Duration::from_millis(200);
 
+/// The result of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// The job has no work.
+    Idle,
+    /// Not even one payload fits on the disk.
+    Blocked,
+    Worked,
+    /// The next step does nothing until this ticket is written.
+    Waiting(u64),
+}
+
 /// Repeats `step` until it returns `false` or `time` is over. Returns whether work is left.
 pub(super) fn repeat(
     time: Duration,

@@ -8,10 +8,10 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use crate::background::collector::{Collector, Progress};
+use crate::background::collector::Collector;
 use crate::background::idle::Idle;
 use crate::background::pack_schedule::Packing;
-use crate::background::slices::{PAUSE, SLICE, repeat};
+use crate::background::slices::{PAUSE, Progress, SLICE, repeat};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};

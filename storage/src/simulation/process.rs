@@ -4,9 +4,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::background::collector::{Collector, Progress};
+use crate::background::collector::Collector;
 use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
+use crate::background::slices::Progress;
 use crate::engine::committer::Committer;
 use crate::engine::shared::Shared;
 use crate::engine::{self, Engine, EngineOptions, Parts};
