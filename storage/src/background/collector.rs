@@ -26,7 +26,7 @@ use crate::background::slices::Progress;
 use crate::background::survey::{Mode, Outcome, Survey, release, window_bytes, write_watermark};
 use crate::engine::shared::Shared;
 use crate::error::StorageError;
-use crate::journal::Victim;
+use crate::journal::{Victim, is_out_of_space};
 use crate::space::ledger::Pressure;
 
 /// The collector is behind when one byte in this many of the journal is dead.
@@ -82,11 +82,18 @@ impl Collector {
         shared: &Shared,
         pressure: Pressure,
     ) -> Result<Progress, StorageError> {
+        let writes_chunk = self.has_chunk();
         let Some((segment, task)) = self.task.take() else {
             return self.choose(shared, pressure);
         };
         let advanced = self.advance(shared, segment, task, pressure);
-        let (task, progress) = pinned_on_error(shared, segment, advanced)?;
+        let (task, progress) = match &advanced {
+            // The segment is sound, and punching holes in it may free the missing space.
+            Err(StorageError::Io { source, .. }) if writes_chunk && is_out_of_space(source) => {
+                advanced?
+            }
+            _ => pinned_on_error(shared, segment, advanced)?,
+        };
         self.task = task.map(|task| (segment, task));
         Ok(progress)
     }

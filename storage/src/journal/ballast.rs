@@ -16,11 +16,15 @@ use crate::poison::Unpoisoned;
 
 /// The ballast is created when this multiple of its size is free.
 const FREE_MULTIPLE_MIN: u64 = 3;
+/// A startup on a full disk reserves one byte in this many for the next startup.
+const PART_FRACTION: u64 = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// The file may exist, but this process has not allocated all of it.
+    /// The file may exist, but this process has not allocated it.
     Missing,
+    /// Only this many bytes are allocated.
+    Partial(u64),
     Allocated,
     /// The store is to have no ballast, or the file system cannot allocate one.
     Unwanted,
@@ -68,6 +72,7 @@ impl Ballast {
     pub(crate) fn missing_bytes(&self) -> u64 {
         match *self.state.lock().unpoisoned() {
             State::Missing => self.bytes,
+            State::Partial(bytes) => self.bytes - bytes,
             State::Allocated | State::Unwanted => 0,
         }
     }
@@ -80,7 +85,9 @@ impl Ballast {
         if *state == State::Allocated && self.device.open(&self.path).is_err_and(is_missing) {
             *state = State::Missing;
         }
-        if *state != State::Missing || self.device.space()?.free < FREE_MULTIPLE_MIN * self.bytes {
+        if matches!(*state, State::Allocated | State::Unwanted)
+            || self.device.space()?.free < FREE_MULTIPLE_MIN * self.bytes
+        {
             return Ok(());
         }
         *state = self.allocate(self.bytes)?;
@@ -93,7 +100,7 @@ impl Ballast {
         let mut state = self.state.lock().unpoisoned();
         if *state == State::Missing {
             let free = self.device.space()?.free;
-            let bytes = free.saturating_sub(self.bytes).max(free / 4);
+            let bytes = free.saturating_sub(self.bytes).max(free / PART_FRACTION);
             if bytes > 0 {
                 *state = self.allocate(bytes.min(self.bytes))?;
             }
@@ -101,11 +108,19 @@ impl Ballast {
         Ok(())
     }
 
+    /// The space that the store has on a full disk: the full size, unless the startup found less.
+    pub(crate) fn emergency_bytes(&self) -> u64 {
+        match *self.state.lock().unpoisoned() {
+            State::Partial(bytes) => self.bytes.min(PART_FRACTION * bytes),
+            _ => self.bytes,
+        }
+    }
+
     fn allocate(&self, bytes: u64) -> io::Result<State> {
         let file = (self.device.open(&self.path)).or_else(|_| self.device.create(&self.path))?;
         // Without the sync, a power cut could give the space to another program.
         match file.allocate(0..bytes).and_then(|()| file.sync()) {
-            Ok(()) if bytes < self.bytes => Ok(State::Missing),
+            Ok(()) if bytes < self.bytes => Ok(State::Partial(bytes)),
             Ok(()) => Ok(State::Allocated),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(State::Unwanted),
             Err(error) => Err(error),

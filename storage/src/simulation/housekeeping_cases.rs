@@ -19,6 +19,7 @@ use crate::index::{self, family};
 use crate::journal::Place;
 use crate::log::{Checkpoint, Write};
 use crate::planted_bugs::RESUME_AT_NEXT_KEY;
+use crate::space::ledger::{Pressure, Priority};
 use crate::store::LogStore;
 
 const KEPT: GroupId = GROUPS[0];
@@ -366,4 +367,33 @@ fn the_store_starts_after_another_program_has_taken_the_released_ballast() {
     world.device.state().foreign_bytes = 0;
     world.settle().unwrap();
     assert_eq!(world.process().shared.startup_reserve.missing_bytes(), 0);
+}
+
+#[test]
+fn deletions_have_space_after_three_startups_on_a_disk_that_is_filled_again() {
+    let mut world = World::new(0, 16 << 20).unwrap();
+    world.sizes.ballast_bytes = 2 << 20;
+    restart(&mut world);
+    for _ in 0..3 {
+        let free = world.device.state().free();
+        world.device.state().foreign_bytes += free;
+        restart(&mut world);
+        let shared = &world.process().shared;
+        assert!(shared.ledger.take(Priority::Control, 4_000));
+        assert!(shared.working_space(4_000).unwrap() >= 4_000);
+        assert!(shared.startup_reserve.missing_bytes() < 2 << 20);
+    }
+}
+
+#[test]
+fn a_lack_of_space_for_survivors_does_not_pin_their_segment() {
+    let world = segment_awaiting_the_packer();
+    let (process, mut collector) = (world.process(), Collector::default());
+    while process.step(Job::Estimate).unwrap() {}
+    while !collector.has_chunk() {
+        collector.step(&process.shared, Pressure::None).unwrap();
+    }
+    world.device.state().foreign_bytes = 1 << 30;
+    assert!(collector.step(&process.shared, Pressure::None).is_err());
+    assert!(!process.shared.index.occupancy().has_pinned());
 }

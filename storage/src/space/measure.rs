@@ -22,7 +22,7 @@ impl Shared {
             let DiskSpace { total, free } = self.device.space()?;
             // Deletions arrive as small entries, and a deleted ballast is meant for them.
             let of_ballast = (free.saturating_sub(queued)).min(self.ballast.missing_bytes());
-            let beyond = self.sizes.ballast_bytes / 2 + free.saturating_sub(needed);
+            let beyond = self.startup_reserve.emergency_bytes() / 2 + free.saturating_sub(needed);
             self.ledger
                 .set_for_control(of_ballast.saturating_sub(beyond));
             let free = if SPARE_FILES_COUNT_AS_FREE.is_planted() {
@@ -43,8 +43,9 @@ impl Shared {
     /// Bytes that a job which frees space may write now. Deletes the ballast if fewer than `needed`
     /// are left otherwise.
     pub(crate) fn working_space(&self, needed: u64) -> io::Result<u64> {
-        // A quarter of the ballast's size stays free for votes, metadata and deletions.
-        let kept = self.sizes.ballast_bytes / 4 + self.writer.activity().queued_bytes as u64;
+        // A quarter of the emergency space stays free for votes, metadata and deletions.
+        let kept =
+            self.startup_reserve.emergency_bytes() / 4 + self.writer.activity().queued_bytes as u64;
         Ok(self.ballast.make_room(kept + needed)?.saturating_sub(kept))
     }
 
