@@ -92,6 +92,11 @@ pub(super) fn check_replica(
     if Some(&start) < model.log_starts.get(&place) {
         return Ok(None);
     }
+    // A restarted replica has its compacted prefix before it reapplies the entries. Until then, the
+    // records that supersede the removed ones are above its high watermark.
+    if state.compacted_offset > state.high_watermark {
+        return Ok(None);
+    }
     let (true, Ok(read)) = (is_complete, broker.read_committed(place.0, place.1, start)) else {
         return Ok(None);
     };
