@@ -54,6 +54,8 @@ pub(super) const SETUP_MS_MAX: u64 = 60_000;
 /// Time between two observations.
 const STEP_MS: u64 = 10;
 const BROKER_RESOURCE: i8 = 4;
+/// More than the connections that a scenario starts at once.
+const TASKS_QUEUED_MAX: usize = 1024;
 
 pub(super) struct Lab {
     run: Run<'static>,
@@ -61,7 +63,7 @@ pub(super) struct Lab {
     pub(super) cluster: Arc<Cluster>,
     pub(super) links: Arc<Links>,
     /// Starts tasks on the clients' host.
-    clients: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    clients: mpsc::Sender<BoxFuture<'static, ()>>,
     /// The leader epoch and node of each partition's leaders, the current one last.
     leaders: BTreeMap<Place, Vec<(i32, usize)>>,
     /// The longest disk or peer queue of any node since [`Lab::reset_observations`].
@@ -96,7 +98,7 @@ impl Lab {
         let links = cluster
             .links
             .get_or_init(|| Links::new(cluster.nodes.clone()));
-        let (clients, mut tasks) = mpsc::unbounded_channel();
+        let (clients, mut tasks) = mpsc::channel(TASKS_QUEUED_MAX);
         run.sim.client("clients", async move {
             while let Some(task) = tasks.recv().await {
                 tokio::spawn(task);
@@ -206,7 +208,7 @@ impl Lab {
                 }
             }
         };
-        self.clients.send(Box::pin(task)).unwrap();
+        self.clients.try_send(Box::pin(task)).unwrap();
         self.wait_for("an admin request", SETUP_MS_MAX, |_| {
             result.try_recv().is_ok()
         })?;
@@ -286,7 +288,7 @@ impl Lab {
         let load = Load::new(topic, profile);
         for place in (0..profile.connections).flat_map(|_| topic.places()) {
             let task = load.clone().run(Client::new(&self.cluster), place);
-            self.clients.send(Box::pin(task)).unwrap();
+            self.clients.try_send(Box::pin(task)).unwrap();
         }
         load
     }
