@@ -42,7 +42,7 @@ use crate::{blocking, planted_bugs};
 const QUEUEING: Duration = Duration::from_millis(100);
 /// … and how long while followers wait for credit. A saturated disk then serves replication first,
 /// so that no replica falls behind. A disk with spare capacity is not affected.
-const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(25);
+const QUEUEING_WITH_BACKLOG: Duration = Duration::from_millis(70);
 /// Producers count as active for this long after a proposal.
 const PRODUCERS_ACTIVE: Duration = Duration::from_secs(1);
 /// No deadline assumes a higher latency.
@@ -130,7 +130,13 @@ impl Flow {
         blocking::run(log.never_blocks(), move || read(&log)).await
     }
 
+    /// Whether any broker has producers. Their records may share a disk or link with this node's.
     fn has_producers(&self) -> bool {
+        let has_any = |peer: &Arc<PeerFlow>| peer.report().is_some_and(|it| it.has_producers);
+        self.has_own_producers() || self.peers.read().unpoisoned().values().any(has_any)
+    }
+
+    fn has_own_producers(&self) -> bool {
         let proposed_at = self.state.lock().unpoisoned().proposed_at;
         proposed_at.is_some_and(|at| at.elapsed() < PRODUCERS_ACTIVE)
     }
@@ -144,6 +150,7 @@ impl Flow {
             window_bytes: self.window_bytes.load(Ordering::Relaxed),
             disk: self.disk.times(),
             is_stalled: self.is_stalled(self.broker),
+            has_producers: self.has_own_producers(),
         };
         report.encode()
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! sent u64 | echo u64 | window bytes u64 | waiting u64 | sync u64 | latency u64 | unloaded u64
-//! flags u8 (1: the disk is stalled)
+//! flags u8 (1: the disk is stalled; 2: producers are writing)
 //! ```
 //!
 //! Integers are big-endian, and times are in µs. Further bytes are ignored. Brokers without flow
@@ -16,6 +16,7 @@ use super::disk::DiskTimes;
 
 const REPORT_BYTES: usize = 57;
 const FLAG_STALLED: u8 = 1;
+const FLAG_PRODUCERS: u8 = 2;
 
 /// One broker's report to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub(crate) struct Report {
     pub(crate) window_bytes: usize,
     pub(crate) disk: DiskTimes,
     pub(crate) is_stalled: bool,
+    /// Whether the sender has recently proposed records.
+    pub(crate) has_producers: bool,
 }
 
 impl Report {
@@ -41,13 +44,14 @@ impl Report {
         for time in [disk.waiting, disk.sync, disk.latency, disk.unloaded] {
             out.put_u64(micros(time));
         }
-        out.put_u8(if self.is_stalled { FLAG_STALLED } else { 0 });
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        out.put_u8(flag(self.is_stalled, FLAG_STALLED) | flag(self.has_producers, FLAG_PRODUCERS));
         out.into()
     }
 
     /// Returns `None` if the bytes are too few.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Report> {
-        let mut bytes = bytes.get(..REPORT_BYTES)?;
+        let (flags, mut bytes) = bytes.get(..REPORT_BYTES)?.split_last()?;
         Some(Report {
             sent: Duration::from_micros(bytes.get_u64()),
             echo: Duration::from_micros(bytes.get_u64()),
@@ -58,7 +62,8 @@ impl Report {
                 latency: Duration::from_micros(bytes.get_u64()),
                 unloaded: Duration::from_micros(bytes.get_u64()),
             },
-            is_stalled: bytes.get_u8() & FLAG_STALLED != 0,
+            is_stalled: flags & FLAG_STALLED != 0,
+            has_producers: flags & FLAG_PRODUCERS != 0,
         })
     }
 }

@@ -167,8 +167,9 @@ fn a_report_has_these_bytes_and_may_grow() {
             unloaded: us(7),
         },
         is_stalled: true,
+        has_producers: true,
     };
-    let bytes: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).chain([1, 99]).collect();
+    let bytes: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).chain([3, 99]).collect();
     assert_eq!(report.encode(), bytes[..57]);
     assert_eq!(Report::decode(&bytes), Some(report));
     assert_eq!(Report::decode(&bytes[..56]), None);
@@ -270,4 +271,13 @@ fn a_peer_without_reports_is_faster_only_than_a_hung_disk() {
         flow.on_peer(3, Some(1));
         assert_eq!(flow.is_much_faster(3, 2), is_faster);
     }
+}
+
+#[tokio::test]
+async fn the_producers_of_a_peer_count() {
+    let peer = Flow::new(2);
+    assert!(!node_with(&peer.report_to(1)).has_producers());
+    drop(peer.admit_proposal(100).await);
+    peer.tick(TICK);
+    assert!(node_with(&peer.report_to(1)).has_producers());
 }

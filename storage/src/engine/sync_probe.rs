@@ -15,8 +15,9 @@ const SLOW_SYNC: Duration = Duration::from_millis(50);
 /// Smaller records are measurements themselves.
 const RECORD_BYTES_MIN: usize = 64 << 10;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause after a probe is at least this many times as long as the probe.
-const PAUSE_FACTOR: u32 = 20;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// The pause after a probe is this many times as long as the probe, within those bounds.
+const PAUSE_FACTOR: u32 = 100;
 
 /// Owned by the committer.
 #[derive(Default)]
@@ -38,7 +39,8 @@ impl SyncProbe {
             // Another thread's writes may have delayed one probe.
             let has_risen = first > (SLOW_SYNC / 2).max(2 * self.floor);
             self.floor = if has_risen { first.min(probe()) } else { first };
-            self.due = Some(Instant::now() + PAUSE_MIN.max(self.floor * PAUSE_FACTOR));
+            self.due =
+                Some(Instant::now() + (self.floor * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
         }
         self.floor = self.floor.min(sync);
         self.floor
