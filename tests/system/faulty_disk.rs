@@ -146,3 +146,24 @@ fn a_single_broker_reports_the_table_and_completes_its_scrub_passes() {
     wait(0.0);
     read_patiently(&cluster.kafka(), TOPIC, 0, RECORDS);
 }
+
+#[test]
+fn the_shutdown_of_a_broker_with_a_hung_disk_has_a_deadline() {
+    let mut cluster = Cluster::start();
+    let [_, hung] = restart_with_faults(&mut cluster, 3);
+    let kafka = cluster.kafka();
+    kafka.create(TOPIC, 3, &[]);
+    let led = eventually("broker 3 to lead", || {
+        (0..3).find(|partition| kafka.wait_leader(TOPIC, *partition) == 3)
+    });
+    fs::write(hung, "").unwrap();
+    assert!(!cluster.node_mut(3).terminate().success());
+    let log = fs::read_to_string(cluster.node(3).log()).unwrap();
+    assert!(
+        log.contains("cannot shut down cleanly: the disk of"),
+        "{log}"
+    );
+    eventually("another leader", || {
+        (kafka.wait_leader(TOPIC, led) != 3).then_some(())
+    });
+}

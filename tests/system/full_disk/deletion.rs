@@ -1,6 +1,9 @@
 //! Deleting a topic frees its space, although it shares the journal's files with other topics.
 
+use crate::cluster::batch::Batch;
+use crate::cluster::damage::{flip_payload, noise};
 use crate::cluster::filler::{Filler, Shape, check_deletion_frees_space, fill};
+use crate::cluster::kafka::{code, eventually};
 use crate::cluster::small_disk::{self, FileSystem, MIB};
 
 const DISK: FileSystem = FileSystem::Tmpfs(256 * MIB);
@@ -64,4 +67,33 @@ fn check_startups_on_a_full_disk(startups: usize) {
     cluster.kafka().delete(&deleted.topic);
     kept.write(deleted.bytes() / 4);
     kept.check();
+}
+
+#[test]
+fn deleting_a_corrupt_entry_frees_a_full_disk() {
+    let Some((mut cluster, _disk)) = small_disk::start(DISK, &["--pack-interval-ms=0"]) else {
+        return;
+    };
+    let kafka = cluster.kafka();
+    kafka.create("lost", 1, &[]);
+    let lost = Batch::of(&[("k", &noise(99, 2_000))]).encode();
+    assert_eq!(kafka.produce("lost", 0, lost).error_code, code::NONE);
+    let write = |offset| {
+        let batch = Batch::of(&[("k", &super::value(offset))]).encode();
+        (kafka.produce("lost", 0, batch).error_code == code::NONE).then_some(())
+    };
+    // Less than the distance between two retained checkpoints.
+    (1..=60).for_each(|offset| write(offset).unwrap());
+    kafka.create("filler", 1, &[]);
+    assert!(super::fill(&kafka, "filler", 0, super::BATCHES).1.is_some());
+    assert!(cluster.node_mut(1).terminate().success());
+    flip_payload(&cluster.node(1).data(), &noise(99, 40));
+    cluster.node_mut(1).start();
+    cluster.wait_ready();
+    kafka.wait_leaders("lost", 1);
+    assert_eq!(kafka.delete_before("lost", 50), (code::NONE, 50));
+    (61..80).for_each(|offset| eventually("free space", || write(offset)));
+    let records = kafka.read_all("lost", 0).into_iter();
+    let expected = (50..80).map(|offset| (offset, super::value(offset).into_bytes()));
+    assert!(records.map(|it| (it.offset, it.value)).eq(expected));
 }
