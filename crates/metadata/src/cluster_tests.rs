@@ -307,3 +307,26 @@ async fn the_same_metadata_does_not_yield_the_same_producer_ids() {
     }
     assert_ne!(ids[0], ids[1]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_creation_does_not_undo_a_deletion() {
+    let node = cluster(1).await.0.remove(0);
+    node.sees("itself", all_registered(1)).await;
+    let new = topic("a", 2, 1);
+    let create = || {
+        node.metadata
+            .create_each(vec![new.clone()], false, SUBMIT_TIMEOUT)
+    };
+    let created = create().await;
+    assert!(created[0].is_ok(), "{created:?}");
+    assert_eq!(create().await, created);
+    let (id, request) = (new.id, Uuid::new_v4());
+    let deletion = Command::DeleteTopicOnce { id, request };
+    assert!(matches!(
+        node.metadata.submit(deletion).await,
+        Ok(Reply::Done)
+    ));
+    assert_eq!(create().await, created);
+    assert!(!node.metadata.image().topics.contains_key("a"));
+    node.stop().await;
+}

@@ -126,6 +126,7 @@ pub struct Metadata {
     /// Locked by the controller from placing replicas until its image has them, so that the next
     /// placement counts them.
     placing: tokio::sync::Mutex<Load>,
+    deleted: state::deletions::RecentDeletions,
     /// Locked by the controller while it changes the members of the metadata group.
     changing_members: tokio::sync::Mutex<()>,
     producer_ids: broker::producer_ids::Block,
@@ -162,6 +163,7 @@ impl Metadata {
             settings,
             capacity: Capacity::default(),
             placing: tokio::sync::Mutex::default(),
+            deleted: state::deletions::RecentDeletions::default(),
             changing_members: tokio::sync::Mutex::new(()),
             producer_ids: broker::producer_ids::Block::default(),
             last_contact: broker::freshness::LastContact::default(),

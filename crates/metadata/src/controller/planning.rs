@@ -103,7 +103,7 @@ pub(crate) fn plan_topic(
                 format!("Topic '{name}' already exists."),
             ));
         }
-        // A repeated request: the state machine replies as before.
+        // A repeated request gets the same reply as before.
         let placements = existing
             .partitions
             .iter()
@@ -169,11 +169,7 @@ pub(crate) fn validate_topic(
             ),
         ));
     }
-    Ok(TopicCreated {
-        id: topic.id,
-        partitions: topic.placements.len() as u32,
-        replication_factor: topic.placements.first().map_or(0, |r| r.len() as u16),
-    })
+    Ok(topic.into())
 }
 
 /// Validates and places new partitions of a topic.

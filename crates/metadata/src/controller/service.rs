@@ -176,6 +176,8 @@ async fn create_topics(
     let voters = metadata.quorum().voters.into_iter();
     let voters = voters.filter(|it| !image.is_cordoned(it.broker)).count();
     let mut accepted = Vec::new();
+    // An index that covers the earlier attempt of a retried request.
+    let mut earlier_index = None;
     let mut names = Vec::new();
     let mut partitions = 0;
     let mut of_topics = Vec::new();
@@ -209,6 +211,13 @@ async fn create_topics(
                 names.push(topic.name);
                 return Ok(Some(valid));
             }
+            // An earlier attempt has created the topic. Proposing it again could undo a deletion.
+            let is_repeated = image.topic_names.get(&topic.id) == Some(&topic.name)
+                || metadata.deleted.has_topic(topic.id);
+            if is_repeated && !image.remote.is_restoring(&topic.name, topic.id) {
+                earlier_index = group.status().applied;
+                return Ok(Some((&topic).into()));
+            }
             accepted.push(topic);
             Ok(None)
         }));
@@ -216,7 +225,7 @@ async fn create_topics(
     if accepted.is_empty() {
         let outcomes = outcomes.into_iter().filter_map(Result::transpose).collect();
         return Response::Reply {
-            index: 0,
+            index: earlier_index.unwrap_or(0),
             reply: Reply::Topics(outcomes),
         };
     }

@@ -208,6 +208,16 @@ pub struct TopicCreated {
     pub replication_factor: u16,
 }
 
+impl From<&TopicToCreate> for TopicCreated {
+    fn from(topic: &TopicToCreate) -> TopicCreated {
+        TopicCreated {
+            id: topic.id,
+            partitions: topic.placements.len() as u32,
+            replication_factor: topic.placements.first().map_or(0, |it| it.len() as u16),
+        }
+    }
+}
+
 /// Error for the client whose change was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]

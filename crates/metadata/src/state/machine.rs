@@ -6,11 +6,10 @@
 //! Owned by the group's apply task. Readers get a new image through a watch channel after each
 //! batch of applied entries.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drave_base::limits::DELETIONS_REMEMBERED_MAX;
 use drave_raft::{Applied, FormatError, HostPort, ReplicaId, StateMachine};
 use drave_storage::incarnations::start_number;
 use imbl::OrdMap;
@@ -22,6 +21,7 @@ use crate::audit_topic::AUDIT_TOPIC;
 use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
+use crate::state::deletions::RecentDeletions;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{BrokerRegistration, COORDINATOR_GROUP_MIN, Image, Placement, Topic};
 use crate::state::internal_topic;
@@ -32,9 +32,7 @@ pub(crate) struct MetadataMachine {
     state: State,
     /// Topic names by [`names::collision_key`], derived from the image.
     collisions: BTreeMap<String, String>,
-    /// Newest deletions as (topic, request). Only the reply to a repeated request depends on it, no state
-    /// does, so it is not in checkpoints.
-    deleted: VecDeque<(Uuid, Uuid)>,
+    deleted: RecentDeletions,
     published: watch::Sender<Arc<Image>>,
     /// Whether another cluster is at an address, of which this one is a copy.
     is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
@@ -46,7 +44,7 @@ impl MetadataMachine {
         Self {
             state: State::default(),
             collisions: BTreeMap::new(),
-            deleted: VecDeque::new(),
+            deleted: RecentDeletions::default(),
             published,
             is_left_behind: Box::new(|_| false),
         }
@@ -61,6 +59,11 @@ impl MetadataMachine {
             is_left_behind: Box::new(is_left_behind),
             ..self
         }
+    }
+
+    /// Shares the recent deletions with the controller.
+    pub(crate) fn with_deletions(self, deleted: RecentDeletions) -> Self {
+        Self { deleted, ..self }
     }
 
     fn image(&mut self) -> &mut Image {
@@ -275,11 +278,7 @@ impl MetadataMachine {
     }
 
     fn create_topic(&mut self, topic: TopicToCreate) -> Result<TopicCreated, Refusal> {
-        let created = TopicCreated {
-            id: topic.id,
-            partitions: topic.placements.len() as u32,
-            replication_factor: topic.placements.first().map_or(0, |r| r.len() as u16),
-        };
+        let created = TopicCreated::from(&topic);
         if let Some(existing) = self.state.image.topics.get(&topic.name) {
             if existing.id == topic.id {
                 return Ok(created); // A repeated request whose first reply was lost.
@@ -368,12 +367,11 @@ impl MetadataMachine {
     }
 
     fn delete_topic_once(&mut self, id: Uuid, request: Uuid) -> Result<(), Refusal> {
-        if self.deleted.contains(&(id, request)) {
+        if self.deleted.has_request(id, request) {
             return Ok(());
         }
         self.delete_topic(id)?;
-        self.deleted.truncate(DELETIONS_REMEMBERED_MAX - 1);
-        self.deleted.push_front((id, request));
+        self.deleted.add(id, request);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ pub mod changes;
 pub(crate) mod checkpoint;
 pub mod clients;
 pub mod command;
+pub(crate) mod deletions;
 pub mod feature_level;
 #[cfg(test)]
 mod fuzz_tests;
