@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use drave_storage::Unpoisoned;
 use drave_storage::memory::{MemoryDisk, Sync};
 use openraft::RaftLogReader;
 use openraft::entry::RaftEntry;
@@ -42,7 +43,7 @@ impl Inbound for Follower {
                 .map(|id| messages::id_record(&id));
             message.header = codec::encode_message(&AppendReply::Stored(stored));
             message.payload.clear();
-            match &mut *self.held.lock().unwrap() {
+            match &mut *self.held.lock().unpoisoned() {
                 Some(held) => held.push_back((last.is_some(), message, reply)),
                 None => reply.send(message),
             }
@@ -55,13 +56,13 @@ impl Inbound for Follower {
 
 impl Follower {
     fn held_entries(&self) -> usize {
-        let held = self.held.lock().unwrap();
+        let held = self.held.lock().unpoisoned();
         held.iter().flatten().filter(|it| it.0).count()
     }
 
     /// Sends the held responses up to the first that acknowledges entries.
     fn release_entry(&self) {
-        let mut held = self.held.lock().unwrap();
+        let mut held = self.held.lock().unpoisoned();
         while let Some((has_entries, message, reply)) = held.as_mut().unwrap().pop_front() {
             reply.send(message);
             if has_entries {
@@ -94,7 +95,7 @@ async fn responses_to_earlier_requests_do_not_confirm_a_read_barrier() {
     let follower = Arc::new(Follower::default());
     let (_transport, node, group) = start(follower.clone()).await;
     group.read_barrier(SOON).await.unwrap();
-    *follower.held.lock().unwrap() = Some(VecDeque::new());
+    *follower.held.lock().unpoisoned() = Some(VecDeque::new());
     let mut proposals = Vec::new();
     for count in 1..=2 {
         proposals.push(group.submit(Payload(Bytes::new())).await.unwrap());
@@ -107,7 +108,7 @@ async fn responses_to_earlier_requests_do_not_confirm_a_read_barrier() {
         proposal.await.unwrap();
     }
     assert!(timeout(PROMPT, &mut barrier).await.is_err());
-    drop(follower.held.lock().unwrap().take());
+    drop(follower.held.lock().unpoisoned().take());
     barrier.await.unwrap();
     node.shutdown().await;
 }

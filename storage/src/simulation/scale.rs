@@ -154,12 +154,21 @@ fn measure(terabytes: u64) -> Longest {
     longest
 }
 
+/// Writes 1 GB, so it is part of `make test-long`.
 #[test]
-#[ignore = "a measurement that writes 1 GB"]
-fn housekeeping_steps_at_1_tb_and_10_tb() {
+fn housekeeping_steps_take_less_than_100_ms_at_1_tb_and_10_tb() {
+    if std::env::var_os("DRAVE_TEST_LONG").is_none() {
+        let skipped = b"\nskipped test: housekeeping steps: DRAVE_TEST_LONG is not set\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), skipped).unwrap();
+    }
     for terabytes in [1, 10] {
         for (name, longest) in measure(terabytes).0 {
             println!("  {name}: {longest:.1?}");
+            // A log is opened without markers once, after an upgrade.
+            assert!(
+                longest < Duration::from_millis(100) || name.contains("without markers"),
+                "{name}"
+            );
         }
     }
 }
