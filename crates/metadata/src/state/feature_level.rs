@@ -21,12 +21,13 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
+//! | 11 | markers that name their transaction |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
 
 /// The levels that this version supports.
-pub const KNOWN: Levels = Levels { min: 1, max: 10 };
+pub const KNOWN: Levels = Levels { min: 1, max: 11 };
 /// From this level on there are transactions.
 pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 /// From this level on logs are compacted.
@@ -70,6 +71,8 @@ pub const PACKS: FeatureLevel = FeatureLevel(8);
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on brokers use remote storage.
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
+/// From this level on a transaction marker names its transaction.
+pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.
 pub const FEATURE: &str = "drave.version";
 
