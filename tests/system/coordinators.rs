@@ -3,6 +3,7 @@
 //!
 //! `DRAVE_COORDINATOR_KILLS` sets how many coordinators are killed.
 
+mod budgets;
 mod member;
 
 use std::io::Write;

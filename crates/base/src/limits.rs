@@ -219,9 +219,10 @@ pub const THROTTLED_USERS_MAX: usize = 1_000;
 pub const GROUP_PATTERNS_MAX: usize = 100;
 /// Tasks of a streams group.
 pub const STREAMS_TASKS_MAX: usize = 100_000;
-/// Size of the members of all groups of one coordinator. The limit applies separately to its stored
-/// groups and transactions.
+/// Default of `group.coordinator.state.max.bytes` and `transaction.coordinator.state.max.bytes`.
 pub const COORDINATOR_BYTES_MAX: usize = 128 * MIB;
+/// Refused first batches of producers that a broker remembers until they are retried.
+pub const REFUSED_BATCHES_MAX: usize = 65_536;
 /// Names of the partitions and groups in one transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 4 * MIB;
 /// Size of a coordinator's transactional ids above which it deletes those that were unused for

@@ -13,6 +13,15 @@ pub const FORGET_PRODUCERS: PlantedBug = PlantedBug::named("forget-producers");
 /// The end of a transaction counts as written in a partition before its marker is committed there.
 pub const ACKNOWLEDGE_MARKER_EARLY: PlantedBug = PlantedBug::named("acknowledge-marker-early");
 
+/// A delayed marker ends the producer's next transaction in a partition.
+pub const LATE_MARKERS: PlantedBug = PlantedBug::named("late-markers");
+
+/// A delayed marker commits or drops the offsets of the producer's next transaction.
+pub const LATE_OFFSET_MARKERS: PlantedBug = PlantedBug::named("late-offset-markers");
+
+/// The controller applies every copy of a retried request.
+pub const REPEAT_REQUESTS: PlantedBug = PlantedBug::named("repeat-requests");
+
 /// Offsets that are committed in a transaction are visible before it is committed, or aborted.
 pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-offsets");
 
@@ -98,6 +107,9 @@ pub fn check() -> anyhow::Result<()> {
         READ_UNCOMMITTED,
         FORGET_PRODUCERS,
         ACKNOWLEDGE_MARKER_EARLY,
+        LATE_MARKERS,
+        REPEAT_REQUESTS,
+        LATE_OFFSET_MARKERS,
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,
         FORGET_DELETIONS,

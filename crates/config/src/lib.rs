@@ -476,6 +476,11 @@ settings! {
     /// Minimum retention of an unused transactional id. It is kept longer while the coordinator has
     /// capacity.
     "transactional.id.expiration.ms" transactional_id_expiration_ms: u64 = 604_800_000, min 1;
+    /// Memory for the stored groups and offsets of one coordinator, and separately for their
+    /// members. A full coordinator refuses new members and new offsets.
+    "group.coordinator.state.max.bytes" group_coordinator_state_max_bytes: u64 = drave_base::limits::COORDINATOR_BYTES_MAX as u64, min 65_536;
+    /// Memory for the transactional ids of one coordinator. A full coordinator refuses new ids.
+    "transaction.coordinator.state.max.bytes" transaction_coordinator_state_max_bytes: u64 = drave_base::limits::COORDINATOR_BYTES_MAX as u64, min 65_536;
     /// Bucket and prefix for tiered storage and backup: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
     /// az://CONTAINER/PREFIX, or file:///PATH on a file system that all brokers share.
     "remote.log.storage.url" remote_log_storage_url: Option<String> = None;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use drave_raft::{FormatError, codec};
 
+use super::open_transactions::{self, OpenTransactions};
 use super::stored_group::{self, GroupState};
 use super::tracked_map::TrackedMap;
 use super::transactions::record::TransactionRecord;
@@ -22,11 +23,16 @@ const PARTS: u8 = 2;
 pub(crate) struct Restored {
     pub groups: TrackedMap<GroupState>,
     pub transactions: BTreeMap<String, TransactionRecord>,
+    pub open_transactions: OpenTransactions,
 }
 
-pub(crate) fn encode(groups: &TrackedMap<GroupState>, transactions: &StoredTransactions) -> Bytes {
+pub(crate) fn encode(
+    groups: &TrackedMap<GroupState>,
+    transactions: &StoredTransactions,
+    open: &OpenTransactions,
+) -> Bytes {
     let are_plain = groups.values().all(GroupState::is_plain);
-    if transactions.is_empty() && are_plain {
+    if transactions.is_empty() && open.is_empty() && are_plain {
         return codec::encode(GROUPS, groups);
     }
     let groups = groups.iter();
@@ -34,7 +40,9 @@ pub(crate) fn encode(groups: &TrackedMap<GroupState>, transactions: &StoredTrans
     let transactions = transactions.iter();
     let transactions =
         transactions.map(|(id, record)| stored_transactions::encode_part(id, Some(record)));
-    let parts = groups.chain(transactions);
+    let parts = groups
+        .chain(transactions)
+        .chain(open.keys().map(|key| open.encode_part(key)));
     let parts: Vec<(Bytes, Bytes)> = parts
         .filter_map(|(key, value)| Some((key, value?)))
         .collect();
@@ -47,16 +55,20 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Restored, FormatError> {
         _ => Ok(Restored {
             groups: codec::decode(GROUPS, bytes)?,
             transactions: BTreeMap::new(),
+            open_transactions: OpenTransactions::default(),
         }),
     }
 }
 
 pub(crate) fn decode_parts(parts: &[(Bytes, Bytes)]) -> Result<Restored, FormatError> {
     let (mut groups, mut transactions) = (BTreeMap::new(), BTreeMap::new());
+    let mut open = BTreeMap::new();
     for (key, value) in parts {
         if key.first() == Some(&stored_transactions::PART_TAG) {
             let (id, record) = stored_transactions::decode_part(key, value)?;
             transactions.insert(id, record);
+        } else if key.first() == Some(&open_transactions::PART_TAG) {
+            open.extend([open_transactions::decode_part(key, value)?]);
         } else {
             let (id, group) = stored_group::decode_part(key, value)?;
             groups.insert(id, group);
@@ -65,5 +77,6 @@ pub(crate) fn decode_parts(parts: &[(Bytes, Bytes)]) -> Result<Restored, FormatE
     Ok(Restored {
         groups: TrackedMap::of(groups),
         transactions,
+        open_transactions: TrackedMap::of(open),
     })
 }

@@ -29,6 +29,8 @@ enum CommandTag {
     DropTopics = 21,
     CommitPendingOffsets = 23,
     EndPendingOffsets = 24,
+    CommitNamedOffsets = 40,
+    EndNamedOffsets = 41,
     StoreTransaction = 22,
     ChangeMembers = 25,
     ChangeShareMembers = 26,
@@ -210,6 +212,9 @@ pub struct CommitPendingOffsets {
     pub producer_id: i64,
     /// The producer's epoch in the transaction.
     pub producer_epoch: i16,
+    /// The revision at which the transaction was verified. From feature level 11 on.
+    #[serde(skip)]
+    pub revision: Option<u64>,
     /// The group and its offsets.
     pub commit: CommitOffsets,
 }
@@ -223,6 +228,9 @@ pub struct EndPendingOffsets {
     pub producer_id: i64,
     /// Offsets of a greater epoch belong to a later transaction.
     pub producer_epoch: i16,
+    /// The revision at which the outcome was decided. From feature level 11 on.
+    #[serde(skip)]
+    pub revision: Option<u64>,
     /// False: aborted.
     pub committed: bool,
 }
@@ -251,12 +259,14 @@ impl Command for GroupCommand {
                 (CommandTag::ExpireUnsubscribed, encode(record))
             }
             GroupCommand::DropTopics(record) => (CommandTag::DropTopics, encode(record)),
-            GroupCommand::CommitPendingOffsets(record) => {
-                (CommandTag::CommitPendingOffsets, encode(record))
-            }
-            GroupCommand::EndPendingOffsets(record) => {
-                (CommandTag::EndPendingOffsets, encode(record))
-            }
+            GroupCommand::CommitPendingOffsets(record) => match record.revision {
+                None => (CommandTag::CommitPendingOffsets, encode(record)),
+                Some(revision) => (CommandTag::CommitNamedOffsets, encode(&(record, revision))),
+            },
+            GroupCommand::EndPendingOffsets(record) => match record.revision {
+                None => (CommandTag::EndPendingOffsets, encode(record)),
+                Some(revision) => (CommandTag::EndNamedOffsets, encode(&(record, revision))),
+            },
             GroupCommand::StoreTransaction(record) => {
                 (CommandTag::StoreTransaction, encode(record))
             }
@@ -299,6 +309,16 @@ impl Command for GroupCommand {
             }
             tag if tag == CommandTag::EndPendingOffsets as u8 => {
                 GroupCommand::EndPendingOffsets(decode(payload)?)
+            }
+            tag if tag == CommandTag::CommitNamedOffsets as u8 => {
+                let (mut record, revision): (CommitPendingOffsets, u64) = decode(payload)?;
+                record.revision = Some(revision);
+                GroupCommand::CommitPendingOffsets(record)
+            }
+            tag if tag == CommandTag::EndNamedOffsets as u8 => {
+                let (mut record, revision): (EndPendingOffsets, u64) = decode(payload)?;
+                record.revision = Some(revision);
+                GroupCommand::EndPendingOffsets(record)
             }
             tag if tag == CommandTag::StoreTransaction as u8 => {
                 GroupCommand::StoreTransaction(decode(payload)?)
@@ -368,6 +388,7 @@ mod tests {
         ];
         check(GroupCommand::CommitOffsets(commit.clone()), 16, golden);
         let pending = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+            revision: None,
             producer_id: 300,
             producer_epoch: 2,
             commit,
@@ -379,6 +400,7 @@ mod tests {
     #[test]
     fn the_end_of_a_transaction_has_these_bytes() {
         let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
+            revision: None,
             group: "g".into(),
             producer_id: 300,
             producer_epoch: 2,

@@ -66,11 +66,13 @@ fn commands() -> Vec<(u8, Bytes)> {
         },
     });
     let pending = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+        revision: None,
         producer_id: 7,
         producer_epoch: 1,
         commit: commit.clone(),
     });
     let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
+        revision: None,
         group: "readers".into(),
         producer_id: 7,
         producer_epoch: 1,

@@ -30,6 +30,7 @@ pub(crate) mod machine;
 mod machine_tests;
 pub mod offset_expiry;
 pub mod offsets;
+mod open_transactions;
 mod opening;
 mod part_key;
 pub(crate) mod pending_offsets;
@@ -45,9 +46,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use drave_base::limits::{
-    COORDINATOR_BYTES_MAX, GROUP_BYTES_MAX, GROUP_MEMBERS_MAX, OFFSET_METADATA_LENGTH_MAX,
-};
+use drave_base::limits::{GROUP_BYTES_MAX, GROUP_MEMBERS_MAX, OFFSET_METADATA_LENGTH_MAX};
 use drave_config::protocol::ClientListener;
 use drave_config::{Config, MigrationPolicy};
 use drave_metadata::broker::freshness::has_caught_up;
@@ -113,7 +112,9 @@ impl GroupsConfig {
             streams_members_max: config.group_streams_max_size as usize,
             bounds: Bounds::of(config),
             group_bytes_max: GROUP_BYTES_MAX,
-            coordinator_bytes_max: COORDINATOR_BYTES_MAX,
+            coordinator_bytes_max: config
+                .group_coordinator_state_max_bytes
+                .min(usize::MAX as u64 / 2) as usize,
             offset_metadata_length_max: OFFSET_METADATA_LENGTH_MAX,
             offsets_retention: Duration::from_secs(
                 u64::from(config.offsets_retention_minutes) * 60,
@@ -179,13 +180,13 @@ impl Groups {
     }
 
     /// Whether the cluster supports transactions; `None` if that is unknown until this broker has
-    /// caught up with the metadata.
+    /// caught up with the metadata and the cluster has formed.
     pub fn has_transactions(&self) -> Option<bool> {
         let image = self.image();
         if image.feature_level >= TRANSACTIONS {
             Some(true)
         } else {
-            has_caught_up(&image, &self.raft).then_some(false)
+            (image.is_formed() && has_caught_up(&image, &self.raft)).then_some(false)
         }
     }
 
@@ -195,7 +196,8 @@ impl Groups {
     pub fn has(&self, group_type: GroupType, joins: bool) -> Option<bool> {
         let image = self.image();
         let has_it = image.feature_level >= group_type.feature_level();
-        let is_known = (has_it && !joins) || has_caught_up(&image, &self.raft);
+        let is_known =
+            (has_it && !joins) || (image.is_formed() && has_caught_up(&image, &self.raft));
         is_known.then_some(has_it)
     }
 

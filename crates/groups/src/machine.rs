@@ -20,6 +20,7 @@ use super::command::{
     EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, StoreGroup,
     StoreTransaction,
 };
+use super::open_transactions::OpenTransactions;
 use super::stored_group::{self, GroupState};
 use super::tracked_map::TrackedMap;
 use super::transactions::stored::{self as stored_transactions, StoredTransactions};
@@ -32,6 +33,7 @@ pub(crate) struct State {
     /// Groups by id: those with members or offsets, and those whose last member has left recently.
     pub groups: TrackedMap<GroupState>,
     pub transactions: StoredTransactions,
+    open_transactions: OpenTransactions,
     /// Estimated memory of `groups`.
     bytes: usize,
 }
@@ -95,12 +97,13 @@ impl StateMachine for CoordinatorMachine {
 
     fn checkpoint(&self) -> Bytes {
         let state = self.read();
-        checkpoint::encode(&state.groups, &state.transactions)
+        checkpoint::encode(&state.groups, &state.transactions, &state.open_transactions)
     }
 
     fn restore(&mut self, _index: u64, bytes: &[u8]) -> Result<(), FormatError> {
         let restored = checkpoint::decode(bytes)?;
         let mut state = self.write();
+        state.open_transactions.replace(restored.open_transactions);
         state.groups.replace(restored.groups);
         state.transactions.restore(restored.transactions, false);
         state.count_bytes();
@@ -115,11 +118,13 @@ impl StateMachine for CoordinatorMachine {
             let groups = state.groups.take_changed();
             (groups, state.transactions.take_changed())
         };
+        let mut open = self.write().open_transactions.take_changed();
         if !self.stores_parts {
             return None;
         }
         let state = self.read();
         if is_first {
+            open = state.open_transactions.keys().cloned().collect();
             groups = state.groups.keys().cloned().collect();
             transactions = state
                 .transactions
@@ -132,7 +137,10 @@ impl StateMachine for CoordinatorMachine {
         let transactions = transactions.iter();
         let transactions =
             transactions.map(|id| stored_transactions::encode_part(id, state.transactions.get(id)));
-        Some(groups.chain(transactions).collect())
+        let open = open
+            .iter()
+            .map(|key| state.open_transactions.encode_part(key));
+        Some(groups.chain(transactions).chain(open).collect())
     }
 
     fn restore_parts(
@@ -143,6 +151,7 @@ impl StateMachine for CoordinatorMachine {
         let restored = checkpoint::decode_parts(&parts)?;
         self.stores_parts = true;
         let mut state = self.write();
+        state.open_transactions = restored.open_transactions;
         state.groups = restored.groups;
         state.transactions.restore(restored.transactions, true);
         state.count_bytes();
@@ -151,9 +160,9 @@ impl StateMachine for CoordinatorMachine {
 }
 
 impl State {
-    /// Estimated memory, in bytes.
+    /// Estimated memory of the groups, in bytes. Transactional ids have their own budget.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.transactions.bytes()
+        self.bytes
     }
 
     /// Whether there is room for a commit. One that needs no more memory than the offsets that it replaces
@@ -225,7 +234,13 @@ impl State {
             {
                 self.commit(commit.commit, stamp)
             }
-            GroupCommand::CommitPendingOffsets(commit) => self.commit_pending(commit),
+            GroupCommand::CommitPendingOffsets(commit) => {
+                self.open_transactions.begin(&commit);
+                self.commit_pending(commit)
+            }
+            GroupCommand::EndPendingOffsets(end) if !self.open_transactions.end(&end) => {
+                Outcome::StaleRecord
+            }
             GroupCommand::EndPendingOffsets(end) => self.end_pending(&end, stamp),
             GroupCommand::StoreTransaction(StoreTransaction {
                 transactional_id,

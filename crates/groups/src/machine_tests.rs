@@ -460,11 +460,13 @@ fn commands() -> impl Strategy<Value = GroupCommand> {
         }
         0 | 1 => GroupCommand::CommitOffsets(commit(group, of, number)),
         6 | 7 => GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+            revision: None,
             producer_id: number as i64 % 2,
             producer_epoch: 0,
             commit: commit(group, of, number),
         }),
         8 => GroupCommand::EndPendingOffsets(EndPendingOffsets {
+            revision: None,
             group: id(group),
             producer_id: number as i64 % 2,
             producer_epoch: 0,

@@ -53,6 +53,14 @@ impl PendingOffsets {
         self.topics.contains_key(topic)
     }
 
+    pub(crate) fn has_producer(&self, producer_id: i64) -> bool {
+        let mut offsets = self
+            .topics
+            .values()
+            .flat_map(|it| it.partitions.values().flatten());
+        offsets.any(|offset| offset.producer_id == producer_id)
+    }
+
     /// Topic ids, each with the newest metadata index at which a commit has found the topic.
     pub fn topics(&self) -> impl Iterator<Item = (&Uuid, u64)> {
         let topics = self.topics.iter();

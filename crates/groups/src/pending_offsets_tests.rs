@@ -52,6 +52,7 @@ impl Group {
     /// Commits in the open transaction of a producer, whose epoch is 3.
     fn commit_by(&mut self, producer_id: i64, offset: i64) -> Outcome {
         self.run(GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+            revision: None,
             producer_id,
             producer_epoch: 3,
             commit: commit(offset),
@@ -60,6 +61,7 @@ impl Group {
 
     fn end(&mut self, producer_id: i64, producer_epoch: i16, committed: bool) {
         let outcome = self.run(GroupCommand::EndPendingOffsets(EndPendingOffsets {
+            revision: None,
             group: "g".into(),
             producer_id,
             producer_epoch,
@@ -207,6 +209,7 @@ fn a_member_of_an_older_generation_commits_nothing() {
         record,
     }));
     let stale = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
+        revision: None,
         producer_id: 7,
         producer_epoch: 3,
         commit: CommitOffsets {
@@ -246,5 +249,55 @@ fn an_open_transaction_is_stored_in_these_bytes_and_outlives_a_restart() {
         assert_eq!(copy.machine.checkpoint()[0], 1);
         let part = copy.machine.take_parts().unwrap().remove(0);
         assert_eq!(part.1.unwrap()[0], 1);
+    }
+}
+
+#[test]
+fn a_late_marker_does_not_end_the_offsets_of_the_next_transaction() {
+    use drave_raft::Command;
+
+    let logged = |command: GroupCommand| {
+        let (tag, payload) = command.encode();
+        GroupCommand::decode(tag, &payload).unwrap()
+    };
+    let marker = |revision, committed| {
+        logged(GroupCommand::EndPendingOffsets(EndPendingOffsets {
+            group: "g".into(),
+            producer_id: 7,
+            producer_epoch: 3,
+            revision: Some(revision),
+            committed,
+        }))
+    };
+    let mut group = Group::new();
+    group.run(logged(GroupCommand::CommitPendingOffsets(
+        CommitPendingOffsets {
+            producer_id: 7,
+            producer_epoch: 3,
+            revision: Some(5),
+            commit: commit(20),
+        },
+    )));
+    let (mut from_whole, mut from_parts) = (Group::new(), Group::new());
+    from_whole
+        .machine
+        .restore(1, &group.machine.checkpoint())
+        .unwrap();
+    let parts = group.machine.take_parts().unwrap().into_iter();
+    let parts = parts.map(|(key, value)| (key, value.unwrap())).collect();
+    from_parts.machine.restore_parts(1, parts).unwrap();
+    for mut group in [group, from_whole, from_parts] {
+        for committed in [COMMITTED, ABORTED] {
+            assert_eq!(group.run(marker(3, committed)), Outcome::StaleRecord);
+            assert_eq!((group.committed(), group.is_pending()), (None, true));
+        }
+        assert_eq!(group.run(marker(6, COMMITTED)), Outcome::Done);
+        assert_eq!((group.committed(), group.is_pending()), (Some(20), false));
+        let parts = group.machine.take_parts().unwrap();
+        assert_eq!(
+            parts.iter().filter(|it| it.1.is_some()).count(),
+            1,
+            "only the group remains"
+        );
     }
 }

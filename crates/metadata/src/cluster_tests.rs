@@ -1,10 +1,12 @@
 //! Metadata groups of several nodes on loopback, with stores in memory.
 
+mod retries;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drave_raft::{Levels, NodeConfig, RaftNode, ReplicaId};
+use drave_raft::{NodeConfig, RaftNode, ReplicaId};
 use drave_storage::{MemoryDisk, SharedStore};
 use kafka_protocol::ResponseError;
 use tokio::net::TcpListener;
@@ -45,7 +47,7 @@ impl Node {
             listener,
             peer_dead_after: Duration::from_millis(1_000),
             peers_max: 16,
-            levels: Levels::default(),
+            levels: crate::state::feature_level::KNOWN,
             security: None,
         };
         let raft = RaftNode::start(config, store.clone()).await.unwrap();

@@ -129,6 +129,8 @@ pub struct Metadata {
     deleted: state::deletions::RecentDeletions,
     /// Locked by the controller while it changes the members of the metadata group.
     changing_members: tokio::sync::Mutex<()>,
+    /// The replies that the state machine has recorded.
+    answered: watch::Sender<state::answered::Answered>,
     producer_ids: broker::producer_ids::Block,
     last_contact: broker::freshness::LastContact,
     catch_ups: broker::confirmation::CatchUps,
@@ -164,6 +166,7 @@ impl Metadata {
             capacity: Capacity::default(),
             placing: tokio::sync::Mutex::default(),
             deleted: state::deletions::RecentDeletions::default(),
+            answered: watch::Sender::default(),
             changing_members: tokio::sync::Mutex::new(()),
             producer_ids: broker::producer_ids::Block::default(),
             last_contact: broker::freshness::LastContact::default(),
@@ -246,6 +249,18 @@ impl Metadata {
     /// Sends a change to the controller and waits until this broker's image has it.
     pub async fn submit(&self, command: Command) -> Result<Reply, SubmitError> {
         broker::client::call(self, Request::Submit(command), SUBMIT_TIMEOUT).await
+    }
+
+    /// Proposes a decision that this broker has made as the controller. Unlike
+    /// [`Metadata::submit`], it never reaches a later controller.
+    pub async fn submit_as_controller(&self, command: Command) -> Result<Reply, SubmitError> {
+        use controller::request::Response;
+        let group = self.leading().ok_or(SubmitError::NoController)?;
+        match controller::propose::propose_and_wait(self, &group, command, SUBMIT_TIMEOUT).await {
+            Response::Reply { reply, .. } => Ok(reply),
+            Response::NotLeader => Err(SubmitError::NoController),
+            Response::Unknown => Err(SubmitError::Unknown),
+        }
     }
 
     /// Creates topics, placed by the controller. Replies with one outcome for each, in order.
@@ -340,14 +355,22 @@ impl Metadata {
         matches!(timeout_at(deadline, applied).await, Ok(Ok(_)))
     }
 
-    /// Waits for the feature level of a new cluster, if the current level is below `level`. The
-    /// level is set before the first coordinators are placed. After a timeout, requests that need
-    /// the level are refused.
-    pub async fn wait_for_feature(&self, level: FeatureLevel) {
-        if self.image().feature_level < level {
-            self.wait_until_formed(Instant::now() + SUBMIT_TIMEOUT)
-                .await;
-        }
+    /// Waits until the cluster has `level`, or is known to lack it. The error is retriable: a new
+    /// cluster has no final level yet, and a broker that has just started may not know it.
+    pub async fn wait_for_feature(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        let mut images = self.watch();
+        let known = images.wait_for(|image| {
+            image.feature_level >= level
+                || (image.is_formed() && broker::freshness::has_caught_up(image, &self.raft))
+        });
+        let is_known = matches!(
+            timeout_at(Instant::now() + SUBMIT_TIMEOUT, known).await,
+            Ok(Ok(_))
+        );
+        let message = "the cluster is still forming: not all of its brokers have started";
+        is_known
+            .then_some(())
+            .ok_or_else(|| Refusal::new(ResponseError::NotController, message))
     }
 
     /// Waits until the coordinators are placed, which needs all initial brokers.

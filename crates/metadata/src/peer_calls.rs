@@ -109,22 +109,28 @@ pub fn serve<R: PeerRequest, O: Send + Sync + 'static, F>(
     F: Future<Output = R::Response> + Send + 'static,
 {
     let owner = Arc::downgrade(owner);
+    let handle = move |from, request: Bytes| {
+        let (owner, answer) = (owner.upgrade(), answer.clone());
+        async move {
+            let response = match (owner, R::decode(&request)) {
+                (Some(owner), Ok(request)) => answer(owner, from, request).await,
+                (None, _) => R::refuse(None),
+                (Some(_), Err(error)) => {
+                    warn!(broker = %from, service = ?R::SERVICE, %error, "refusing a malformed request from another broker");
+                    R::refuse(Some(error))
+                }
+            };
+            codec::encode(VERSION, &response)
+        }
+    };
+    #[cfg(feature = "simulation")]
+    let handle = move |from, request: Bytes| {
+        let handle = handle.clone();
+        tokio::calls::deliver(R::SERVICE as u8, move || handle(from, request.clone()))
+    };
     raft.serve(
         R::SERVICE as u8,
-        Arc::new(move |from, request: Bytes| {
-            let (owner, answer) = (owner.upgrade(), answer.clone());
-            Box::pin(async move {
-                let response = match (owner, R::decode(&request)) {
-                    (Some(owner), Ok(request)) => answer(owner, from, request).await,
-                    (None, _) => R::refuse(None),
-                    (Some(_), Err(error)) => {
-                        warn!(broker = %from, service = ?R::SERVICE, %error, "refusing a malformed request from another broker");
-                        R::refuse(Some(error))
-                    }
-                };
-                codec::encode(VERSION, &response)
-            })
-        }),
+        Arc::new(move |from, request| Box::pin(handle(from, request))),
     );
 }
 

@@ -20,7 +20,7 @@ impl Mirroring {
     /// Changes a mirror, and waits until the brokers have the change.
     pub fn act<'a>(&'a self, name: &'a str, action: Action) -> BoxFuture<'a, Result<(), Refusal>> {
         Box::pin(async move {
-            self.metadata.wait_for_feature(MIRRORS).await;
+            self.metadata.wait_for_feature(MIRRORS).await?;
             let caught_up = self.metadata.catch_up(SUBMIT_TIMEOUT).await;
             caught_up.map_err(|error| error.refusal())?;
             let id = match action {

@@ -15,31 +15,40 @@ use drave_storage::Unpoisoned;
 
 use super::Partition;
 
+/// The coordinator's confirmation that a partition is part of a producer's open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Confirmation {
+    /// The partition's log end offset before the coordinator was asked.
+    pub log_end: i64,
+    /// The revision of the coordinator's record; `None` below feature level 11.
+    pub revision: Option<u64>,
+}
+
 /// How a transactional batch gets into the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Its transaction is open in the partition.
     Open,
-    /// It may begin the transaction, with a confirmation from this high watermark.
-    Confirmed(i64),
+    /// It may begin the transaction, with this confirmation.
+    Confirmed(Confirmation),
     /// The coordinator has to be asked whether it may begin the transaction.
     Unconfirmed,
 }
 
-/// Producer epoch and high watermark of a confirmation, by producer id.
+/// Producer epoch and confirmation, by producer id.
 #[derive(Debug, Default)]
-pub(crate) struct Confirmations(Mutex<HashMap<i64, (i16, i64)>>);
+pub(crate) struct Confirmations(Mutex<HashMap<i64, (i16, Confirmation)>>);
 
 impl Confirmations {
-    fn add(&self, producer_id: i64, epoch: i16, high_watermark: i64) {
+    fn add(&self, producer_id: i64, epoch: i16, confirmation: Confirmation) {
         let mut confirmed = self.0.lock().unpoisoned();
         if confirmed.len() >= CONFIRMED_TRANSACTIONS_MAX {
             confirmed.clear();
         }
-        confirmed.insert(producer_id, (epoch, high_watermark));
+        confirmed.insert(producer_id, (epoch, confirmation));
     }
 
-    fn get(&self, producer_id: i64, epoch: i16) -> Option<i64> {
+    fn get(&self, producer_id: i64, epoch: i16) -> Option<Confirmation> {
         let confirmed = self.0.lock().unpoisoned();
         let known = confirmed.get(&producer_id).copied();
         known.filter(|known| known.0 == epoch).map(|known| known.1)
@@ -61,13 +70,15 @@ impl Partition {
             producers.transactions(producer_id)
         };
         match self.confirmations.get(producer_id, epoch) {
-            Some(seen) if transactions.are_unchanged_since(seen) => Standing::Confirmed(seen),
+            Some(seen) if transactions.are_unchanged_since(seen.log_end) => {
+                Standing::Confirmed(seen)
+            }
             _ => Standing::Unconfirmed,
         }
     }
 
-    /// Notes that the coordinator was asked when the log ended at `log_end`, and has confirmed the producer's transaction.
-    pub fn confirm(&self, producer_id: i64, epoch: i16, log_end: i64) {
-        self.confirmations.add(producer_id, epoch, log_end);
+    /// Records that the coordinator has confirmed the producer's transaction.
+    pub fn confirm(&self, producer_id: i64, epoch: i16, confirmation: Confirmation) {
+        self.confirmations.add(producer_id, epoch, confirmation);
     }
 }

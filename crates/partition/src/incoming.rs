@@ -280,8 +280,11 @@ impl Checked {
         };
         match (self.replica).standing(header.producer_id, header.producer_epoch) {
             Standing::Open => self.unconfirmed = None,
-            Standing::Confirmed(high_watermark) => {
-                self.batch = transactions::confirmed(&self.batch, high_watermark);
+            Standing::Confirmed(confirmation) => {
+                self.batch = match confirmation.revision {
+                    Some(revision) => transactions::named(&self.batch, revision),
+                    None => transactions::confirmed(&self.batch, confirmation.log_end),
+                };
                 self.unconfirmed = None;
             }
             Standing::Unconfirmed => {}

@@ -45,6 +45,7 @@ mod purge;
 pub(crate) mod readers;
 mod recent_batches;
 pub mod refused;
+pub mod refused_batches;
 pub mod registry;
 mod retention;
 pub mod share;
@@ -227,9 +228,17 @@ impl Partition {
     }
 
     /// Ends a producer's transaction in this partition. Waits until the marker is committed.
-    pub async fn end_transaction(&self, marker: Marker) -> Result<(), AppendError> {
+    /// Without a `revision`, the marker ends any transaction up to its producer epoch.
+    pub async fn end_transaction(
+        &self,
+        marker: Marker,
+        revision: Option<u64>,
+    ) -> Result<(), AppendError> {
         self.confirmations.remove(marker.producer_id);
-        let batch = marker.encode(self.clock.now_ms());
+        let mut batch = marker.encode(self.clock.now_ms());
+        if let Some(revision) = revision {
+            batch = transactions::named(&batch, revision);
+        }
         if planted_bugs::ACKNOWLEDGE_MARKER_EARLY.is_planted() {
             let appender = Arc::clone(&self.appender);
             tokio::spawn(async move {
@@ -281,6 +290,8 @@ pub struct Partitions {
     pub fetch_sessions: FetchSessions,
     /// Share sessions of this broker's share consumers.
     pub share_sessions: ShareSessions,
+    /// Refused batches that their producers will retry.
+    pub refused_batches: refused_batches::RefusedBatches,
     /// Dead-letter counters, for metrics.
     pub dead_letters: DeadLetterCounts,
     /// Disk with the replicas.
@@ -322,6 +333,7 @@ impl Partitions {
             peers: raft.watch_peers(),
             fetch_sessions: FetchSessions::default(),
             share_sessions: ShareSessions::default(),
+            refused_batches: Default::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),

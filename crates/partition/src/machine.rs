@@ -40,6 +40,8 @@ mod version {
     pub(super) const IMPORT: u8 = 7;
     /// The manifest of remote storage.
     pub(super) const MANIFEST: u8 = 8;
+    /// The transaction revisions of producers.
+    pub(super) const REVISIONS: u8 = 9;
 }
 /// Bound on producers where the log has set none.
 const NO_BOUND: i64 = -1;
@@ -261,7 +263,9 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     let (log, producers) = (shared.log.checkpoint(), &shared.producers);
     let (transactions, aborted_end) = (&producers.transactions, log.aborted_end);
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
+    let revisions = producers.revisions();
     let used = [
+        (version::REVISIONS, !revisions.is_empty()),
         (version::MANIFEST, shared.manifest.is_some()),
         (version::IMPORT, shared.import.is_some()),
         (version::WITHHELD, shared.withheld.is_some()),
@@ -274,23 +278,27 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
         (version::BOUND, bound != NO_BOUND),
     ];
     let last = used.iter().find(|(_, is_used)| *is_used);
-    let mut fields = FieldsWriter::fixed(last.map_or(version::FIRST, |(version, _)| *version))
+    let last = last.map_or(version::FIRST, |(version, _)| *version);
+    let mut fields = FieldsWriter::fixed(last)
         .field(version::FIRST, &(shared.clock, log, producers))
         .field(version::BOUND, &bound)
         .field(version::TRANSACTIONS, &(transactions, aborted_end))
         .field(version::ROUNDS, &shared.rounds)
         .field(version::SHARES, &shared.shares);
-    if shared.import.is_some() || shared.manifest.is_some() {
+    if last >= version::IMPORT {
         fields = fields.field(version::IMPORT, &(shared.withheld, &shared.import));
     } else if let Some(withheld) = &shared.withheld {
         fields = fields.field(version::WITHHELD, withheld);
     }
-    fields.field(version::MANIFEST, &shared.manifest).finish()
+    fields
+        .field(version::MANIFEST, &shared.manifest)
+        .field(version::REVISIONS, &revisions)
+        .finish()
 }
 
 /// Decodes a checkpoint of any version.
 pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::MANIFEST, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::REVISIONS, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -308,6 +316,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
         None => (fields.field(version::WITHHELD)?, None),
     };
     let manifest = fields.field(version::MANIFEST)?.flatten();
+    producers.restore_revisions(fields.field(version::REVISIONS)?.unwrap_or_default());
     fields.finish()?;
     found.clear();
     Ok(Shared {

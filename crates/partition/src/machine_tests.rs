@@ -227,3 +227,15 @@ fn a_damaged_checkpoint_is_refused() {
     newer[0] = 99;
     assert!(Replica::new().machine.restore(0, &newer).is_err());
 }
+
+#[test]
+fn a_task_of_an_earlier_term_does_not_move_the_high_watermark() {
+    let mut replica = Replica::new();
+    replica.append_one(PLAIN);
+    replica.term += 2;
+    replica.append_one(PLAIN);
+    replica.view.take_back(replica.term - 2, 0);
+    assert_eq!(replica.view.high_watermark(), 2);
+    replica.view.take_back(replica.term, 1);
+    assert_eq!(replica.view.high_watermark(), 1);
+}

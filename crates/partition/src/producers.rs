@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::list::List;
 use super::recent_batches::RecentBatches;
-use super::transactions::{Aborted, ProducerTransactions, Transactions};
+use super::transactions::{Aborted, ProducerTransactions, Transactions, revision_of};
 
 /// A producer expires when it has not appended for this long; Kafka's `producer.id.expiration.ms`.
 pub(crate) const PRODUCER_IDLE_MAX_MS: i64 = 24 * 60 * 60 * 1000;
@@ -29,7 +29,7 @@ const SWEEP_EVERY_MS: i64 = 10 * 60 * 1000;
 pub enum BatchRefusal {
     /// Its first sequence number does not follow the producer's last batch.
     OutOfOrderSequence,
-    /// Its producer epoch is fenced by a newer one.
+    /// Its producer epoch is fenced by a newer one, or it is the marker of an earlier transaction.
     InvalidProducerEpoch,
     /// It is outside of a transaction while its producer has one open, or belongs to one that has ended.
     InvalidTransactionState,
@@ -65,6 +65,9 @@ struct ProducerState {
     /// Stamp of its last append.
     active_at: i64,
     recent: RecentBatches,
+    /// The highest transaction revision in this epoch; 0 if there is none.
+    #[serde(skip)]
+    revision: u64,
 }
 
 /// A producer's state in one partition, for DescribeProducers.
@@ -105,6 +108,25 @@ impl Producers {
     /// Returns the epoch of a producer, if it is known.
     pub fn epoch(&self, id: i64) -> Option<i16> {
         self.by_id.get(&id).map(|producer| producer.epoch)
+    }
+
+    /// The transaction revisions by producer id, for a checkpoint.
+    pub(crate) fn revisions(&self) -> Vec<(i64, u64)> {
+        let all = self.by_id.iter().map(|(id, it)| (*id, it.revision));
+        all.filter(|(_, revision)| *revision > 0).collect()
+    }
+
+    pub(crate) fn restore_revisions(&mut self, revisions: Vec<(i64, u64)>) {
+        for (id, revision) in revisions {
+            self.by_id.entry(id).and_modify(|it| it.revision = revision);
+        }
+    }
+
+    /// Whether a named batch comes after all named batches of its producer; `None` without a name.
+    fn is_newest(&self, batch: &Batch<'_>) -> Option<bool> {
+        let name = (batch.producer_epoch(), revision_of(batch)?);
+        let known = self.by_id.get(&batch.producer_id());
+        Some(known.is_none_or(|known| name > (known.epoch, known.revision)))
     }
 
     pub(crate) fn transactions(&self, id: i64) -> ProducerTransactions {
@@ -194,7 +216,8 @@ impl Producers {
         let id = batch.producer_id();
         let transactions = self.transactions.of(id);
         let fits = if batch.is_transactional() {
-            self.is_in_transaction(id, batch.producer_epoch()) || transactions.may_begin_with(batch)
+            self.is_in_transaction(id, batch.producer_epoch())
+                || (self.is_newest(batch)).unwrap_or_else(|| transactions.may_begin_with(batch))
         } else {
             !transactions.is_open()
         };
@@ -214,7 +237,9 @@ impl Producers {
             return Verdict::Refused(BatchRefusal::Malformed);
         };
         let id = marker.producer_id;
-        if self.epoch(id) > Some(marker.producer_epoch) {
+        let is_late =
+            self.is_newest(batch) == Some(false) && !planted_bugs::LATE_MARKERS.is_planted();
+        if is_late || self.epoch(id) > Some(marker.producer_epoch) {
             return Verdict::Refused(BatchRefusal::InvalidProducerEpoch);
         }
         if marker.coordinator_epoch < self.transactions.of(id).coordinator_epoch {
@@ -238,6 +263,7 @@ impl Producers {
             };
         }
         producer.active_at = clock;
+        producer.revision = producer.revision.max(revision_of(batch).unwrap_or(0));
         let mut aborted = None;
         if let Some(marker) = Marker::decode(batch) {
             aborted = self.transactions.end(&marker, base_offset);

@@ -12,9 +12,10 @@ use proptest::prelude::*;
 use super::command::Command;
 use super::isolation::Isolation;
 use super::log::read::ReadRange;
-use super::log::tests::replica::{PLAIN, Replica, Spec, appended, duplicate, idempotent};
+use super::log::tests::replica::{PLAIN, Replica, Spec, appended, bytes_of, duplicate, idempotent};
 use super::machine::BatchOutcome;
 use super::producers::{BatchRefusal, PRODUCER_IDLE_MAX_MS};
+use super::transactions::named;
 use crate::corpus::config;
 
 const OUTSIDE: BatchOutcome = BatchOutcome::Refused(BatchRefusal::InvalidTransactionState);
@@ -70,6 +71,56 @@ fn a_batch_that_comes_after_its_transactions_marker_begins_nothing() {
     assert_eq!(replica.view.last_stable_offset(), 2);
     assert_eq!(replica.append_one(first(7, 0, 0, 2)), appended(2));
     assert_eq!(replica.restarted(2).view.last_stable_offset(), 2);
+}
+
+#[test]
+fn a_late_marker_does_not_end_the_next_transaction() {
+    // Transaction version 1 keeps the epoch. Version 2 gives the marker the next transaction's.
+    for (epoch, sequence) in [(0, 1), (1, 0)] {
+        let mut replica = Replica::new();
+        let begin = |spec, revision| named(&bytes_of(spec), revision);
+        let late = named(&marker(7, epoch, true).encode(0), 3);
+        assert_eq!(
+            replica.append_bytes(begin(within(7, 0, 0), 2)),
+            [appended(0)]
+        );
+        assert_eq!(replica.append_bytes(late.clone()), [appended(1)]);
+        assert_eq!(replica.append_bytes(late.clone()), [FENCED]);
+        let next = within(7, epoch, sequence);
+        assert_eq!(
+            replica.append_bytes(begin(next, 2)),
+            [OUTSIDE],
+            "a late batch"
+        );
+        assert_eq!(replica.append_bytes(begin(next, 5)), [appended(2)]);
+        for at in 0..=replica.entry_count() {
+            let mut replica = replica.restarted(at);
+            assert_eq!(
+                replica.append_bytes(late.clone()),
+                [FENCED],
+                "checkpoint {at}"
+            );
+            let abort = named(&marker(7, 2 * epoch, false).encode(0), 6);
+            assert_eq!(replica.append_bytes(abort), [appended(3)]);
+            assert_eq!(consumed(&replica, 0, 1_000), [0]);
+        }
+    }
+}
+
+#[test]
+fn a_late_marker_is_refused_by_a_partition_that_never_had_its_transaction() {
+    // The topic was created again, or the producer had expired.
+    let mut replica = Replica::new();
+    replica.append_bytes(named(&bytes_of(within(7, 1, 0)), 5));
+    assert_eq!(
+        replica.append_bytes(named(&marker(7, 1, true).encode(0), 3)),
+        [FENCED]
+    );
+    assert_eq!(
+        replica.end(marker(7, 1, false)),
+        appended(1),
+        "an operator's marker"
+    );
 }
 
 #[test]

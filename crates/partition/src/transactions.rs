@@ -5,13 +5,19 @@
 //! a delayed batch could begin a hanging transaction, which would block `read_committed` consumers
 //! permanently.
 //!
-//! The first batch of a transaction therefore carries a *confirmation*: the leader's high watermark
-//! from before the coordinator verified that the partition is part of the producer's open
-//! transaction. If the producer's last marker is at or after that offset, the marker may have ended
-//! the same transaction, and the batch is rejected.
+//! Invariant: a marker ends only its own transaction, however late it arrives.
 //!
-//! The confirmation is stored in the base offset of the batch header, which is unused until the
-//! batch is served.
+//! Batches therefore name their transaction by a *revision* of the coordinator's record. The first
+//! batch has the revision at which the coordinator verified the transaction, and a marker has the
+//! revision at which the outcome was decided. Within a producer epoch, the partition rejects a
+//! revision that is lower than the last one.
+//!
+//! Below feature level 11, markers have no name, and the first batch carries the leader's high
+//! watermark from before the verification. If the producer's last marker is at or after that offset,
+//! the marker may have ended the same transaction, and the batch is rejected.
+//!
+//! Both are stored in the base offset of the batch header, which is 0 in a client's batch and unused
+//! until the batch is served: a high watermark as a positive number, a revision as a negative one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +80,16 @@ pub(crate) fn confirmed_at(batch: &Batch<'_>) -> Option<i64> {
     Some(batch.base_offset())
         .filter(|at| *at > 0)
         .map(|at| at - 1)
+}
+
+/// Returns the batch with the revision of its transaction.
+pub(crate) fn named(batch: &[u8], revision: u64) -> Bytes {
+    record_batch::with_base_offset(batch, -1 - i64::try_from(revision).unwrap_or(i64::MAX))
+}
+
+/// The revision of a batch that is [`named`].
+pub(crate) fn revision_of(batch: &Batch<'_>) -> Option<u64> {
+    u64::try_from(-1 - batch.base_offset()).ok()
 }
 
 /// An aborted transaction, as Kafka's `AbortedTxn`.

@@ -194,6 +194,9 @@ impl PartitionView {
     pub fn take_back(&self, term: u64, offset: i64) {
         // Nothing is applied under the lock.
         let shared = self.read();
+        if shared.log.has_term_after(term) {
+            return;
+        }
         let now = shared.offsets();
         let last = Applied {
             index: shared.log.applied_end().0 - 1,

@@ -3,6 +3,7 @@
 //!
 //! With the feature `simulation`, the broker's crates import this crate under the name `tokio`.
 
+pub mod calls;
 mod tasks;
 
 pub use tokio::*;

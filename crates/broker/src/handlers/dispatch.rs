@@ -187,7 +187,7 @@ fn dispatch(
         ApiKey::AddOffsetsToTxn => call.on(&broker.transactions, producer_requests::add_offsets),
         ApiKey::EndTxn => call.on(&broker.transactions, producer_requests::end),
         ApiKey::WriteTxnMarkers => {
-            call.change(operator(), partitions, transaction_admin::write_markers)
+            call.change(operator(), broker, transaction_admin::write_markers)
         }
         ApiKey::DescribeTransactions => {
             call.on(&broker.groups, transaction_admin::describe_transactions)

@@ -51,7 +51,7 @@ pub(super) async fn write(
             committed: prepared.is_committed(),
         };
         missing = transactions
-            .write_markers(coordinator, marker, &missing)
+            .write_markers(coordinator, marker, prepared.revision, &missing)
             .await;
         if missing.is_empty() {
             return true;
@@ -87,6 +87,7 @@ impl Transactions {
         &self,
         coordinator: &Coordinator,
         marker: Marker,
+        revision: u64,
         participants: &Participants,
     ) -> Participants {
         let mut missing = Participants::default();
@@ -115,8 +116,10 @@ impl Transactions {
             };
             of_leader.groups.insert(group.clone());
         }
+        // After the confirmation, the feature level is at least that of every earlier coordinator.
+        let revision = self.name(revision);
         let calls = by_leader.into_iter();
-        let calls = calls.map(|(leader, led)| self.write_markers_at(leader, marker, led));
+        let calls = calls.map(|(leader, led)| self.write_markers_at(leader, marker, revision, led));
         for lacking in join_all(calls).await {
             missing.extend(&lacking);
         }
@@ -127,17 +130,20 @@ impl Transactions {
     pub(super) async fn write_markers_here(
         &self,
         marker: Marker,
+        revision: Option<u64>,
         participants: Participants,
     ) -> Participants {
         let partitions = participants.partitions.iter();
         let partitions = partitions.flat_map(|(topic, partitions)| {
             partitions.iter().map(move |partition| async move {
-                let has_marker = self.end_in_partition(marker, topic, *partition).await;
+                let has_marker = self
+                    .end_in_partition(marker, revision, topic, *partition)
+                    .await;
                 (!has_marker).then_some((topic, *partition))
             })
         });
         let groups = participants.groups.iter().map(|group| async move {
-            let has_marker = self.end_in_group(marker, group).await;
+            let has_marker = self.end_in_group(marker, revision, group).await;
             (!has_marker).then_some(group)
         });
         let (partitions, groups) = tokio::join!(join_all(partitions), join_all(groups));
@@ -149,7 +155,13 @@ impl Transactions {
         missing
     }
 
-    async fn end_in_partition(&self, marker: Marker, topic: &str, partition: i32) -> bool {
+    async fn end_in_partition(
+        &self,
+        marker: Marker,
+        revision: Option<u64>,
+        topic: &str,
+        partition: i32,
+    ) -> bool {
         let Some(replica) = self.partitions.partition(topic, partition) else {
             return false;
         };
@@ -157,9 +169,9 @@ impl Transactions {
             // The partition has refused the transaction's records.
             return true;
         }
-        match replica.end_transaction(marker).await {
+        match replica.end_transaction(marker, revision).await {
             Ok(()) => true,
-            // The partition knows a later marker: of this transaction, or of a later epoch.
+            // The partition has this marker already, or a later transaction of the producer.
             Err(AppendError::Refused(refusal)) => {
                 debug!(
                     topic,
@@ -174,11 +186,11 @@ impl Transactions {
         }
     }
 
-    async fn end_in_group(&self, marker: Marker, group: &str) -> bool {
+    async fn end_in_group(&self, marker: Marker, revision: Option<u64>, group: &str) -> bool {
         let Ok(coordinator) = self.groups.coordinator(group) else {
             return false;
         };
-        match coordinator.end_offsets(group, marker).await {
+        match coordinator.end_offsets(group, marker, revision).await {
             Ok(()) => true,
             Err(
                 ResponseError::NotCoordinator

@@ -18,7 +18,8 @@
 //! 2. The coordinator writes the markers, and retries until every participant has one.
 //! 3. The coordinator commits a record that marks the transaction as complete.
 //!
-//! A marker carries the coordinator's term, so partitions reject markers from a former coordinator.
+//! A marker names its transaction by the revision of the record from step 1, and a verification
+//! returns the revision of the open transaction. A participant therefore recognizes a late marker.
 //! A record replaces only the revision from which it was derived, so two brokers that both act as
 //! the coordinator can't make conflicting decisions.
 
@@ -38,6 +39,7 @@ use drave_groups::Groups;
 use drave_groups::coordinator::Coordinator;
 use drave_groups::transactions::{Participants, Producer};
 use drave_metadata::Metadata;
+use drave_metadata::state::feature_level::NAMED_MARKERS;
 use drave_partition::Partitions;
 use drave_raft::{Clock, RaftNode};
 use kafka_protocol::ResponseError;
@@ -80,6 +82,8 @@ pub struct Transactions {
     partitions: Arc<Partitions>,
     /// `transactional.id.expiration.ms`
     expiration_ms: i64,
+    /// `transaction.coordinator.state.max.bytes`
+    bytes_max: usize,
     locks: Arc<IdLocks>,
     routing: Routing,
 }
@@ -101,6 +105,7 @@ impl Transactions {
             groups,
             partitions,
             expiration_ms: i64::try_from(expiration_ms).unwrap_or(i64::MAX),
+            bytes_max: config.transaction_coordinator_state_max_bytes as usize,
             locks: Arc::default(),
             routing: Routing::default(),
         });
@@ -110,7 +115,7 @@ impl Transactions {
     }
 
     /// Asks the coordinator whether the partitions belong to the producer's open transaction; with `adds` it adds them
-    /// first, and opens the transaction if there is none (KIP-890).
+    /// first, and opens the transaction if there is none (KIP-890). Returns the transaction's revision.
     ///
     /// PRODUCER_FENCED and INVALID_PRODUCER_ID_MAPPING if there is another producer by now, TRANSACTION_ABORTABLE if
     /// they don't belong to it; CONCURRENT_TRANSACTIONS and errors of coordinators are worth a retry.
@@ -119,7 +124,7 @@ impl Transactions {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<u64>, ResponseError> {
         let mut participants = Participants::default();
         for TopicPartition { topic, partition } in &partitions {
             participants.insert_partition(topic, *partition);
@@ -133,7 +138,7 @@ impl Transactions {
         &self,
         producer: &TransactionalProducer,
         group: &str,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<u64>, ResponseError> {
         let participants = Participants::of_group(group);
         self.ask_coordinator(producer, participants, true).await
     }
@@ -143,9 +148,14 @@ impl Transactions {
         &self,
         producer: &TransactionalProducer,
         group: &str,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<u64>, ResponseError> {
         let participants = Participants::of_group(group);
         self.ask_coordinator(producer, participants, false).await
+    }
+
+    /// The revision to send to participants; `None` while a broker may be unable to read it.
+    fn name(&self, revision: u64) -> Option<u64> {
+        (self.metadata.image().feature_level >= NAMED_MARKERS).then_some(revision)
     }
 
     /// The coordinator of a transactional id, if it is led here and the cluster has transactions.

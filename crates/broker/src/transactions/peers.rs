@@ -29,16 +29,23 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 enum Request {
     /// As [`Request::AskWithIds`], from and to brokers that don't support [`VERIFIED_GROUP_IDS`].
     Ask(Question),
-    /// Has the leaders of partitions and of groups' coordinators write a marker.
-    WriteMarkers {
-        producer_id: i64,
-        producer_epoch: i16,
-        coordinator_epoch: i32,
-        committed: bool,
-        participants: Participants,
-    },
+    /// As [`Request::WriteNamedMarkers`], below feature level 11.
+    WriteMarkers(Markers),
     /// A question, with the sender's [`routing::group_ids`] of its partitions.
     AskWithIds(Question, Vec<Option<u64>>),
+    /// Markers, with the revision of the prepared transaction.
+    WriteNamedMarkers(Markers, u64),
+}
+
+/// Has the leaders of partitions and of group coordinators write a marker. Sent between brokers:
+/// never reorder the fields.
+#[derive(Debug, Serialize, Deserialize)]
+struct Markers {
+    producer_id: i64,
+    producer_epoch: i16,
+    coordinator_epoch: i32,
+    committed: bool,
+    participants: Participants,
 }
 
 /// Asks the coordinator whether participants are in the producer's open transaction, and with
@@ -57,6 +64,8 @@ enum Response {
     Asked(i16),
     /// Participants that have no marker yet.
     Missing(Participants),
+    /// The participants are in the transaction, which has this revision. From feature level 11 on.
+    Verified(u64),
 }
 
 impl PeerRequest for Request {
@@ -92,27 +101,32 @@ async fn answer(
     } else {
         transactions.check(producer, participants).await
     };
-    Response::Asked(asked.map_or_else(|error| error.code(), |()| 0))
+    match asked {
+        Ok(revision) => {
+            (transactions.name(revision)).map_or(Response::Asked(0), Response::Verified)
+        }
+        Err(error) => Response::Asked(error.code()),
+    }
+}
+
+async fn write(transactions: &Transactions, markers: Markers, revision: Option<u64>) -> Response {
+    let marker = Marker {
+        producer_id: markers.producer_id,
+        producer_epoch: markers.producer_epoch,
+        coordinator_epoch: markers.coordinator_epoch,
+        committed: markers.committed,
+    };
+    let missing = transactions.write_markers_here(marker, revision, markers.participants);
+    Response::Missing(missing.await)
 }
 
 async fn handle(transactions: &Arc<Transactions>, request: Request) -> Response {
     match request {
         Request::Ask(question) => answer(transactions, question, &[]).await,
         Request::AskWithIds(question, ids) => answer(transactions, question, &ids).await,
-        Request::WriteMarkers {
-            producer_id,
-            producer_epoch,
-            coordinator_epoch,
-            committed,
-            participants,
-        } => {
-            let marker = Marker {
-                producer_id,
-                producer_epoch,
-                coordinator_epoch,
-                committed,
-            };
-            Response::Missing(transactions.write_markers_here(marker, participants).await)
+        Request::WriteMarkers(markers) => write(transactions, markers, None).await,
+        Request::WriteNamedMarkers(markers, revision) => {
+            write(transactions, markers, Some(revision)).await
         }
     }
 }
@@ -124,7 +138,7 @@ impl Transactions {
         producer: &TransactionalProducer,
         participants: Participants,
         adds: bool,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<u64>, ResponseError> {
         let question = Question {
             producer: producer.clone(),
             participants,
@@ -147,7 +161,7 @@ impl Transactions {
         }
     }
 
-    async fn ask(&self, broker: u32, question: Question) -> Result<(), ResponseError> {
+    async fn ask(&self, broker: u32, question: Question) -> Result<Option<u64>, ResponseError> {
         let takes_ids = (self.raft.watch_peers().borrow().iter())
             .any(|peer| peer.broker == broker && peer.levels.max >= VERIFIED_GROUP_IDS.0);
         let request = if takes_ids {
@@ -157,7 +171,8 @@ impl Transactions {
             Request::Ask(question)
         };
         match peer_calls::call(&self.raft, broker, &request, ASK_TIMEOUT).await {
-            Ok(Response::Asked(0)) => Ok(()),
+            Ok(Response::Asked(0)) => Ok(None),
+            Ok(Response::Verified(revision)) => Ok(Some(revision)),
             Ok(Response::Asked(code)) => {
                 let error = ResponseError::try_from_code(code);
                 Err(error.unwrap_or(ResponseError::UnknownServerError))
@@ -171,14 +186,19 @@ impl Transactions {
         &self,
         broker: u32,
         marker: Marker,
+        revision: Option<u64>,
         participants: Participants,
     ) -> Participants {
-        let request = Request::WriteMarkers {
+        let markers = Markers {
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
             coordinator_epoch: marker.coordinator_epoch,
             committed: marker.committed,
             participants: participants.clone(),
+        };
+        let request = match revision {
+            Some(revision) => Request::WriteNamedMarkers(markers, revision),
+            None => Request::WriteMarkers(markers),
         };
         match peer_calls::call(&self.raft, broker, &request, WRITE_TIMEOUT).await {
             Ok(Response::Missing(missing)) => missing,

@@ -54,28 +54,32 @@ impl Transactions {
     }
 
     /// Adds partitions and groups to the producer's transaction, and opens it if there is none.
+    /// Returns the revision of its record.
     pub async fn add(
         self: &Arc<Self>,
         producer: &TransactionalProducer,
         added: &Participants,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let turn = self.turn(&producer.transactional_id).await?;
         let step =
             |stored: Option<&_>, _, now| transactions::add(stored, producer.producer(), added, now);
-        turn.change(step).await.map(drop)
+        Ok(turn.change(step).await?.revision)
     }
 
-    /// Checks that partitions and groups belong to the producer's open transaction.
+    /// Checks that partitions and groups belong to the producer's open transaction. Returns the
+    /// revision of its record.
     pub async fn check(
         &self,
         producer: &TransactionalProducer,
         participants: &Participants,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<u64, ResponseError> {
         let id = &producer.transactional_id;
         let coordinator = self.coordinator(id)?;
         coordinator.confirm_leadership().await?;
         coordinator.read_transactions(|stored| {
-            transactions::verify(stored.get(id), producer.producer(), participants)
+            let record = stored.get(id);
+            transactions::verify(record, producer.producer(), participants)?;
+            Ok(record.map_or(0, |record| record.revision))
         })?
     }
 
@@ -135,9 +139,11 @@ impl Turn {
     }
 
     pub(super) async fn store(&self, record: &TransactionRecord) -> Result<(), ResponseError> {
-        let stored = self
-            .coordinator
-            .store_transaction(&self.lock.id, record.clone());
+        let stored = self.coordinator.store_transaction(
+            &self.lock.id,
+            record.clone(),
+            self.transactions.bytes_max,
+        );
         stored.await
     }
 

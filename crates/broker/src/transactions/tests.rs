@@ -225,7 +225,10 @@ async fn a_new_coordinator_ends_what_the_last_one_has_prepared() {
         ..open
     };
     let coordinator = broker.groups.coordinator(ID).unwrap();
-    coordinator.store_transaction(ID, prepared).await.unwrap();
+    coordinator
+        .store_transaction(ID, prepared, usize::MAX)
+        .await
+        .unwrap();
     broker.wait_for(TransactionState::CompleteCommit).await;
     assert_eq!(broker.ends(), [1, 0]);
 }

@@ -57,7 +57,8 @@ impl Transactions {
                 let ended = unfinished.filter(|(_, it)| it.is_prepared() || is_expired(it));
                 let mut found: Vec<_> = ended.map(|(id, _)| id.clone()).collect();
                 if looks_at_all {
-                    found.extend(stored.superfluous(TRANSACTIONAL_IDS_BYTES_KEPT, is_expired));
+                    let kept = TRANSACTIONAL_IDS_BYTES_KEPT.min(self.bytes_max / 16);
+                    found.extend(stored.superfluous(kept, is_expired));
                 }
                 found
             });

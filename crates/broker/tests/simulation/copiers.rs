@@ -111,6 +111,7 @@ async fn transact(
         group: COPIERS,
         generation,
         member_id: member.id.clone(),
+        instance_id: None,
         offsets: copied.offsets.clone(),
     };
     let accepted = transactor.commit_offsets(offsets).await;

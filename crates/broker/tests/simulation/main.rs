@@ -28,6 +28,7 @@ mod faults;
 mod group_history;
 mod history;
 mod in_sync;
+mod late_calls;
 mod links;
 mod members;
 mod mirror;

@@ -40,7 +40,7 @@ pub(crate) const LEAVING: u64 = 10;
 const PROTOCOL: &str = "shares";
 
 /// Whether a member has to join again after this error.
-fn is_of_rebalance(error: ResponseError) -> bool {
+pub(crate) fn is_of_rebalance(error: ResponseError) -> bool {
     matches!(
         error,
         ResponseError::RebalanceInProgress
@@ -60,6 +60,7 @@ pub(crate) struct Member {
     pub(crate) client: Client,
     group: &'static str,
     pub(crate) id: StrBytes,
+    pub(crate) instance_id: Option<StrBytes>,
     pub(crate) generation: i32,
 }
 
@@ -100,6 +101,7 @@ impl Member {
             client: Client::new(cluster),
             group,
             id: StrBytes::default(),
+            instance_id: None,
             generation: -1,
         }
     }
@@ -189,7 +191,7 @@ impl Member {
         Ok(offsets)
     }
 
-    async fn ask_to_join(&mut self) -> Result<JoinGroupResponse, ResponseError> {
+    pub(crate) async fn ask_to_join(&mut self) -> Result<JoinGroupResponse, ResponseError> {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(StrBytes::from_static_str(PROTOCOL))
             .with_metadata(Bytes::from_static(b"any"));
@@ -198,6 +200,7 @@ impl Member {
             .with_session_timeout_ms(SESSION_MS)
             .with_rebalance_timeout_ms(REBALANCE_MS)
             .with_member_id(self.id.clone())
+            .with_group_instance_id(self.instance_id.clone())
             .with_protocol_type(StrBytes::from_static_str("simulated"))
             .with_protocols(vec![protocol]);
         let answer = (self.client).ask(self.coordinator(), 5, &request, |it| it.error_code);
@@ -212,7 +215,10 @@ impl Member {
     }
 
     /// Returns the partitions of this member. The leader deals them out.
-    async fn sync(&mut self, joined: &JoinGroupResponse) -> Result<Vec<i32>, ResponseError> {
+    pub(crate) async fn sync(
+        &mut self,
+        joined: &JoinGroupResponse,
+    ) -> Result<Vec<i32>, ResponseError> {
         // Whoever does not lead has no list of members.
         let count = joined.members.len();
         let assignments = joined.members.iter().enumerate().map(|(at, member)| {
@@ -225,6 +231,7 @@ impl Member {
             .with_group_id(self.group_id())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone())
+            .with_group_instance_id(self.instance_id.clone())
             .with_assignments(assignments.collect());
         let answer = (self.client).ask(self.coordinator(), 3, &request, |it| it.error_code);
         let synced = check(answer.await)?;

@@ -25,8 +25,8 @@ use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    ageing, consumer, copiers, history, members, mover, producer, replicas, sharers, trace,
-    transactions,
+    ageing, consumer, copiers, history, late_calls, members, mover, producer, replicas, sharers,
+    trace, transactions,
 };
 
 const FORMED_MS_MAX: u64 = 30_000;
@@ -118,6 +118,7 @@ pub(crate) fn run(seed: u64) -> Outcome {
     let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
     run.sim
         .host("clients", move || run_clients(clients.clone()));
+    late_calls::inject(cluster.clone());
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
     Outcome {
@@ -175,6 +176,15 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
     }
+    let counter = Arc::default();
+    for id in late_calls::INSTANCES {
+        spawn(Box::pin(late_calls::count(
+            cluster.clone(),
+            id,
+            Arc::clone(&counter),
+        )));
+    }
+    spawn(Box::pin(late_calls::configure(cluster.clone())));
     // Partitions that stay where they are see more of the other faults.
     if cluster.random(0..2) == 0 {
         spawn(Box::pin(mover::run(cluster.clone())));

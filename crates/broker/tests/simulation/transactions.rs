@@ -78,6 +78,7 @@ async fn run_one(transactor: &mut Transactor<'_>, id: &str) -> Result<(), Option
             group: &group,
             generation: -1,
             member_id: StrBytes::default(),
+            instance_id: None,
             offsets: vec![(0, number as i64)],
         };
         transactor.commit_offsets(offsets).await?;

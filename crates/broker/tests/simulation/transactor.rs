@@ -38,6 +38,7 @@ pub(crate) struct Offsets<'a> {
     /// -1 if no member commits them.
     pub(crate) generation: i32,
     pub(crate) member_id: StrBytes,
+    pub(crate) instance_id: Option<StrBytes>,
     /// By partition of the ledger.
     pub(crate) offsets: Vec<(i32, i64)>,
 }
@@ -162,6 +163,7 @@ impl Transactor<'_> {
             .with_group_id(group_id)
             .with_generation_id(of.generation)
             .with_member_id(of.member_id)
+            .with_group_instance_id(of.instance_id)
             .with_topics(vec![topic]);
         let to = To::GroupCoordinator(of.group.to_owned());
         let version = self.protocol.of(3, 5);

@@ -228,7 +228,7 @@ impl Coordinator {
                 id,
                 withheld,
                 "rejecting a request for a group or transactional id: its coordinator has reached \
-                 its memory limit"
+                 group.coordinator.state.max.bytes or transaction.coordinator.state.max.bytes"
             );
         }
         error

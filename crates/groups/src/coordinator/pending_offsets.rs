@@ -91,12 +91,12 @@ impl Confirmations {
 
 impl Coordinator {
     /// Stores offsets that a group commits in a transaction. `confirmed` asks the transaction's coordinator whether
-    /// the group takes part in it.
+    /// the group takes part in it, and returns the transaction's revision.
     pub async fn commit_in_transaction(
         &self,
         identity: &Identity,
         mut pending: CommitPendingOffsets,
-        confirmed: impl Future<Output = Result<(), ResponseError>>,
+        confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
     ) -> Result<(), ResponseError> {
         let commit = &mut pending.commit;
         let (group, generation) = (&commit.group.clone(), commit.generation);
@@ -119,7 +119,7 @@ impl Coordinator {
         let confirmation = self
             .confirmations
             .register(group, pending.producer_id, term);
-        confirmed.await?;
+        pending.revision = confirmed.await?;
         let command = GroupCommand::CommitPendingOffsets(pending);
         let holds = |_: &mut CoordinatorEpochs| {
             let holds = !confirmation.is_revoked.load(Ordering::Relaxed)
@@ -136,21 +136,30 @@ impl Coordinator {
     }
 
     /// Ends a producer's transaction in a group: its offsets become the group's committed ones, or are dropped. Can
-    /// be repeated. Offsets of a greater producer epoch than the marker's belong to a later transaction. So may all
-    /// offsets if the marker comes from a former transaction coordinator, which is refused.
-    pub async fn end_offsets(&self, group: &str, marker: Marker) -> Result<(), ResponseError> {
+    /// be repeated. Refuses the marker of an earlier transaction or of a former transaction coordinator.
+    pub async fn end_offsets(
+        &self,
+        group: &str,
+        marker: Marker,
+        revision: Option<u64>,
+    ) -> Result<(), ResponseError> {
         drop(self.serving()?);
         self.confirmations.revoke(group, marker.producer_id);
         let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
             group: group.to_owned(),
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
+            revision,
             committed: marker.committed,
         });
         let is_current = |epochs: &mut CoordinatorEpochs| {
-            (epochs.admit(&marker).then_some(())).ok_or(ResponseError::TransactionCoordinatorFenced)
+            ((revision.is_some() || epochs.admit(&marker)).then_some(()))
+                .ok_or(ResponseError::TransactionCoordinatorFenced)
         };
-        self.propose_in_order(end, is_current).await.map(drop)
+        match self.propose_in_order(end, is_current).await? {
+            Outcome::StaleRecord => Err(ResponseError::InvalidProducerEpoch),
+            _ => Ok(()),
+        }
     }
 
     /// Proposes a command about a transaction if `check` passes. No other such command is submitted in between.

@@ -21,12 +21,14 @@ impl Coordinator {
     }
 
     /// Stores a record that was made from the stored one. CONCURRENT_TRANSACTIONS if that is another one by now.
+    /// `bytes_max` is the budget of all transactional ids.
     pub async fn store_transaction(
         &self,
         id: &str,
         record: TransactionRecord,
+        bytes_max: usize,
     ) -> Result<(), ResponseError> {
-        if !self.has_room_for(id, &record) {
+        if !self.has_room_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
         let store = StoreTransaction {
@@ -39,11 +41,21 @@ impl Coordinator {
         }
     }
 
-    fn has_room_for(&self, id: &str, record: &TransactionRecord) -> bool {
+    fn has_room_for(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         let state = self.state();
-        let bytes_max = self.limits.coordinator_bytes_max;
         id.len() + record.participants.bytes() <= TRANSACTION_BYTES_MAX
-            && (state.transactions).has_room(id, record, state.bytes(), bytes_max)
+            && (state.transactions).has_room(id, record, bytes_max)
+    }
+
+    /// The groups in which a producer has pending offsets. Reads all groups, for an operator's marker.
+    pub fn groups_in_transaction(&self, producer_id: i64) -> Result<Vec<String>, ResponseError> {
+        drop(self.serving()?);
+        let state = self.state();
+        let groups = state
+            .groups
+            .iter()
+            .filter(|(_, it)| it.pending.has_producer(producer_id));
+        Ok(groups.map(|(id, _)| id.clone()).collect())
     }
 
     /// The coordinator's Raft replica.

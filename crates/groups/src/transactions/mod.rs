@@ -162,6 +162,9 @@ pub fn end(
     if has_ended && ended_by == Some(producer) {
         return if stored.is_committed() == committed {
             Ok(Step::Known)
+        } else if bumps_epoch && committed {
+            // The transaction has timed out. Kafka Streams recovers from this error (KAFKA-20785).
+            Err(ResponseError::ProducerFenced)
         } else {
             Err(ResponseError::InvalidTxnState)
         };

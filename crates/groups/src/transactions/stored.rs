@@ -85,20 +85,14 @@ impl StoredTransactions {
         self.bytes
     }
 
-    /// Whether a record fits into a coordinator of `bytes_max` that already uses `bytes`. One that needs no more
+    /// Whether a record fits into a budget of `bytes_max`. One that needs no more
     /// memory than the record that it replaces always fits, and those of known ids may use twice as much, so that
     /// a full coordinator refuses only new ids.
-    pub(crate) fn has_room(
-        &self,
-        id: &str,
-        record: &TransactionRecord,
-        bytes: usize,
-        bytes_max: usize,
-    ) -> bool {
+    pub(crate) fn has_room(&self, id: &str, record: &TransactionRecord, bytes_max: usize) -> bool {
         match self.records.get(id) {
             Some(known) if record.participants.bytes() <= known.participants.bytes() => true,
-            Some(_) => bytes < bytes_max * 2,
-            None => bytes < bytes_max,
+            Some(_) => self.bytes < bytes_max.saturating_mul(2),
+            None => self.bytes < bytes_max,
         }
     }
 

@@ -275,7 +275,7 @@ fn a_transaction_is_aborted_after_its_timeout_and_an_unused_id_is_deleted() {
     let ends = [
         (1, true, Err(ResponseError::ProducerFenced)),
         (1, false, Err(ResponseError::ProducerFenced)),
-        (2, true, Err(ResponseError::InvalidTxnState)),
+        (2, true, Err(ResponseError::ProducerFenced)),
         (2, false, Ok(fence)),
     ];
     for (version, committed, expected) in ends {

@@ -136,7 +136,8 @@ async fn open_with(
     };
     let raft = Arc::downgrade(&metadata.raft);
     let own = metadata.settings.peer_address.clone();
-    let machine = MetadataMachine::new(published).with_deletions(metadata.deleted.clone());
+    let machine = MetadataMachine::new(published)
+        .sharing(metadata.deleted.clone(), metadata.answered.clone());
     let machine = machine.leaving_behind(move |address| {
         let raft = raft.upgrade();
         // This broker may have come back to where it was. The others are not left any more once they are met.

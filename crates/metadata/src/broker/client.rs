@@ -6,12 +6,14 @@ use drave_raft::CallError;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
 use crate::broker::propagation::propagate;
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::service::handle;
 use crate::peer_calls;
-use crate::state::command::Reply;
+use crate::state::answered::unknown_outcome;
+use crate::state::command::{Command, Reply, RequestId};
 use crate::state::image::METADATA_GROUP;
 use crate::{Metadata, SubmitError};
 
@@ -36,9 +38,25 @@ async fn call_with_retry(
 ) -> Result<Reply, SubmitError> {
     let deadline = Instant::now() + timeout;
     let mut uncertain = false;
+    let mut id = None;
     loop {
+        if !uncertain {
+            id = new_id(metadata, &request);
+        }
+        let sent = match id {
+            Some(id) => Request::Once {
+                id,
+                is_retry: uncertain,
+                request: Box::new(request.clone()),
+            },
+            None => request.clone(),
+        };
         let attempt = ATTEMPT_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-        match attempt_once(metadata, &request, attempt).await {
+        match attempt_once(metadata, sent, attempt).await {
+            // This broker's image was too old for a request id.
+            Response::Reply { index, reply } if !uncertain && reply == unknown_outcome() => {
+                metadata.wait_applied(index, deadline).await;
+            }
             Response::Reply { index, reply } => {
                 let applied = metadata.wait_applied(index, deadline).await;
                 // A change is committed even if this broker's image lags; a read would be stale.
@@ -49,7 +67,7 @@ async fn call_with_retry(
                     propagate(metadata, index, deadline).await;
                 }
                 return Ok(if uncertain {
-                    resolve_retry(metadata, &request, reply)
+                    resolve_retry(metadata, &request, id, reply)
                 } else {
                     reply
                 });
@@ -68,15 +86,23 @@ async fn call_with_retry(
     }
 }
 
-async fn attempt_once(metadata: &Metadata, request: &Request, timeout: Duration) -> Response {
+fn new_id(metadata: &Metadata, request: &Request) -> Option<RequestId> {
+    let image = metadata.image();
+    (image.has_guarded_commands() && request.needs_id()).then(|| RequestId {
+        id: Uuid::new_v4(),
+        sent_after: image.applied_index,
+    })
+}
+
+async fn attempt_once(metadata: &Metadata, request: Request, timeout: Duration) -> Response {
     let Some(leadership) = metadata.raft.leadership(METADATA_GROUP) else {
         return Response::NotLeader;
     };
     if leadership.leader == metadata.raft.replica() {
-        return handle(metadata, request.clone(), timeout).await;
+        return handle(metadata, request, timeout).await;
     }
     let broker = leadership.leader.broker;
-    match peer_calls::call(&metadata.raft, broker, request, timeout).await {
+    match peer_calls::call(&metadata.raft, broker, &request, timeout).await {
         Ok(response) => response,
         Err(CallError::TimedOut(_) | CallError::Lost(_)) => Response::Unknown,
         Err(_) => Response::NotLeader,
@@ -85,7 +111,12 @@ async fn attempt_once(metadata: &Metadata, request: &Request, timeout: Duration)
 
 /// Turns a refusal into success if it only says that an earlier attempt, whose outcome was unknown,
 /// succeeded.
-fn resolve_retry(metadata: &Metadata, request: &Request, reply: Reply) -> Reply {
+fn resolve_retry(
+    metadata: &Metadata,
+    request: &Request,
+    id: Option<RequestId>,
+    reply: Reply,
+) -> Reply {
     let done_before = match (request, &reply) {
         (Request::CreatePartitions { partitions, .. }, Reply::Refused(refusal)) => {
             let image = metadata.image();
@@ -93,6 +124,10 @@ fn resolve_retry(metadata: &Metadata, request: &Request, reply: Reply) -> Reply 
             let topic = name.and_then(|name| image.topics.get(name));
             refusal.code == ResponseError::InvalidPartitions.code()
                 && topic.is_some_and(|t| t.partitions.len() == partitions.total as usize)
+        }
+        // Otherwise the caller would resolve the name again, and delete the topic's successor.
+        (Request::Submit(Command::DeleteTopicOnce { .. }), Reply::Refused(refusal)) => {
+            id.is_none() && refusal.code == ResponseError::UnknownTopicId.code()
         }
         (Request::ChangeMembers(change), Reply::Refused(refusal)) => change.is_done(refusal),
         _ => false,

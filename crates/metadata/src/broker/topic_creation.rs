@@ -56,16 +56,20 @@ impl Metadata {
         Ok(configs.into_iter().collect())
     }
 
-    /// Waits for the feature level of a new cluster if a config depends on it.
+    /// Waits for the feature level of a new cluster if a config depends on it. The error is retriable.
     pub async fn wait_for_level<'a>(
         &self,
         mut configs: impl Iterator<Item = (&'a str, &'a str)>,
         deadline: Instant,
-    ) {
+    ) -> Result<(), Refusal> {
         let level = self.image().feature_level;
         if configs.any(|(name, value)| topic_configs::check_level(name, value, level).is_err()) {
             self.wait_until_formed(deadline).await;
+            if !self.image().is_formed() {
+                return Err(SubmitError::NoController.refusal());
+            }
         }
+        Ok(())
     }
 
     /// Has the controller create topics. Returns one outcome for each, in order.

@@ -21,7 +21,7 @@ use crate::controller::load::Load;
 use crate::controller::placement;
 use crate::controller::upgrade;
 use crate::state::command::{Command, Reply};
-use crate::state::feature_level::SECRET;
+use crate::state::feature_level::{FeatureLevel, SECRET};
 use crate::state::image::Image;
 use crate::state::names::kafka_uuid;
 use crate::state::tokens::Secret;
@@ -52,12 +52,15 @@ pub(crate) async fn run(metadata: Arc<Metadata>) {
         let statuses = peers.borrow_and_update().clone();
         image.borrow_and_update();
         for command in decide(&metadata, &metadata.image(), &statuses, since.elapsed()) {
-            submit(&metadata, command).await;
+            if !submit(&metadata, command).await {
+                break;
+            }
         }
     }
 }
 
-async fn submit(metadata: &Metadata, command: Command) {
+/// Returns `false` if this broker may have lost the leadership, which outdates its decisions.
+async fn submit(metadata: &Metadata, command: Command) -> bool {
     match &command {
         Command::FormCluster { cluster_id } => {
             info!(
@@ -78,13 +81,17 @@ async fn submit(metadata: &Metadata, command: Command) {
         }
         _ => {}
     }
-    match metadata.submit(command).await {
+    match metadata.submit_as_controller(command).await {
         Ok(Reply::Refused(refusal)) => {
             warn!(%refusal, "the controller's metadata change was rejected; re-evaluating")
         }
         Ok(_) => {}
-        Err(error) => warn!(%error, "the controller's metadata change was not confirmed"),
+        Err(error) => {
+            warn!(%error, "the controller's metadata change was not confirmed");
+            return false;
+        }
     }
+    true
 }
 
 /// Commands that the cluster needs now.
@@ -118,7 +125,16 @@ fn decide(
     let groups = settings.coordinator_groups;
     if let Some(create) = coordinators(image, &expected, groups, factor, late) {
         // The cluster is new: it has no data in an older format, and no broker that runs an older program.
-        let highest = upgrade::highest(image, peers).ok();
+        let highest = match upgrade::highest(image, peers) {
+            Ok(level) => Some(level),
+            Err(_) if !late => return commands,
+            // A broker that has stopped counts as little as one that has never started.
+            Err(_) => peers
+                .iter()
+                .filter(|it| it.alive)
+                .map(|it| FeatureLevel(it.levels.max))
+                .min(),
+        };
         let highest = highest.filter(|level| *level > image.feature_level);
         commands.extend(highest.map(Command::RaiseFeatureLevel));
         commands.push(create);

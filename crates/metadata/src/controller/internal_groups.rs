@@ -101,7 +101,7 @@ async fn follow_with_coordinators(
         groups = moves.len(),
         "adding replicas to coordinator groups"
     );
-    let moved = move_replicas(metadata, group, moves, CHANGE_TIMEOUT).await;
+    let moved = move_replicas(metadata, group, None, moves, CHANGE_TIMEOUT).await;
     let refusal = match moved {
         Response::Reply {
             reply: Reply::Moves(outcomes),

@@ -251,6 +251,9 @@ impl Members<'_> {
             let forget = Command::set_cordon(broker, false);
             propose(self.group, forget, self.time_left()).await;
         }
+        // No request may plan replicas for the broker while it is being removed.
+        let placing = timeout_at(self.deadline, self.metadata.placing.lock()).await;
+        let _placing = placing.map_err(|_| Fault::NotLeader)?;
         let command = Command::ForgetBroker {
             broker,
             incarnation,

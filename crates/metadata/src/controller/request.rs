@@ -1,8 +1,9 @@
 //! Requests from a broker to the controller, and their responses.
 //!
-//! A request is retried if its response is lost, so every request is safe to repeat. The caller
-//! generates the ids, and the state machine recognises a repeated command. For requests that add
-//! partitions or change members, the caller detects the repetition.
+//! A request is retried if its response is lost. A client's request is sent as [`Request::Once`], so
+//! that it is applied once. The brokers' own requests name the incarnation or reassignment that they
+//! concern. Below feature level 11, only repeated creations, deletions and member changes are
+//! recognized.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::controller::planning::{NewPartitions, NewTopic, RequestedMove};
 use crate::peer_calls::{PeerRequest, Service};
-use crate::state::command::{Command, Refusal, Reply};
+use crate::state::command::{Command, Refusal, Reply, RequestId};
 use crate::state::feature_level::FeatureLevel;
 
 /// Time-out of one attempt; then the controller, or its successor, is called again.
@@ -46,6 +47,13 @@ pub(crate) enum Request {
     Drain {
         broker: u32,
     },
+    /// An attempt of a request that must be applied once. From feature level 11 on.
+    Once {
+        id: RequestId,
+        /// An earlier attempt may have been applied, or may still arrive.
+        is_retry: bool,
+        request: Box<Request>,
+    },
 }
 
 impl PeerRequest for Request {
@@ -73,6 +81,7 @@ impl Request {
                 command,
                 Command::DeleteTopicOnce { .. }
                     | Command::AlterConfigs { .. }
+                    | Command::IfConfigs { .. }
                     | Command::Mirror { .. }
                     | Command::CreateToken(_)
                     | Command::EndToken { .. }
@@ -81,7 +90,25 @@ impl Request {
             | Request::CreatePartitions { validate_only, .. }
             | Request::RaiseFeatureLevel { validate_only, .. } => !validate_only,
             Request::ChangeMembers(_) | Request::MoveReplicas(_) | Request::Drain { .. } => true,
-            Request::CatchUp => false,
+            Request::CatchUp | Request::Once { .. } => false,
+        }
+    }
+
+    /// Whether applying the request again could undo a later change.
+    pub(crate) fn needs_id(&self) -> bool {
+        self.is_from_client()
+            || matches!(
+                self,
+                Request::Submit(Command::AlterAcls { .. } | Command::Remote(_))
+            )
+    }
+
+    /// The number of results in a complete reply.
+    pub(crate) fn outcomes(&self) -> Option<usize> {
+        match self {
+            Request::CreateTopics { topics, .. } => Some(topics.len()),
+            Request::MoveReplicas(moves) => Some(moves.len()),
+            _ => None,
         }
     }
 }

@@ -19,7 +19,8 @@ use crate::controller::propose::{catch_up, propose, propose_and_wait};
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::upgrade;
 use crate::peer_calls;
-use crate::state::command::{Command, Refusal, Reply};
+use crate::state::answered::unknown_outcome;
+use crate::state::command::{Command, Refusal, Reply, RequestId};
 use crate::state::feature_level::MOVES;
 use crate::state::machine::MetadataMachine;
 
@@ -40,8 +41,67 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
     let Some(group) = metadata.leading() else {
         return Response::NotLeader;
     };
+    let (id, is_retry, request) = match request {
+        Request::Once {
+            id,
+            is_retry,
+            request,
+        } => (Some(id), is_retry, *request),
+        request => (None, false, request),
+    };
+    // The state machine recognizes a repeated command. It does not see a request that planning
+    // refuses, nor one that takes several steps, so their replies are looked up and recorded here.
+    let has_steps = matches!(request, Request::Drain { .. } | Request::ChangeMembers(_));
+    let recorded = id.filter(|_| is_retry || has_steps);
+    let answered = |id| metadata.answered.borrow().reply(id);
+    if let Some(id) = recorded {
+        let Some(index) = catch_up(metadata, &group, timeout).await else {
+            return Response::NotLeader;
+        };
+        if let Some(mut reply) = answered(id) {
+            // The recorded reply lacks the topics or partitions that planning refused.
+            if !matches!(reply, Reply::Refused(_))
+                && request.outcomes().is_some_and(|it| it != reply.outcomes())
+            {
+                reply = unknown_outcome();
+            }
+            return Response::Reply { index, reply };
+        }
+    }
+    match Box::pin(execute(metadata, group.clone(), id, request, timeout)).await {
+        Response::Reply { reply, .. } if recorded.is_some_and(|id| answered(id).is_none()) => {
+            match propose(&group, once(id, Command::Answer(reply)), timeout).await {
+                Response::NotLeader => Response::Unknown,
+                response => response,
+            }
+        }
+        response => response,
+    }
+}
+
+fn once(id: Option<RequestId>, command: Command) -> Command {
+    match id {
+        Some(id) => Command::Once(id, Box::new(command)),
+        None => command,
+    }
+}
+
+async fn execute(
+    metadata: &Metadata,
+    group: Group<MetadataMachine>,
+    id: Option<RequestId>,
+    request: Request,
+    timeout: Duration,
+) -> Response {
     match request {
-        Request::Submit(command) => propose(&group, command, timeout).await,
+        Request::Once { .. } => Response::Reply {
+            index: 0,
+            reply: Reply::Refused(Refusal::new(
+                ResponseError::InvalidRequest,
+                "a request has two ids",
+            )),
+        },
+        Request::Submit(command) => propose(&group, once(id, command), timeout).await,
         Request::CreateTopics {
             topics,
             validate_only,
@@ -49,7 +109,16 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
             let Some(mut load) = begin_placing(metadata, &group, timeout).await else {
                 return Response::NotLeader;
             };
-            create_topics(metadata, &group, &mut load, topics, validate_only, timeout).await
+            create_topics(
+                metadata,
+                &group,
+                &mut load,
+                id,
+                topics,
+                validate_only,
+                timeout,
+            )
+            .await
         }
         Request::CreatePartitions {
             partitions,
@@ -84,14 +153,14 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
                     index: 0,
                     reply: Reply::Done,
                 },
-                Ok(command) => propose_and_wait(metadata, &group, command, timeout).await,
+                Ok(command) => propose_and_wait(metadata, &group, once(id, command), timeout).await,
             }
         }
         Request::MoveReplicas(moves) => {
             let Some(_placing) = begin_placing(metadata, &group, timeout).await else {
                 return Response::NotLeader;
             };
-            move_replicas(metadata, &group, moves, timeout).await
+            move_replicas(metadata, &group, id, moves, timeout).await
         }
         Request::Drain { broker } => Box::pin(drain(metadata, &group, broker, timeout)).await,
         Request::ChangeMembers(change) => {
@@ -157,7 +226,7 @@ async fn drain(
     };
     let cordon = Command::set_cordon(broker, true);
     match propose_and_wait(metadata, group, cordon, timeout).await {
-        Response::Reply { .. } => move_replicas(metadata, group, moves, timeout).await,
+        Response::Reply { .. } => move_replicas(metadata, group, None, moves, timeout).await,
         failed => failed,
     }
 }
@@ -166,6 +235,7 @@ async fn create_topics(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
     load: &mut Load,
+    id: Option<RequestId>,
     topics: Vec<NewTopic>,
     validate_only: bool,
     timeout: Duration,
@@ -229,7 +299,7 @@ async fn create_topics(
             reply: Reply::Topics(outcomes),
         };
     }
-    let command = Command::CreateTopics(accepted);
+    let command = once(id, Command::CreateTopics(accepted));
     match propose_and_wait(metadata, group, command, timeout).await {
         Response::Reply {
             index,
@@ -253,12 +323,17 @@ async fn create_topics(
 pub(crate) async fn move_replicas(
     metadata: &Metadata,
     group: &Group<MetadataMachine>,
+    id: Option<RequestId>,
     moves: Vec<RequestedMove>,
     timeout: Duration,
 ) -> Response {
     let image = metadata.image();
     let reply = |index, reply| Response::Reply { index, reply };
     let refuse = |error, why: String| reply(0, Reply::Refused(Refusal::new(error, why)));
+    if !image.is_formed() {
+        // The caller retries until the new cluster has its feature level.
+        return Response::NotLeader;
+    }
     if image.feature_level < MOVES {
         let why = "Partition reassignment requires feature level 5: see `drave cluster upgrade`.";
         return refuse(ResponseError::UnsupportedVersion, why.to_owned());
@@ -274,7 +349,7 @@ pub(crate) async fn move_replicas(
     if accepted.is_empty() {
         return reply(0, Reply::Moves(planned));
     }
-    let command = Command::MoveReplicas(accepted);
+    let command = once(id, Command::MoveReplicas(accepted));
     match propose_and_wait(metadata, group, command, timeout).await {
         Response::Reply {
             index,

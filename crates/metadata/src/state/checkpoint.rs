@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::acls::{Acl, Acls};
+use crate::state::answered::Answered;
 use crate::state::clients::Clients;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::image::{
@@ -46,6 +47,8 @@ mod version {
     pub(super) const MIRRORS: u8 = 11;
     /// Remote storage.
     pub(super) const REMOTE: u8 = 12;
+    /// Replies to the newest requests.
+    pub(super) const ANSWERED: u8 = 13;
 }
 
 /// Configs by name of their owner.
@@ -63,6 +66,9 @@ pub(crate) struct State {
     pub(crate) next_group: u64,
     /// First producer id that was never allocated.
     pub(crate) next_producer_id: i64,
+    /// Stored beside the state, from level 11 on.
+    #[serde(skip)]
+    pub(crate) answered: Answered,
 }
 
 impl Default for State {
@@ -71,6 +77,7 @@ impl Default for State {
             image: Arc::default(),
             next_group: PARTITION_GROUP_MIN,
             next_producer_id: 0,
+            answered: Answered::default(),
         }
     }
 }
@@ -91,6 +98,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let tokens: Vec<&Token> = image.tokens.iter().collect();
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
     let version = match image.feature_level {
+        _ if !state.answered.is_empty() => version::ANSWERED,
         _ if image.remote != Arc::default() => version::REMOTE,
         _ if !image.mirrors.by_name.is_empty() => version::MIRRORS,
         _ if image.secret.is_some() => version::SECRET,
@@ -115,6 +123,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::SECRET, &image.secret)
         .field(version::MIRRORS, &image.mirrors)
         .field(version::REMOTE, &image.remote)
+        .field(version::ANSWERED, &state.answered)
         .finish()
 }
 
@@ -126,7 +135,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::REMOTE, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::ANSWERED, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -151,6 +160,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     image.secret = secret.flatten();
     image.mirrors = fields.field(version::MIRRORS)?.unwrap_or_default();
     image.remote = fields.field(version::REMOTE)?.unwrap_or_default();
+    state.answered = fields.field(version::ANSWERED)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)
@@ -263,6 +273,7 @@ mod format1 {
                 image: Arc::new(image),
                 next_group: old.next_group,
                 next_producer_id: old.next_producer_id,
+                answered: Default::default(),
             }
         }
     }
@@ -338,6 +349,7 @@ mod tests {
             image: Arc::new(image),
             next_group: 1025,
             next_producer_id: 4,
+            answered: Default::default(),
         }
     }
 

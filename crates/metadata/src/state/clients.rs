@@ -172,7 +172,7 @@ impl Clients {
     }
 
     /// All that a command can change for an entity.
-    fn configs_of(&self, entity: &Entity) -> Configs {
+    pub(crate) fn configs_of(&self, entity: &Entity) -> Configs {
         let quotas = self.quotas.get(entity).into_iter().flatten();
         let quotas = quotas.map(|(name, value)| ((*name).to_owned(), value.to_string()));
         let credentials = user_of(entity).and_then(|user| self.users.get(user));

@@ -5,6 +5,8 @@
 //! order of variants is part of the format: add variants at the end, and never reorder or remove
 //! one. The golden bytes in the tests check this.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drave_raft::{FormatError, ReplicaId, codec};
 use kafka_protocol::ResponseError;
@@ -149,6 +151,39 @@ pub enum Command {
     },
     /// Changes the state of remote storage. From feature level 10 on.
     Remote(Box<RemoteChange>),
+    /// Applies a command unless its request has been answered. From feature level 11 on.
+    Once(RequestId, Box<Command>),
+    /// Only returns the reply, which [`Command::Once`] then records. From feature level 11 on.
+    Answer(Reply),
+    /// Applies a command if a resource has the expected configs. From feature level 11 on.
+    IfConfigs {
+        /// The resource whose configs the proposer has read.
+        resource: ConfigResource,
+        /// All its dynamic configs.
+        expected: BTreeMap<String, String>,
+        /// The command to apply.
+        command: Box<Command>,
+    },
+}
+
+/// Identifies all attempts of one request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestId {
+    /// Random.
+    pub(crate) id: Uuid,
+    /// A log index that was committed before any attempt that may be applied was sent.
+    pub(crate) sent_after: u64,
+}
+
+impl Reply {
+    /// The number of results in the reply, at least 1.
+    pub(crate) fn outcomes(&self) -> usize {
+        match self {
+            Reply::Topics(outcomes) => outcomes.len().max(1),
+            Reply::Moves(outcomes) => outcomes.len().max(1),
+            _ => 1,
+        }
+    }
 }
 
 /// A topic with its placement and validated configs.
@@ -229,6 +264,14 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// The refusal of [`Command::IfConfigs`]. Clients retry this error.
+    pub fn conflict() -> Self {
+        Self::new(
+            ResponseError::RequestTimedOut,
+            "another request has changed the configs concurrently",
+        )
+    }
+
     /// Creates a refusal from Kafka's error and one sentence.
     pub fn new(error: ResponseError, message: impl Into<String>) -> Self {
         Self {

@@ -71,6 +71,8 @@ pub const PACKS: FeatureLevel = FeatureLevel(8);
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on brokers use remote storage.
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
+/// From this level on the controller applies a retried request once, and commands can be conditional.
+pub(crate) const REQUESTS_ONCE: FeatureLevel = FeatureLevel(11);
 /// From this level on a transaction marker names its transaction.
 pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.

@@ -90,6 +90,11 @@ pub struct Image {
 }
 
 impl Image {
+    /// Whether the coordinators are placed. Until then, a new cluster's feature level is not final.
+    pub fn is_formed(&self) -> bool {
+        !self.coordinators.is_empty()
+    }
+
     /// Placements of all coordinators and partitions.
     pub fn placements(&self) -> impl Iterator<Item = &Placement> {
         let partitions = self.topics.values().flat_map(|topic| &topic.partitions);

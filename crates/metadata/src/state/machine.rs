@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::audit_topic::AUDIT_TOPIC;
+use crate::state::answered::Answered;
 use crate::state::checkpoint::{self, State};
 use crate::state::clients;
 use crate::state::command::{Command, ConfigResource, Refusal, Reply, TopicCreated, TopicToCreate};
@@ -33,6 +34,7 @@ pub(crate) struct MetadataMachine {
     /// Topic names by [`names::collision_key`], derived from the image.
     collisions: BTreeMap<String, String>,
     deleted: RecentDeletions,
+    answered: watch::Sender<Answered>,
     published: watch::Sender<Arc<Image>>,
     /// Whether another cluster is at an address, of which this one is a copy.
     is_left_behind: Box<dyn Fn(&HostPort) -> bool + Send + Sync>,
@@ -45,6 +47,7 @@ impl MetadataMachine {
             state: State::default(),
             collisions: BTreeMap::new(),
             deleted: RecentDeletions::default(),
+            answered: watch::Sender::default(),
             published,
             is_left_behind: Box::new(|_| false),
         }
@@ -61,9 +64,17 @@ impl MetadataMachine {
         }
     }
 
-    /// Shares the recent deletions with the controller.
-    pub(crate) fn with_deletions(self, deleted: RecentDeletions) -> Self {
-        Self { deleted, ..self }
+    /// Shares the recent deletions and replies with the controller.
+    pub(crate) fn sharing(
+        self,
+        deleted: RecentDeletions,
+        answered: watch::Sender<Answered>,
+    ) -> Self {
+        Self {
+            deleted,
+            answered,
+            ..self
+        }
     }
 
     fn image(&mut self) -> &mut Image {
@@ -145,6 +156,23 @@ impl MetadataMachine {
             Command::Remote(change) => self
                 .change_remote(*change)
                 .or_else(|error| refuse(ResponseError::PolicyViolation, error.to_string())),
+            Command::Once(request, command) => {
+                return self.state.answered.reply(request).unwrap_or_else(|| {
+                    let reply = self.execute(index, *command);
+                    self.state.answered.add(request, index, reply.clone());
+                    self.answered.send_replace(self.state.answered.clone());
+                    reply
+                });
+            }
+            Command::Answer(reply) => return reply,
+            Command::IfConfigs {
+                resource,
+                expected,
+                command,
+            } if self.state.image.configs_of(&resource) == expected => {
+                return self.execute(index, *command);
+            }
+            Command::IfConfigs { .. } => Err(Refusal::conflict()),
             Command::SetSecret(secret) => {
                 self.image().secret.get_or_insert(secret);
                 Ok(())
@@ -575,6 +603,7 @@ impl StateMachine for MetadataMachine {
         self.collisions = (state.image.topics.keys())
             .map(|name| (names::collision_key(name), name.clone()))
             .collect();
+        self.answered.send_replace(state.answered.clone());
         self.state = state;
         self.publish();
         Ok(())

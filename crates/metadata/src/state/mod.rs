@@ -2,6 +2,7 @@
 //! and the types in both.
 
 pub mod acls;
+pub(crate) mod answered;
 pub mod changes;
 pub(crate) mod checkpoint;
 pub mod clients;
@@ -11,6 +12,7 @@ pub mod feature_level;
 #[cfg(test)]
 mod fuzz_tests;
 pub mod group_configs;
+mod guarded;
 pub mod image;
 pub(crate) mod intent;
 pub mod internal_topic;

@@ -251,6 +251,11 @@ impl LogState {
         self.index = OffsetIndex::default();
     }
 
+    /// Whether an entry of a later term has been applied.
+    pub(crate) fn has_term_after(&self, term: u64) -> bool {
+        self.epochs.latest() > epoch_of(term)
+    }
+
     pub(super) fn aborted(&self) -> &AbortedTransactions {
         &self.aborted
     }

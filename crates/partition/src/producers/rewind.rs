@@ -7,7 +7,7 @@ use drave_protocol::batches::Batch;
 
 use super::{ProducerState, Producers};
 use crate::recent_batches::RecentBatches;
-use crate::transactions::{Aborted, confirmed_at};
+use crate::transactions::{Aborted, confirmed_at, revision_of};
 
 /// The state that a producer's first batches require.
 struct Required {
@@ -15,6 +15,8 @@ struct Required {
     /// `None` if it wrote only markers in that epoch.
     next_sequence: Option<i32>,
     is_in_transaction: bool,
+    /// The revision of its first named batch in that epoch.
+    revision: Option<u64>,
 }
 
 /// The producers of the batches between the two states.
@@ -31,8 +33,15 @@ impl ActiveProducers {
         let required = self.0.entry(batch.producer_id()).or_insert(Required {
             epoch,
             next_sequence: None,
-            is_in_transaction: is_data && batch.is_transactional() && confirmed_at(batch).is_none(),
+            is_in_transaction: is_data
+                && batch.is_transactional()
+                && confirmed_at(batch).is_none()
+                && revision_of(batch).is_none(),
+            revision: None,
         });
+        if epoch == required.epoch {
+            required.revision = required.revision.or(revision_of(batch));
+        }
         if is_data && epoch == required.epoch {
             required.next_sequence.get_or_insert(batch.sequence_first());
         }
@@ -63,6 +72,10 @@ impl Producers {
             }
             let epoch = required.epoch;
             let later = self.by_id.remove(&id).filter(|later| later.epoch == epoch);
+            let revision = match required.revision {
+                Some(first) => first.saturating_sub(1),
+                None => later.as_ref().map_or(0, |later| later.revision),
+            };
             let mut recent = later
                 .as_ref()
                 .map(|it| it.recent.before(offset))
@@ -80,6 +93,7 @@ impl Producers {
                         epoch,
                         active_at: clock,
                         recent,
+                        revision,
                     },
                 );
             }

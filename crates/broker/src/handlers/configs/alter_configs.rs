@@ -23,6 +23,7 @@ use kafka_protocol::messages::{
     IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use tokio::time::Instant;
 use tracing_subscriber::filter::LevelFilter;
 
 use super::mirrors::{self, Tags};
@@ -151,7 +152,15 @@ async fn alter_each<'a>(
         let outcome = if duplicates.contains(&asked.key()) {
             Err(invalid_request("Each resource must appear at most once."))
         } else {
-            alter(broker, &asked, replace_all, validate_only).await
+            let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+            loop {
+                match alter(broker, &asked, replace_all, validate_only).await {
+                    // This broker's image now has the other change.
+                    Err(refusal) if refusal == Refusal::conflict() && Instant::now() < deadline => {
+                    }
+                    outcome => break outcome,
+                }
+            }
         };
         let (code, message) = match outcome {
             Ok(()) => (0, None),
@@ -198,9 +207,18 @@ async fn alter(
         let caught_up = broker.metadata.catch_up(CATCH_UP_TIMEOUT).await;
         caught_up.map_err(|error| error.refusal())?;
     }
-    if asked.kind == ROLE {
-        broker.metadata.wait_for_feature(ROLES).await;
+    if asked.kind == ROLE || asked.kind == GROUP {
+        broker.metadata.wait_for_feature(ROLES).await?;
     }
+    let values = asked
+        .operations
+        .iter()
+        .map(|it| (it.name, it.value.unwrap_or_default()));
+    let values: Vec<_> = values.collect();
+    broker
+        .metadata
+        .wait_for_level(values.into_iter(), Instant::now() + CATCH_UP_TIMEOUT)
+        .await?;
     let image = broker.metadata.image();
     let topic = image.topic(name).filter(|_| asked.kind == TOPIC);
     let resource = match asked.kind {
@@ -289,10 +307,11 @@ async fn alter(
         return Ok(());
     }
     let command = Command::AlterConfigs {
-        resource,
+        resource: resource.clone(),
         changes,
         replace_all,
     };
+    let command = image.if_unchanged(resource, command);
     done_or_refusal(broker.metadata.submit(command).await)
 }
 

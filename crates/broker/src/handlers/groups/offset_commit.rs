@@ -119,7 +119,7 @@ pub(crate) async fn commit_in_transaction(
     groups: &Groups,
     request: TxnOffsetCommitRequest,
     by_id: bool,
-    confirmed: impl Future<Output = Result<(), ResponseError>>,
+    confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
 ) -> TxnOffsetCommitResponse {
     let topics = request.topics.into_iter();
     let topics = topics.map(|topic| {
@@ -135,6 +135,7 @@ pub(crate) async fn commit_in_transaction(
         _ if request.group_id.is_empty() => Err(ResponseError::InvalidGroupId),
         Ok(coordinator) => {
             let pending = CommitPendingOffsets {
+                revision: None,
                 producer_id: request.producer_id.0,
                 producer_epoch: request.producer_epoch,
                 commit: CommitOffsets {

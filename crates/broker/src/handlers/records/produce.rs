@@ -24,6 +24,7 @@ use drave_metadata::state::acls::Operation;
 use drave_partition::Partitions;
 use drave_partition::incoming::{Acks, Checked, Incoming, QuickCheck};
 use drave_partition::refused::Refused;
+use drave_partition::refused_batches::Sequenced;
 use drave_partition::registry::PartitionSlot;
 use drave_protocol::produce::{ProducePartition, ProduceRequest};
 use drave_protocol::wire::TopicRef;
@@ -41,6 +42,7 @@ use crate::transactions::TransactionalProducer;
 struct PartitionBatch<T> {
     index: i32,
     slot: Option<Arc<PartitionSlot>>,
+    sequenced: Option<Sequenced>,
     batch: Result<T, Refused>,
 }
 
@@ -57,6 +59,7 @@ fn advance<T, U>(
     let mut one_partition = |asked: PartitionBatch<T>| PartitionBatch {
         index: asked.index,
         slot: asked.slot,
+        sequenced: asked.sequenced,
         batch: asked.batch.and_then(&mut step),
     };
     let one_topic = |topic: TopicBatches<T>| TopicBatches {
@@ -247,6 +250,10 @@ fn find_partitions(
         let handle = lookup::granted(&context.rights, Operation::Write, &topic.topic, handle);
         let one_partition = |asked: ProducePartition| {
             let slot = handle.ok().and_then(|handle| handle.partition(asked.index));
+            let sequenced = asked
+                .records
+                .as_ref()
+                .and_then(|it| Sequenced::of(asked.index, it));
             let batch = match (&fault, handle, slot) {
                 (Some(fault), _, _) => Err((*fault).into()),
                 (None, Err(error), _) => Err(error.into()),
@@ -262,6 +269,7 @@ fn find_partitions(
             PartitionBatch {
                 index: asked.index,
                 slot: slot.cloned(),
+                sequenced,
                 batch,
             }
         };
@@ -278,11 +286,29 @@ fn find_partitions(
 fn append(
     partitions: Arc<Partitions>,
     listener: Arc<ClientListener>,
-    topics: Vec<TopicBatches<Checked>>,
+    mut topics: Vec<TopicBatches<Checked>>,
     acks: Acks,
     timeout: Duration,
 ) -> Producing {
+    let refusals = &partitions.refused_batches;
+    for TopicBatches { topic, partitions } in &mut topics {
+        for asked in partitions {
+            if let (Ok(checked), Some(batch)) = (&asked.batch, asked.sequenced)
+                && let Err(overtakes) = refusals.check(topic, &checked.replica, batch)
+            {
+                asked.batch = Err(overtakes);
+            }
+        }
+    }
     let queued = advance(topics, |checked| checked.queue(&partitions, acks));
+    // Before the connection starts its next request.
+    for TopicBatches { topic, partitions } in &queued {
+        for asked in partitions {
+            if let (Err(refused), Some(batch)) = (&asked.batch, asked.sequenced) {
+                refusals.add(topic, asked.slot.as_deref(), batch, refused.code);
+            }
+        }
+    }
     let deadline = Instant::now() + timeout;
     Box::pin(async move {
         if acks == Acks::None {

@@ -46,7 +46,7 @@ async fn check_authorizer(broker: &Broker) -> Result<(), Refusal> {
         let message = "No Authorizer is configured on the broker: see `authorizer`.";
         return Err(Refusal::new(ResponseError::SecurityDisabled, message));
     }
-    broker.metadata.wait_for_feature(ACLS).await;
+    broker.metadata.wait_for_feature(ACLS).await?;
     if broker.metadata.image().feature_level < ACLS {
         let message =
             "ACLs need feature level 7 of the cluster: run `drave cluster upgrade finalize`.";

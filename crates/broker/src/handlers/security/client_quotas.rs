@@ -106,6 +106,9 @@ async fn alter(
             return Err(invalid_request(format!("Duplicate quota key {name}.")));
         }
     }
+    if entity.contains_key(ROLE) {
+        broker.metadata.wait_for_feature(ROLES).await?;
+    }
     let image = broker.metadata.image();
     if entity.contains_key(ROLE) && image.feature_level < ROLES {
         let message = "Role quotas need feature level 7 of the cluster.";

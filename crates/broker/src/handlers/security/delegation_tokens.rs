@@ -11,7 +11,8 @@ use drave_auth::authorizer::Resource;
 use drave_auth::login::Basis;
 use drave_base::limits::{TOKEN_BYTES_MAX, TOKENS_MAX, TOKENS_PER_USER_MAX};
 use drave_metadata::state::acls::Operation;
-use drave_metadata::state::command::Command;
+use drave_metadata::state::clients;
+use drave_metadata::state::command::{Command, ConfigResource};
 use drave_metadata::state::feature_level::TOKENS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::kafka_uuid;
@@ -51,7 +52,8 @@ impl Session {
         let is_by_token = matches!(login.basis(), Some(Basis::Token(_)));
         let proven = login.proven_principal().filter(|_| !is_by_token);
         let proven = proven.ok_or(ResponseError::DelegationTokenRequestNotAllowed)?;
-        self.broker.metadata.wait_for_feature(TOKENS).await;
+        let known = self.broker.metadata.wait_for_feature(TOKENS).await;
+        known.map_err(|_| ResponseError::NotController)?;
         if self.broker.metadata.image().feature_level < TOKENS {
             return Err(ResponseError::UnsupportedVersion);
         }
@@ -117,6 +119,10 @@ async fn create(
     owner: String,
 ) -> Outcome<Token> {
     let (requester, broker) = (session.requester().await?, &session.broker);
+    let image = broker.metadata.image();
+    if (session.connection.login.basis()).is_some_and(|it| !broker.accounts.know(&image, &it)) {
+        return Err(ResponseError::DelegationTokenRequestNotAllowed);
+    }
     let may_create = || {
         let (rights, user) = (&context.rights, Resource::User(&owner));
         rights.may(Operation::CreateTokens, user)
@@ -136,7 +142,7 @@ async fn create(
         return Err(ResponseError::InvalidPrincipalType);
     }
     let bytes = owner.len() + renewers.iter().map(String::len).sum::<usize>();
-    if bytes > TOKEN_BYTES_MAX || !has_room(&broker.metadata.image(), &requester) {
+    if bytes > TOKEN_BYTES_MAX || !has_room(&image, &requester) {
         return Err(ResponseError::PolicyViolation);
     }
     let mut secret = vec![0; SECRET_BYTES];
@@ -158,7 +164,14 @@ async fn create(
         expires_at_ms_max,
         secret: Secret(secret),
     };
-    submit(broker, Command::CreateToken(token.clone())).await?;
+    // The deletion of a user removes its tokens, and must not miss this one.
+    let user = clients::user(token.owner.strip_prefix("User:").unwrap_or_default());
+    let user = ConfigResource::Broker(clients::key(&user));
+    submit(
+        broker,
+        image.if_unchanged(user, Command::CreateToken(token.clone())),
+    )
+    .await?;
     let Token { id, owner, .. } = &token;
     info!(client = %context.client, %requester, owner, id, "created a delegation token");
     Ok(token)

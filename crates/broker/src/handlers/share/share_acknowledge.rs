@@ -136,6 +136,9 @@ pub(crate) fn begin(
     group: &Option<GroupId>,
     member: &Option<StrBytes>,
 ) -> Result<(SessionKey, ShareSettings), ResponseError> {
+    if !partitions.image().is_formed() {
+        return Err(ResponseError::NotLeaderOrFollower);
+    }
     if partitions.image().feature_level < SHARE_GROUPS {
         return Err(ResponseError::UnsupportedVersion);
     }

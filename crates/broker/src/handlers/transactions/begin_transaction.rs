@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use drave_partition::Partition;
-use drave_partition::confirmations::Standing;
+use drave_partition::confirmations::{Confirmation, Standing};
 use drave_partition::incoming::ADDS_PARTITIONS;
 use drave_protocol::produce::ProduceRequest;
 use drave_protocol::record_batch::BatchHeader;
@@ -32,7 +32,7 @@ pub(crate) trait TransactionCoordinator: Send + Sync + 'static {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> impl Future<Output = Result<(), ResponseError>> + Send;
+    ) -> impl Future<Output = Result<Option<u64>, ResponseError>> + Send;
 }
 
 impl TransactionCoordinator for Transactions {
@@ -41,7 +41,7 @@ impl TransactionCoordinator for Transactions {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> impl Future<Output = Result<(), ResponseError>> + Send {
+    ) -> impl Future<Output = Result<Option<u64>, ResponseError>> + Send {
         Transactions::verify(self, producer, partitions, adds)
     }
 }
@@ -104,11 +104,12 @@ pub(crate) async fn confirm(
         let names = names(&partitions);
         let log_ends: Vec<i64> = partitions.iter().map(|it| it.view.log_end()).collect();
         let answer = timeout_at(deadline, coordinator.verify(producer, names, adds)).await;
-        if let Err(error) = answer.unwrap_or(Err(ResponseError::RequestTimedOut)) {
-            return fault_of(error, produce_version);
-        }
+        let revision = match answer.unwrap_or(Err(ResponseError::RequestTimedOut)) {
+            Ok(revision) => revision,
+            Err(error) => return fault_of(error, produce_version),
+        };
         for (partition, log_end) in partitions.iter().zip(log_ends) {
-            partition.confirm(id, epoch, log_end);
+            partition.confirm(id, epoch, Confirmation { log_end, revision });
         }
         // The producer's last transaction may have ended while the coordinator was asked.
         partitions.retain(|partition| partition.standing(id, epoch) == Standing::Unconfirmed);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use drave_base::pattern::Pattern;
 use drave_groups::Groups;
 use drave_groups::transactions::{TransactionRecord, TransactionState};
+use drave_metadata::state::feature_level::NAMED_MARKERS;
 use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
-use drave_partition::Partitions;
 use drave_partition::append::AppendError;
 use drave_partition::producers::BatchRefusal;
 use drave_partition::registry::Registry;
@@ -138,13 +138,14 @@ pub(crate) async fn list_transactions(
         .with_transaction_states(listed)
 }
 
-/// Ends transactions in partitions that this broker leads, whatever their coordinator says: for those that hang.
+/// Ends transactions in partitions and group coordinators that this broker leads, regardless of the
+/// transaction coordinator. Operators use it for hanging transactions.
 pub(crate) async fn write_markers(
-    partitions: Arc<Partitions>,
+    broker: Arc<Broker>,
     _context: Context,
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
-    let registry = partitions.registry();
+    let registry = broker.partitions.registry();
     let mut markers = Vec::with_capacity(request.markers.len());
     for asked in request.markers {
         let marker = Marker {
@@ -156,7 +157,11 @@ pub(crate) async fn write_markers(
         let mut topics = Vec::with_capacity(asked.topics.len());
         for topic in asked.topics {
             let results = topic.partition_indexes.iter().map(async |index| {
-                let written = write_marker(&registry, &topic.name, *index, marker).await;
+                let written = if topic.name.as_str() == OFFSETS_TOPIC {
+                    end_offsets(&broker.groups, *index, marker).await
+                } else {
+                    write_marker(&registry, &topic.name, *index, marker).await
+                };
                 WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*index)
                     .with_error_code(code(written))
@@ -177,6 +182,35 @@ pub(crate) async fn write_markers(
     WriteTxnMarkersResponse::default().with_markers(markers)
 }
 
+/// Ends a transaction in all groups of the coordinator that `partition` stands for.
+async fn end_offsets(groups: &Groups, partition: i32, marker: Marker) -> Result<(), ResponseError> {
+    let image = groups.image();
+    let placed = usize::try_from(partition)
+        .ok()
+        .and_then(|it| image.coordinators.get(it));
+    let placed = placed.ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let coordinator = groups
+        .coordinators()
+        .into_iter()
+        .find(|it| it.id().0 == placed.group);
+    // The highest revision ends any transaction up to the marker's producer epoch.
+    let revision = (image.feature_level >= NAMED_MARKERS).then_some(u64::MAX);
+    let ended = async {
+        let coordinator = coordinator.ok_or(ResponseError::NotCoordinator)?;
+        for group in coordinator.groups_in_transaction(marker.producer_id)? {
+            coordinator.end_offsets(&group, marker, revision).await?;
+        }
+        Ok(())
+    };
+    ended.await.map_err(|error: ResponseError| {
+        if error.is_retriable() {
+            ResponseError::NotLeaderOrFollower
+        } else {
+            error
+        }
+    })
+}
+
 async fn write_marker(
     registry: &Registry,
     topic: &str,
@@ -188,7 +222,7 @@ async fn write_marker(
     if registry.is_importing(&replica) {
         return Err(ResponseError::PolicyViolation);
     }
-    let written = replica.end_transaction(marker).await;
+    let written = replica.end_transaction(marker, None).await;
     written.map_err(|error| match error {
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
         AppendError::TimedOut | AppendError::Overloaded => ResponseError::RequestTimedOut,

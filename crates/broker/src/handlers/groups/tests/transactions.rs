@@ -47,7 +47,7 @@ fn in_transaction(member_id: &str, generation: i32, offset: i64) -> TxnOffsetCom
 
 /// Commits in a transaction that the group takes part in; returns the partition's error code.
 async fn commit_pending(groups: &Groups, request: TxnOffsetCommitRequest) -> i16 {
-    let answer = commit_in_transaction(groups, request, false, async { Ok(()) }).await;
+    let answer = commit_in_transaction(groups, request, false, async { Ok(None) }).await;
     answer.topics[0].partitions[0].error_code
 }
 
@@ -80,7 +80,7 @@ async fn a_consumer_waits_for_the_end_of_the_transaction_that_changes_its_offset
     let refused = call(&groups, 2, delete).await.results.remove(0);
     assert_eq!(refused.error_code, ResponseError::NonEmptyGroup.code());
 
-    let end = coordinator.end_offsets(GROUP, marker(1, true));
+    let end = coordinator.end_offsets(GROUP, marker(1, true), None);
     end.await.unwrap();
     assert_eq!(stable(&groups).await, (20, 0));
 }
@@ -91,7 +91,8 @@ async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
     let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
     let coordinator = groups.coordinator(GROUP).unwrap();
     // The transaction's coordinator confirms it, and ends it before its answer arrives.
-    let confirmed = coordinator.end_offsets(GROUP, marker(1, true));
+    let ended = coordinator.end_offsets(GROUP, marker(1, true), None);
+    let confirmed = async { ended.await.map(|()| None) };
     let late = commit_in_transaction(&groups, in_transaction("", -1, 20), false, confirmed).await;
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
     assert_eq!(late.topics[0].partitions[0].error_code, retriable);
@@ -133,7 +134,7 @@ async fn a_member_with_the_consumer_protocol_commits_in_its_epoch_unless_one_has
     // While the transaction's coordinator answers, a member leaves: it could have been the one that commits.
     let leaves = async {
         assert_eq!(call(&groups, 1, member("two", -1)).await.error_code, 0);
-        Ok(())
+        Ok(None)
     };
     let late = commit_in_transaction(&groups, in_transaction("one", 1, 30), false, leaves).await;
     let retriable = ResponseError::CoordinatorLoadInProgress.code();
@@ -177,17 +178,17 @@ async fn a_former_transaction_coordinator_does_not_end_the_next_transaction() {
         0
     );
     coordinator
-        .end_offsets(GROUP, marker(2, true))
+        .end_offsets(GROUP, marker(2, true), None)
         .await
         .unwrap();
     assert_eq!(
         commit_pending(&groups, in_transaction("", -1, 200)).await,
         0
     );
-    let late = coordinator.end_offsets(GROUP, marker(1, true)).await;
+    let late = coordinator.end_offsets(GROUP, marker(1, true), None).await;
     assert_eq!(late, Err(ResponseError::TransactionCoordinatorFenced));
     coordinator
-        .end_offsets(GROUP, marker(2, false))
+        .end_offsets(GROUP, marker(2, false), None)
         .await
         .unwrap();
     assert_eq!(stable(&groups).await, (100, 0));

@@ -39,12 +39,27 @@ pub(super) async fn answer(
     let mut response = ProduceResponse::default();
     for topic in topics {
         let mut answers = Vec::with_capacity(topic.partitions.len());
-        for PartitionBatch { index, slot, batch } in topic.partitions {
+        for PartitionBatch {
+            index,
+            slot,
+            sequenced,
+            batch,
+        } in topic.partitions
+        {
             let appended = match batch {
                 Ok(queued) => {
                     let topic = &topic.topic;
                     let lacks = || lacks_replicas(partitions, topic, index);
-                    queued.appended(deadline, lacks).await
+                    let appended = queued.appended(deadline, lacks).await;
+                    if let (Err(refused), Some(batch)) = (&appended, sequenced) {
+                        (partitions.refused_batches).add(
+                            topic,
+                            slot.as_deref(),
+                            batch,
+                            refused.code,
+                        );
+                    }
+                    appended
                 }
                 Err(refused) => Err(refused),
             };

@@ -79,15 +79,18 @@ impl TransactionCoordinator for Coordinator {
         producer: &TransactionalProducer,
         partitions: Vec<TopicPartition>,
         adds: bool,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<Option<u64>, ResponseError> {
         let indexes = partitions.iter().map(|named| named.partition).collect();
         let question = (producer.clone(), indexes, adds);
         self.questions.lock().unpoisoned().push(question);
         let last_marker = self.last_marker.lock().unpoisoned().take();
         if let Some((partition, marker)) = last_marker {
-            partition.end_transaction(marker).await.expect("appended");
+            partition
+                .end_transaction(marker, None)
+                .await
+                .expect("appended");
         }
-        self.refusal.lock().unpoisoned().map_or(Ok(()), Err)
+        self.refusal.lock().unpoisoned().map_or(Ok(None), Err)
     }
 }
 

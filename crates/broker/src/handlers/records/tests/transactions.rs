@@ -119,7 +119,9 @@ async fn the_coordinator_is_asked_once_for_each_transaction_and_partition() {
     assert_eq!(producer.transactional_id, "pays");
     assert_eq!((producer.producer_id, producer.producer_epoch), (9, 0));
 
-    let ended = partition(&cluster).end_transaction(marker(9, true)).await;
+    let ended = partition(&cluster)
+        .end_transaction(marker(9, true), None)
+        .await;
     assert_eq!(ended, Ok(()));
     assert_eq!(send(&cluster, OLD, vec![within(9, 8)]).await, [0]);
     let asked = std::mem::take(&mut *cluster.coordinator.questions.lock().unpoisoned());
@@ -262,7 +264,9 @@ async fn consumers_get_records_when_their_transaction_has_ended() {
     cluster.produce("orders", batch(plain(now_ms(), 1))).await;
     sleep(Duration::from_millis(50)).await;
     assert!(!waiting.is_finished());
-    let ended = partition(&cluster).end_transaction(marker(9, false)).await;
+    let ended = partition(&cluster)
+        .end_transaction(marker(9, false), None)
+        .await;
     assert_eq!(ended, Ok(()));
     let read = timeout(Duration::from_secs(10), waiting).await;
     let read = read.expect("woken").expect("done");
@@ -291,7 +295,9 @@ async fn a_fetch_session_tells_that_a_transaction_has_ended() {
     (request.session_id, request.session_epoch) = (opened.session_id, 1);
     request.topics.clear();
     assert!(cluster.fetch(request.clone()).await.topics.is_empty());
-    let ended = partition(&cluster).end_transaction(marker(9, true)).await;
+    let ended = partition(&cluster)
+        .end_transaction(marker(9, true), None)
+        .await;
     assert_eq!(ended, Ok(()));
     request.session_epoch = 2;
     let news = cluster.fetch(request).await;
@@ -307,7 +313,9 @@ async fn producers_are_described_with_their_open_transactions() {
     for producer in [8, 9] {
         assert_eq!(send(&cluster, NEW, vec![within(producer, 0)]).await, [0]);
     }
-    let ended = partition(&cluster).end_transaction(marker(8, true)).await;
+    let ended = partition(&cluster)
+        .end_transaction(marker(8, true), None)
+        .await;
     assert_eq!(ended, Ok(()));
     let topic = TopicRequest::default()
         .with_name(TopicName(StrBytes::from_static_str("orders")))
@@ -327,5 +335,39 @@ async fn producers_are_described_with_their_open_transactions() {
     });
     let described: Vec<_> = described.collect();
     assert_eq!(described, [(8, (0, 3), 1, -1), (9, (0, -1), 1, 5)]);
+    cluster.raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_batch_does_not_overtake_a_refused_first_batch() {
+    let cluster = Cluster::start().await;
+    let idempotent = |sequence| {
+        batch(Sent {
+            producer: 8,
+            sequence,
+            ..plain(now_ms(), 2)
+        })
+    };
+    assert_ne!(
+        send(&cluster, OLD, vec![idempotent(0)]).await,
+        [0],
+        "no topic yet"
+    );
+    cluster.create("orders", 1, &[]).await;
+    *cluster.coordinator.refusal.lock().unpoisoned() = Some(CoordinatorLoadInProgress);
+    assert_eq!(
+        send(&cluster, OLD, vec![within(9, 0)]).await,
+        [NotEnoughReplicas.code()]
+    );
+    *cluster.coordinator.refusal.lock().unpoisoned() = None;
+    for (sequence, expected) in [(2, OutOfOrderSequenceNumber.code()), (0, 0), (2, 0)] {
+        for batch in [idempotent(sequence), within(9, sequence)] {
+            assert_eq!(
+                send(&cluster, OLD, vec![batch]).await,
+                [expected],
+                "{sequence}"
+            );
+        }
+    }
     cluster.raft.shutdown().await;
 }
