@@ -27,6 +27,7 @@ mod doctor;
 mod durability_bench;
 mod failover;
 mod faulty_disk;
+mod features;
 mod fetch_sessions;
 mod follower_fetch;
 mod forming;

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use drave_protocol::streams_groups::{
-    KeyValue, StreamsGroupHeartbeatRequest as Heartbeat, StreamsGroupHeartbeatResponse,
-    Subtopology, TaskIds, TopicInfo, Topology,
+    KeyValue, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest as Heartbeat,
+    StreamsGroupHeartbeatResponse, Subtopology, TaskIds, TopicInfo, Topology,
 };
 use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DeleteGroupsResponse, GroupId,
@@ -254,6 +254,20 @@ fn wrong_requests_get_the_errors_of_kafka() {
         topology.subtopologies[0].state_changelog_topics[0].partitions = 3;
     });
     assert_eq!(refused, STREAMS_INVALID_TOPOLOGY);
+    for name in ["__consumer_offsets", "not a name"] {
+        let refused = member.refused(|it| {
+            let topology = it.topology.as_mut().expect("a topology");
+            topology.subtopologies[0].source_topics.push(text(name));
+        });
+        assert_eq!(refused, STREAMS_INVALID_TOPOLOGY, "{name}");
+    }
+    let without_group = Heartbeat {
+        group_id: text(""),
+        ..member.request.clone()
+    };
+    let expected =
+        StreamsGroupHeartbeatResponse::new(invalid, Some(text("GroupId can't be empty.")));
+    assert_eq!(member.send(&without_group), expected);
     let joining = member.request.clone();
     member.beat();
     assert_eq!(
@@ -274,4 +288,31 @@ fn wrong_requests_get_the_errors_of_kafka() {
         .with_topic_partitions(Some(Vec::new()));
     let answer = member.ask(1, &consumer, |answer| answer.error_code);
     assert_eq!(answer.error_code, GROUP_ID_NOT_FOUND);
+}
+
+#[test]
+fn a_group_with_a_missing_source_topic_is_described_with_its_subtopologies() {
+    let mut member = Caller::new(cluster::shared().kafka(), "streams-missing");
+    let status = member.beat().status.expect("a status").remove(0);
+    let expected = format!("Source topics {} are missing.", member.topic);
+    assert_eq!(status.status_detail.as_str(), expected);
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![text(&member.group)],
+        ..StreamsGroupDescribeRequest::default()
+    };
+    let mut response = member.ask(0, &request, |it| it.groups[0].error_code);
+    let topology = response.groups.remove(0).topology.expect("a topology");
+    let subtopologies = topology.subtopologies.expect("subtopologies");
+    assert_eq!(subtopologies[0].source_topics, [text(&member.topic)]);
+}
+
+#[test]
+fn members_receive_the_acceptable_recovery_lag_of_their_group() {
+    let mut member = Caller::new(cluster::shared().kafka(), "streams-lag");
+    assert_eq!(member.beat().acceptable_recovery_lag, 10_000);
+    let name = "streams.acceptable.recovery.lag";
+    configure(&member.kafka, &member.group, name, Some("5"));
+    eventually("the new lag", || {
+        (member.beat().acceptable_recovery_lag == 5).then_some(())
+    });
 }

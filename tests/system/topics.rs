@@ -419,3 +419,26 @@ pub(crate) fn log_dir_bytes(kafka: &Kafka, topic: &str) -> i64 {
         .flat_map(|found| &found.partitions);
     partitions.map(|partition| partition.partition_size).sum()
 }
+
+#[test]
+fn metadata_version_0_omits_offline_replicas() {
+    let mut cluster = Cluster::start();
+    cluster.kafka().create("orders", 1, &[]);
+    cluster.node_mut(3).kill();
+    let kafka = Kafka::new(&cluster.address(1));
+    let topic = MetadataRequestTopic::default().with_name(Some(topic_name("orders")));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let unavailable = kafka_protocol::ResponseError::ReplicaNotAvailable.code();
+    for (version, expected) in [(0, (unavailable, 2)), (1, (code::NONE, 3))] {
+        eventually("the replicas of the version", || {
+            let partition = kafka
+                .any(version, &request)
+                .ok()?
+                .topics
+                .pop()?
+                .partitions
+                .pop()?;
+            ((partition.error_code, partition.replica_nodes.len()) == expected).then_some(())
+        });
+    }
+}

@@ -34,6 +34,11 @@ pub(crate) const TIERING_PLUGIN: Class = Checked(
     "Refused if remote storage is enabled, which needs no plugin. Use `remote.log.storage.url`",
 );
 
+/// Whether Kafka has a broker setting with exactly this name.
+pub fn is_kafka_setting(name: &str) -> bool {
+    include_str!("kafka-4.4.txt").lines().any(|it| it == name)
+}
+
 /// Settings of one class.
 pub struct KafkaSettings {
     /// How drave treats them.

@@ -49,7 +49,9 @@ use drave_tls::Secret;
 
 pub use self::convert::convert;
 pub use self::group_ranges::{GROUP_RANGES, NO_MAX, Range, SESSIONS_AND_HEARTBEATS};
-pub use self::kafka_settings::{Class, KAFKA_SETTINGS, KafkaSettings, USERS_REMEDY};
+pub use self::kafka_settings::{
+    Class, KAFKA_SETTINGS, KafkaSettings, USERS_REMEDY, is_kafka_setting,
+};
 use self::listeners::{Addresses, Names, OfListeners, Protocols};
 pub use self::overrides::Overrides;
 pub use self::report::ConfigError;

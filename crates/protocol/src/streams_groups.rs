@@ -343,6 +343,19 @@ message! { StreamsGroupHeartbeatResponse, header 1 }
 message! { StreamsGroupDescribeRequest, header 2 }
 message! { StreamsGroupDescribeResponse, header 1 }
 
+impl StreamsGroupHeartbeatResponse {
+    /// A response whose other fields have the defaults of Kafka's schema.
+    pub fn new(error_code: i16, error_message: Option<StrBytes>) -> Self {
+        StreamsGroupHeartbeatResponse {
+            error_code,
+            error_message,
+            acceptable_recovery_lag: -1,
+            status: Some(Vec::new()),
+            ..Self::default()
+        }
+    }
+}
+
 impl Request for StreamsGroupHeartbeatRequest {
     const KEY: i16 = ApiKey::StreamsGroupHeartbeat as i16;
     type Response = StreamsGroupHeartbeatResponse;

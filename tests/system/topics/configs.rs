@@ -259,3 +259,35 @@ fn the_number_of_cleaners_is_altered_while_brokers_run() {
         });
     }
 }
+
+#[test]
+fn throttles_and_internal_configs_are_described_only_when_set() {
+    let kafka = shared();
+    assert!(!broker_configs(&kafka).contains_key("leader.replication.throttled.rate"));
+    let (group, name) = (unique("internal"), "streams.task.offset.interval.ms");
+    let described = || {
+        let configs = describe_resource(&kafka, GROUP_RESOURCE, &group).configs;
+        configs.into_iter().find(|it| it.name.as_str() == name)
+    };
+    assert_eq!(described(), None);
+    alter_resource(&kafka, (GROUP_RESOURCE, &group), name, "45000");
+    eventually("the config to be described", described);
+}
+
+#[test]
+fn streams_group_configs_are_validated() {
+    let (kafka, group) = (shared(), unique("validated"));
+    for (name, valid, invalid) in [
+        ("streams.rack.aware.assignment.tags", "a, b", "a,,b"),
+        ("streams.rack.aware.assignment.tags", "", "a,a"),
+        ("streams.assignor.name", "sticky", "other"),
+        ("streams.acceptable.recovery.lag", "0", "-1"),
+    ] {
+        let set = |value| alter_resource(&kafka, (GROUP_RESOURCE, &group), name, value).0;
+        assert_eq!(
+            (set(valid), set(invalid)),
+            (code::NONE, code::INVALID_CONFIG),
+            "{name}"
+        );
+    }
+}

@@ -24,6 +24,7 @@ use super::changes::Operator;
 use super::configs::{alter_configs, config_resources, describe_configs};
 use super::context::Context;
 use super::control_calls::Call;
+use super::disabled_protocols;
 use super::groups::{
     consumer_groups, group_admin, group_members, group_offsets, offset_commit, streams_groups,
 };
@@ -57,8 +58,11 @@ impl Dispatch for Handlers {
             return Dispatched::Running(Box::pin(ready(Err(close))));
         }
         let context = broker.context(connection, &request);
-        // After a start, the ACLs and the delivery limits of share groups are not known yet.
-        if (!context.rights.are_all() || is_of_share_member(&request))
+        // After a start, the ACLs and the delivery limits of share groups are not known yet, and a
+        // disabled protocol may have been enabled.
+        if (!context.rights.are_all()
+            || is_of_share_member(&request)
+            || disabled_protocols::include(broker, api(&request.header).key))
             && !broker.metadata.has_caught_up()
             && !is_before_login(request.header.api_key)
         {
@@ -167,6 +171,9 @@ fn dispatch(
     }
     let partitions = &broker.partitions;
     let call = Call::new(context, request, broker.request_metrics.clone());
+    if disabled_protocols::include(broker, key) {
+        return disabled_protocols::refuse(broker, key, call);
+    }
     let operator = || Operator::new(broker, connection);
     let session = || Session::new(broker, connection);
     match key {

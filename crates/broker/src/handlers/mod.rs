@@ -10,6 +10,7 @@ mod changes;
 pub(crate) mod configs;
 pub(crate) mod context;
 pub(crate) mod control_calls;
+mod disabled_protocols;
 pub mod dispatch;
 mod duplicates;
 pub(crate) mod groups;

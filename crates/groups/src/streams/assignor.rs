@@ -8,12 +8,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+pub(crate) use drave_metadata::state::group_configs::STICKY;
+
 use super::client::StreamsClient;
 use super::tasks::{Role, Task, has, id, is_active, subtopology};
 use crate::assigned::partitions::Partitions;
-
-/// Name of the assignor.
-pub(crate) const STICKY: &str = "sticky";
 
 /// How far a member has the state of tasks on its disk.
 pub(crate) type Offsets = BTreeMap<Task, i64>;

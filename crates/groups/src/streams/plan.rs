@@ -83,7 +83,7 @@ fn sizes(topology: &Topology, existing: impl Fn(&str) -> Option<i32>) -> Result<
         }
     }
     if !missing.is_empty() {
-        let detail = format!("Source topics are missing: {}.", listed(&missing));
+        let detail = format!("Source topics {} are missing.", listed(&missing));
         return Err(Status::new(StatusCode::MissingSourceTopics, detail));
     }
     let given: BTreeSet<&str> = sizes.keys().copied().collect();

@@ -73,7 +73,7 @@ pub enum InvalidQuota {
     #[error("An entity needs a type and a name.")]
     IncompleteEntity,
     /// The entity has an IP address and another type.
-    #[error("An IP address can't be combined with a user or client.")]
+    #[error("Invalid quota entity combination: an IP address must be the only entity type.")]
     CombinedIp,
     /// The entity has a role and another type.
     #[error("A role can't be combined with a user or client.")]

@@ -21,7 +21,7 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
-//! | 11 | markers that name their transaction |
+//! | 11 | disabled group protocols; markers that name their transaction |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,10 @@ pub const PARTIAL_ROUNDS: FeatureLevel = FeatureLevel(8);
 pub const UNSUBSCRIBED_EXPIRY: FeatureLevel = FeatureLevel(8);
 /// From this level on brokers write packs. Their data directories then refuse earlier releases.
 pub const PACKS: FeatureLevel = FeatureLevel(8);
+/// From this level on group protocols can be disabled.
+pub const PROTOCOL_SWITCHES: FeatureLevel = FeatureLevel(11);
+/// From this level on a streams group can set its acceptable recovery lag.
+pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
 /// From this level on there are mirrors.
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on brokers use remote storage.

@@ -4,12 +4,15 @@
 mod bounds;
 mod offset_reset;
 
+use std::collections::BTreeSet;
+
+use drave_config::dynamic::split;
 use kafka_protocol::ResponseError;
 
 pub use self::bounds::Bounds;
 pub use self::offset_reset::OffsetReset;
 use crate::state::command::Refusal;
-use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel};
+use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel, RECOVERY_LAG};
 use crate::state::image::Image;
 
 /// `consumer.session.timeout.ms`
@@ -46,6 +49,12 @@ pub const STREAMS_STANDBYS: &str = "streams.num.standby.replicas";
 pub const STREAMS_INITIAL_DELAY_MS: &str = "streams.initial.rebalance.delay.ms";
 /// `streams.rack.aware.assignment.tags`
 pub const STREAMS_TAGS: &str = "streams.rack.aware.assignment.tags";
+/// `streams.acceptable.recovery.lag`
+pub const STREAMS_RECOVERY_LAG: &str = "streams.acceptable.recovery.lag";
+const STREAMS_RECOVERY_LAG_DEFAULT: i64 = 10_000;
+const STREAMS_ASSIGNOR: &str = "streams.assignor.name";
+/// The only task assignor of streams groups.
+pub const STICKY: &str = "sticky";
 /// The isolation level that omits the records of aborted transactions.
 pub const READ_COMMITTED: &str = "read_committed";
 
@@ -56,6 +65,8 @@ pub enum GroupDefault {
     Setting(&'static str),
     /// This text.
     Text(&'static str),
+    /// This 64-bit integer.
+    Long(i64),
     /// It is true or false.
     Switch(bool),
 }
@@ -135,6 +146,17 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
             is removed.",
     },
     GroupConfig {
+        name: STREAMS_RECOVERY_LAG,
+        default: GroupDefault::Long(STREAMS_RECOVERY_LAG_DEFAULT),
+        doc: "Changelog lag up to which a task counts as caught up. The coordinator sends it to \
+            the members of the streams group.",
+    },
+    GroupConfig {
+        name: STREAMS_ASSIGNOR,
+        default: GroupDefault::Text(STICKY),
+        doc: "Task assignor of the streams group. The only assignor is sticky.",
+    },
+    GroupConfig {
         name: STREAMS_HEARTBEAT_INTERVAL_MS,
         default: GroupDefault::Setting("group.streams.heartbeat.interval.ms"),
         doc: "Heartbeat interval for the members of the streams group.",
@@ -187,10 +209,20 @@ pub fn is_on(image: &Image, group: &str, name: &str) -> bool {
     text(image, group, name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
+/// A streams group's `streams.acceptable.recovery.lag`.
+pub fn acceptable_recovery_lag(image: &Image, group: &str) -> i64 {
+    let set = text(image, group, STREAMS_RECOVERY_LAG).and_then(|value| value.parse().ok());
+    set.unwrap_or(STREAMS_RECOVERY_LAG_DEFAULT)
+}
+
 /// Rejects a config that the cluster's feature level does not support.
 pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
-    let is_too_new = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPIES].contains(&name);
-    if is_too_new && level < DEAD_LETTERS {
+    let needed = match name {
+        DEAD_LETTER_TOPIC | DEAD_LETTER_COPIES => DEAD_LETTERS,
+        STREAMS_RECOVERY_LAG => RECOVERY_LAG,
+        _ => return Ok(()),
+    };
+    if level < needed {
         let message = format!(
             "Group config {name} can't be set until the upgrade is finalized: see `drave cluster \
              upgrade`"
@@ -216,7 +248,22 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
             [READ_COMMITTED, "read_uncommitted"].contains(&value),
             "must be read_committed or read_uncommitted",
         ),
-        STREAMS_TAGS => (true, ""),
+        STREAMS_TAGS => {
+            let mut seen = BTreeSet::new();
+            let are_distinct = split(value).all(|tag| !tag.is_empty() && seen.insert(tag));
+            (
+                value.is_empty() || are_distinct,
+                "a tag must not be empty or repeated",
+            )
+        }
+        STREAMS_ASSIGNOR => (
+            value == STICKY,
+            &*format!("'{value}' is not a registered task assignor; use {STICKY}"),
+        ),
+        STREAMS_RECOVERY_LAG => (
+            value.parse::<i64>().is_ok_and(|number| number >= 0),
+            "must be an integer of at least 0",
+        ),
         DEAD_LETTER_TOPIC => (
             !value.starts_with("__"),
             "the topic name must not start with __",

@@ -138,13 +138,10 @@ pub fn check_level(name: &str, value: &str, level: FeatureLevel) -> Result<(), R
 
 /// The refusal for a broker config that is not dynamic, or does not exist.
 pub fn not_dynamic(name: &str) -> Refusal {
-    if drave_config::is_setting(name) {
+    if drave_config::is_setting(name) || drave_config::is_kafka_setting(name) {
         Refusal::new(
             ResponseError::InvalidRequest,
-            format!(
-                "Cannot update {name} dynamically: it is read from the broker's configuration at \
-                 startup"
-            ),
+            format!("Cannot update these configs dynamically: [{name}]"),
         )
     } else {
         invalid(format!("Unknown broker config name: {name}"))

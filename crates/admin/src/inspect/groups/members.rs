@@ -2,6 +2,7 @@
 
 use bytes::{Buf, Bytes};
 use drave_client::{ClientError, Cluster, check, str_bytes};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, GroupId,
@@ -21,22 +22,25 @@ pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, Clie
     }
 }
 
+/// Whether the group has another protocol, or the cluster lacks or has disabled this one.
+fn rules_out_protocol(error: &ClientError) -> bool {
+    let codes = [GROUP_ID_NOT_FOUND, ResponseError::UnsupportedVersion.code()];
+    matches!(error, ClientError::Unsupported(_))
+        || error.code().is_some_and(|code| codes.contains(&code))
+}
+
 /// Asks for a group of each protocol, one after the other.
 async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
     match describe_consumer_group(cluster, name).await {
-        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
-        // An older broker has classic groups only.
-        Err(ClientError::Unsupported(_)) => {}
+        Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
     match share::ask_group(cluster, name).await {
-        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
-        Err(ClientError::Unsupported(_)) => {}
+        Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
     match streams::ask_group(cluster, name).await {
-        Err(error) if error.code() == Some(GROUP_ID_NOT_FOUND) => {}
-        Err(ClientError::Unsupported(_)) => {}
+        Err(error) if rules_out_protocol(&error) => {}
         described => return described,
     }
     let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(name))]);

@@ -44,6 +44,9 @@ pub(crate) const PROTOCOLS: [&str; 4] = [
     SHARE_VERSION,
     STREAMS_VERSION,
 ];
+/// The key under which the dynamic broker configs store the disabled features. It is not a broker
+/// id, so the config APIs cannot reach it.
+pub(crate) const DISABLED_FEATURES: &str = "features";
 /// First version whose clients can read a feature that begins at 0.
 const FEATURES_FROM_ZERO: i16 = 4;
 /// Kafka's error code for a client that has reached another broker or cluster than it meant.
@@ -98,7 +101,9 @@ fn answer(mut request: Request, client: SocketAddr, broker: u32, image: &Image) 
         response.finalized_features_epoch = image.applied_index as i64;
         response.finalized_features = vec![finalized(FEATURE, KNOWN.min as i16, level as i16)];
         for feature in PROTOCOLS {
-            if let Some(level) = level_of(image, feature) {
+            if let Some(level) = level_of(image, feature)
+                && !is_disabled(image, feature)
+            {
                 let feature = finalized(feature, level, level);
                 response.finalized_features.push(feature);
             }
@@ -129,7 +134,14 @@ fn is_meant(body: &ApiVersionsRequest, client: SocketAddr, broker: u32, image: &
     false
 }
 
-/// The cluster's level of one of Kafka's own features; `None` if it is not in use, or unknown.
+/// Whether an operator has set a feature to level 0.
+pub(crate) fn is_disabled(image: &Image, feature: &str) -> bool {
+    let disabled = image.broker_configs.get(DISABLED_FEATURES);
+    disabled.is_some_and(|disabled| disabled.contains_key(feature))
+}
+
+/// The cluster's level of one of Kafka's own features while it is enabled; `None` if the feature
+/// needs a higher `drave.version`, or is unknown.
 pub(crate) fn level_of(image: &Image, feature: &str) -> Option<i16> {
     match feature {
         TRANSACTION_VERSION if image.feature_level >= TRANSACTIONS => Some(TRANSACTION_VERSION_MAX),

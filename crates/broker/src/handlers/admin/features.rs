@@ -1,23 +1,30 @@
-//! UpdateFeatures: raises the cluster's feature level, the only feature that can be updated.
+//! UpdateFeatures: raises the cluster's feature level, and disables or enables group protocols.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::state::command::{Refusal, Reply};
-use drave_metadata::state::feature_level::{FEATURE, FeatureLevel};
+use drave_metadata::state::command::{Command, ConfigResource, Refusal};
+use drave_metadata::state::feature_level::{FEATURE, FeatureLevel, PROTOCOL_SWITCHES};
+use drave_metadata::state::image::Image;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::api_versions::{PROTOCOLS, level_of};
+use super::api_versions::{
+    DISABLED_FEATURES, PROTOCOLS, TRANSACTION_VERSION, is_disabled, level_of,
+};
 use crate::broker::Broker;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
+use crate::handlers::outcome::done_or_refusal;
 
-/// Raises the feature level. A request with any other feature is refused as a whole.
+/// Kafka's upgrade types SAFE_DOWNGRADE and UNSAFE_DOWNGRADE.
+const DOWNGRADES: [i8; 2] = [2, 3];
+
+/// A request with an invalid update is refused as a whole.
 pub(crate) async fn update_features(
     broker: Arc<Broker>,
     context: Context,
@@ -25,31 +32,7 @@ pub(crate) async fn update_features(
 ) -> UpdateFeaturesResponse {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let updates = distinct_by(request.feature_updates, |update| update.feature.clone());
-    let image = broker.metadata.image();
-    // What holds already is done.
-    let holds = |update: &&FeatureUpdateKey| {
-        level_of(&image, &update.feature) == Some(update.max_version_level)
-    };
-    let changes: Vec<_> = updates.iter().filter(|update| !holds(update)).collect();
-    let mut outcome = match changes
-        .iter()
-        .find(|update| update.feature.as_str() != FEATURE)
-    {
-        Some(other) => {
-            let why = if PROTOCOLS.contains(&other.feature.as_str()) {
-                "The level of this feature is determined by drave.version."
-            } else {
-                "The controller does not support this feature. Only drave.version can be updated: \
-                 see `drave cluster upgrade`."
-            };
-            Err(invalid(other, why))
-        }
-        None => Ok(()),
-    };
-    if let (Ok(()), Some(update)) = (&outcome, changes.first()) {
-        let timeout = timeout.min(SUBMIT_TIMEOUT);
-        outcome = raise(&broker, update, request.validate_only, timeout).await;
-    }
+    let outcome = update_all(&broker, &updates, request.validate_only, timeout).await;
     let response = UpdateFeaturesResponse::default().with_error_message(None);
     let result = |update: &FeatureUpdateKey| {
         UpdatableFeatureResult::default()
@@ -67,6 +50,60 @@ pub(crate) async fn update_features(
     }
 }
 
+async fn update_all(
+    broker: &Broker,
+    updates: &[FeatureUpdateKey],
+    validate_only: bool,
+    timeout: Duration,
+) -> Result<(), Refusal> {
+    let is_level = |update: &&FeatureUpdateKey| update.feature.as_str() == FEATURE;
+    let mut changes = Vec::new();
+    for update in updates.iter().filter(|update| !is_level(update)) {
+        broker.metadata.wait_for_feature(PROTOCOL_SWITCHES).await;
+        changes.extend(switch(&broker.metadata.image(), update)?);
+    }
+    if let Some(update) = updates.iter().find(is_level) {
+        raise(broker, update, validate_only, timeout.min(SUBMIT_TIMEOUT)).await?;
+    }
+    if validate_only || changes.is_empty() {
+        return Ok(());
+    }
+    let command = Command::AlterConfigs {
+        resource: ConfigResource::Broker(DISABLED_FEATURES.to_owned()),
+        changes,
+        replace_all: false,
+    };
+    done_or_refusal(broker.metadata.submit(command).await)
+}
+
+/// Returns the change to [`DISABLED_FEATURES`], even if the image has it already: the image may be
+/// stale.
+fn switch(
+    image: &Image,
+    update: &FeatureUpdateKey,
+) -> Result<Option<(String, Option<String>)>, Refusal> {
+    let feature = update.feature.as_str();
+    let can_switch = feature != TRANSACTION_VERSION && image.feature_level >= PROTOCOL_SWITCHES;
+    let may_downgrade = update.allow_downgrade || DOWNGRADES.contains(&update.upgrade_type);
+    let why = match level_of(image, feature) {
+        Some(level) if level == update.max_version_level => {
+            return Ok(can_switch.then(|| (feature.to_owned(), None)));
+        }
+        Some(level) if can_switch && update.max_version_level != 0 => {
+            &format!("The level must be 0 or {level}.")
+        }
+        Some(_) if can_switch && (may_downgrade || is_disabled(image, feature)) => {
+            return Ok(Some((feature.to_owned(), Some("0".to_owned()))));
+        }
+        Some(_) if can_switch => "The upgrade type does not allow a downgrade.",
+        _ if PROTOCOLS.contains(&feature) => {
+            "The level of this feature is determined by drave.version: see `drave cluster upgrade`."
+        }
+        _ => "The controller does not support this feature: see `drave cluster upgrade`.",
+    };
+    Err(invalid(update, why))
+}
+
 async fn raise(
     broker: &Broker,
     update: &FeatureUpdateKey,
@@ -79,12 +116,7 @@ async fn raise(
     }
     let metadata = &broker.metadata;
     let raised = metadata.raise_feature_level(FeatureLevel(level), validate_only, timeout);
-    match raised.await {
-        Ok(Reply::Done) => Ok(()),
-        Ok(Reply::Refused(refusal)) => Err(refusal),
-        Ok(reply) => Err(Refusal::unexpected(&reply)),
-        Err(error) => Err(error.refusal()),
-    }
+    done_or_refusal(raised.await)
 }
 
 fn invalid(update: &FeatureUpdateKey, why: &str) -> Refusal {
@@ -94,4 +126,38 @@ fn invalid(update: &FeatureUpdateKey, why: &str) -> Refusal {
         feature.as_str()
     );
     Refusal::new(ResponseError::InvalidUpdateVersion, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_explicit_downgrade_in_an_upgraded_cluster_disables_a_protocol() {
+        for (cluster, feature, level, upgrade_type, writes) in [
+            (11, "group.version", 0, 2, Some(true)),
+            (11, "group.version", 0, 1, None),
+            (11, "group.version", 1, 1, Some(true)),
+            (11, "share.version", 1, 2, None),
+            (11, "transaction.version", 0, 2, None),
+            (11, "unknown", 0, 2, None),
+            (10, "group.version", 0, 2, None),
+            (10, "group.version", 1, 1, Some(false)),
+        ] {
+            let image = Image {
+                feature_level: FeatureLevel(cluster),
+                ..Image::default()
+            };
+            let update = FeatureUpdateKey::default()
+                .with_feature(StrBytes::from_static_str(feature))
+                .with_max_version_level(level)
+                .with_upgrade_type(upgrade_type);
+            let change = switch(&image, &update).ok();
+            assert_eq!(
+                change.map(|it| it.is_some()),
+                writes,
+                "{cluster}: {update:?}"
+            );
+        }
+    }
 }

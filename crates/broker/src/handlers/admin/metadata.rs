@@ -303,14 +303,18 @@ fn describe_topic(
         .map(|(index, placement)| {
             let partition = view.partition(placement);
             let (error, leader, epoch) = leader_fields(view, context, &partition);
-            MetadataResponsePartition::default()
+            let mut described = MetadataResponsePartition::default()
                 .with_error_code(error)
                 .with_partition_index(index as i32)
                 .with_leader_id(leader)
                 .with_leader_epoch(epoch)
                 .with_replica_nodes(broker_ids(&partition.replicas))
                 .with_isr_nodes(broker_ids(&partition.in_sync))
-                .with_offline_replicas(offline(view, context, &partition))
+                .with_offline_replicas(offline(view, context, &partition));
+            if context.version == 0 {
+                omit_offline_replicas(&mut described);
+            }
+            described
         })
         .collect();
     let mut described = MetadataResponseTopic::default()
@@ -321,6 +325,16 @@ fn describe_topic(
         described.topic_authorized_operations = TOPIC_OPERATIONS;
     }
     described
+}
+
+/// Clients of Metadata version 0 expect every replica in the list of brokers.
+fn omit_offline_replicas(partition: &mut MetadataResponsePartition) {
+    let offline = std::mem::take(&mut partition.offline_replicas);
+    partition.replica_nodes.retain(|id| !offline.contains(id));
+    partition.isr_nodes.retain(|id| !offline.contains(id));
+    if partition.error_code == 0 && !offline.is_empty() {
+        partition.error_code = ResponseError::ReplicaNotAvailable.code();
+    }
 }
 
 /// Describes topics in order of their names, up to the request's limit of partitions; the next

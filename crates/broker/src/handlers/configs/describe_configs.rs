@@ -34,6 +34,16 @@ use crate::handlers::lookup::{missing_topic, not_hosted};
 use crate::handlers::outcome::nullable_text;
 use crate::handlers::security::role_configs;
 
+/// Kafka describes these configs only where they are set. Tools take a throttle that is described
+/// for one that is in force.
+const OMITTED_BY_DEFAULT: [&str; 5] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
+    group_configs::STREAMS_OFFSET_INTERVAL_MS,
+    group_configs::STREAMS_RECOVERY_LAG,
+];
+
 pub(crate) async fn describe_configs(
     broker: Arc<Broker>,
     context: Context,
@@ -121,6 +131,10 @@ impl Describer<'_> {
             ROLE => role_configs::describe(self.image, name),
             other => return Err(without_configs(other)),
         };
+        configs.retain(|config| {
+            config.config_source != Source::Default as i8
+                || !OMITTED_BY_DEFAULT.contains(&config.name.as_str())
+        });
         if let Some(keys) = resource
             .configuration_keys
             .as_ref()
@@ -166,6 +180,7 @@ impl Describer<'_> {
         let describe = |row: &GroupConfig| {
             let (default, is_default, value_type) = match row.default {
                 GroupDefault::Text(text) => (text.to_owned(), true, ValueType::String),
+                GroupDefault::Long(number) => (number.to_string(), true, ValueType::Long),
                 GroupDefault::Switch(is_on) => (is_on.to_string(), true, ValueType::Boolean),
                 GroupDefault::Setting(key) => {
                     let setting = SETTINGS.iter().find(|setting| setting.key == key);

@@ -24,6 +24,7 @@ use drave_groups::streams::requests::StreamsHeartbeat;
 use drave_groups::streams::status::{Status, StatusCode};
 use drave_groups::streams::tasks::{NamedTasks, Role, named};
 use drave_groups::streams::topology::Topology;
+use drave_metadata::state::group_configs::acceptable_recovery_lag;
 use drave_metadata::state::image::Image;
 use drave_protocol::streams_groups::{
     DescribedAssignment, DescribedGroup, DescribedMember, Endpoint as NamedEndpoint,
@@ -45,8 +46,6 @@ use crate::handlers::outcome::nullable_text;
 
 /// First version whose clients know all codes of a status.
 const ALL_CODES: i16 = 1;
-/// For warm-up tasks, which no assignor makes.
-const RECOVERY_LAG_MAX: i32 = 10_000;
 /// A heartbeat is answered after this time at the latest, whether the internal topics are there or not.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Status of a topology's description that was asked for and that there is not.
@@ -59,7 +58,7 @@ pub(crate) async fn heartbeat(
     context: Context,
     request: StreamsGroupHeartbeatRequest,
 ) -> StreamsGroupHeartbeatResponse {
-    let (group, member_id) = (request.group_id.to_string(), request.member_id.to_string());
+    let group = request.group_id.to_string();
     match accept(&broker.groups, &context, request).await {
         Ok((accepted, interval_ms)) => {
             answer(
@@ -71,12 +70,7 @@ pub(crate) async fn heartbeat(
             )
             .await
         }
-        Err(refused) => StreamsGroupHeartbeatResponse {
-            member_id: text(member_id),
-            error_code: refused.error.code(),
-            error_message: message(refused),
-            ..StreamsGroupHeartbeatResponse::default()
-        },
+        Err(refused) => StreamsGroupHeartbeatResponse::new(refused.error.code(), message(refused)),
     }
 }
 
@@ -107,13 +101,13 @@ fn check(groups: &Groups, request: &StreamsGroupHeartbeatRequest) -> Result<(), 
     let fault = if subtopologies.any(|it| !it.source_topic_regex.is_empty()) {
         "Regular expressions for source topics are not supported, as in Kafka."
     } else if is_blank(&request.member_id) {
-        "MemberId is empty."
+        "MemberId can't be empty."
     } else if is_blank(&request.group_id) {
-        "GroupId is empty."
+        "GroupId can't be empty."
     } else if is_given_blank(&request.instance_id) {
-        "InstanceId is empty."
+        "InstanceId can't be empty."
     } else if is_given_blank(&request.rack_id) {
-        "RackId is empty."
+        "RackId can't be empty."
     } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
         "RebalanceTimeoutMs must be provided in the first request."
     } else if epoch == 0
@@ -208,8 +202,7 @@ async fn answer(
     let response = StreamsGroupHeartbeatResponse {
         member_id: text(accepted.member_id),
         member_epoch: accepted.epoch,
-        status: Some(Vec::new()),
-        ..StreamsGroupHeartbeatResponse::default()
+        ..StreamsGroupHeartbeatResponse::new(0, None)
     };
     let Some(told) = accepted.streams else {
         // The member has left.
@@ -226,9 +219,8 @@ async fn answer(
     let tasks = |role| assignment.map(|tasks| task_ids(&told.topology, tasks, role));
     StreamsGroupHeartbeatResponse {
         heartbeat_interval_ms: interval_ms,
-        acceptable_recovery_lag_legacy: RECOVERY_LAG_MAX,
         task_offset_interval_ms: broker.groups.task_offset_interval_ms(group),
-        acceptable_recovery_lag: RECOVERY_LAG_MAX.into(),
+        acceptable_recovery_lag: acceptable_recovery_lag(&broker.groups.image(), group),
         status: Some(statuses.into_iter().map(name_status).collect()),
         active_tasks: tasks(Role::Active),
         standby_tasks: tasks(Role::Standby),

@@ -175,11 +175,7 @@ impl Authorize for StreamsGroupHeartbeatRequest {
         });
         match member_fault(rights, &self.group_id, topics) {
             None => Verdict::Allowed,
-            Some(code) => Verdict::Denied(StreamsGroupHeartbeatResponse {
-                error_code: code,
-                error_message: message(code),
-                ..StreamsGroupHeartbeatResponse::default()
-            }),
+            Some(code) => Verdict::Denied(StreamsGroupHeartbeatResponse::new(code, message(code))),
         }
     }
 }

@@ -188,7 +188,8 @@ impl Filter {
             }
         }
         if by_type.contains_key(IP) && by_type.len() > 1 {
-            let why = "An IP address can't be combined with a user or client.";
+            let why = "Invalid entity filter component combination: an IP address must be the \
+                       only entity type.";
             return Err(invalid_request(why));
         }
         Ok(Filter {
@@ -242,6 +243,21 @@ mod tests {
             .with_entity_type(StrBytes::from_static_str(kind))
             .with_match_type(match_type)
             .with_match(name.map(StrBytes::from_static_str))
+    }
+
+    #[test]
+    fn combining_an_address_with_a_user_gets_the_messages_of_kafka() {
+        let entity = [USER, IP].map(|kind| {
+            EntityData::default()
+                .with_entity_type(kind.into())
+                .with_entity_name(None)
+        });
+        let message = read_entity(&entity).unwrap_err().message;
+        assert!(message.starts_with("Invalid quota entity combination"));
+        let components = [USER, IP].map(|kind| component(kind, 2, None));
+        let request = DescribeClientQuotasRequest::default().with_components(components.into());
+        let message = Filter::read(&request).unwrap_err().message;
+        assert!(message.starts_with("Invalid entity filter component combination"));
     }
 
     #[test]

@@ -116,6 +116,11 @@ fn brokers_take_only_dynamic_configs() {
     assert_eq!(check_broker_config("log.retention.ms", "5"), Ok(()));
     let read_only = check_broker_config("num.partitions", "5").unwrap_err();
     assert!(read_only.message.contains("dynamically"));
+    let of_kafka = check_broker_config("log.dirs", "/data").unwrap_err();
+    assert_eq!(
+        of_kafka.message,
+        "Cannot update these configs dynamically: [log.dirs]"
+    );
     assert!(
         check_broker_config("bogus", "5")
             .unwrap_err()

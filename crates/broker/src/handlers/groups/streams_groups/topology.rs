@@ -6,6 +6,8 @@ use drave_groups::assigned::Refused;
 use drave_groups::streams::plan::{Plan, plan};
 use drave_groups::streams::topology::{InternalTopic, Subtopology, Topology};
 use drave_metadata::state::image::Image;
+use drave_metadata::state::internal_topic::OFFSETS_TOPIC;
+use drave_metadata::state::names::topic_name_fault;
 use drave_protocol::streams_groups::{
     DescribedSubtopology, DescribedTopology, KeyValue, Subtopology as SentSubtopology, TopicInfo,
     Topology as SentTopology,
@@ -26,7 +28,15 @@ pub(super) fn read(topology: SentTopology) -> Result<Topology, Refused> {
     if ids.len() < subtopologies.len() {
         return Err(invalid("Two subtopologies have the same id."));
     }
-    Ok(Topology::new(topology.epoch, subtopologies))
+    let topology = Topology::new(topology.epoch, subtopologies);
+    for name in topology.topics() {
+        if name == OFFSETS_TOPIC || topic_name_fault(name).is_some() {
+            return Err(invalid(&format!(
+                "A topology cannot use the topic name '{name}'."
+            )));
+        }
+    }
+    Ok(topology)
 }
 
 /// `None` if a position in a copartition group is beyond its list.
@@ -70,15 +80,15 @@ fn read_internal(topic: TopicInfo) -> InternalTopic {
     }
 }
 
-/// Describes a topology, with numbers of partitions if they are known.
+/// Describes a topology, with numbers of partitions if they are known. The schema allows null
+/// subtopologies, but Java's Admin client fails on them.
 pub(super) fn describe(topology: &Topology, image: &Image) -> DescribedTopology {
     let plan = plan(topology, image);
-    let is_known = plan.tasks.is_some() || !plan.internal.is_empty();
     let subtopologies = topology.subtopologies.iter();
     let subtopologies = subtopologies.map(|it| describe_subtopology(it, &plan));
     DescribedTopology {
         epoch: topology.epoch,
-        subtopologies: is_known.then(|| subtopologies.collect()),
+        subtopologies: Some(subtopologies.collect()),
         ..DescribedTopology::default()
     }
 }
