@@ -2,6 +2,7 @@
 import fnmatch
 import os
 import re
+import runpy
 import subprocess
 from collections import namedtuple
 from pathlib import Path
@@ -166,4 +167,5 @@ class Tables:
         tables = "\n".join(self.section(title, cases) for title, cases in sections())
         template = (HERE / "COMPATIBILITY.template").read_text()
         fields = {"VERSIONS": versions, "TABLES": tables, "DIFFERENCES": notes or "None.", "FAILED": failed}
+        fields["KAFKA_SUITE"] = runpy.run_path(str(HERE.parent / "kafka-suite/expectations.py"))["section"]()
         DOCUMENT.write_text(re.sub(r"@(\w+)@\n", lambda field: fields[field[1]] + "\n", template))
