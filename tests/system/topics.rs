@@ -151,6 +151,7 @@ fn topics_that_cannot_be_are_refused() {
     let long = "x".repeat(250);
     let cases = [
         (topic.as_str(), 1, -1, code::TOPIC_ALREADY_EXISTS),
+        (topic.as_str(), 0, -1, code::TOPIC_ALREADY_EXISTS),
         ("", 1, -1, code::INVALID_TOPIC_EXCEPTION),
         (".", 1, -1, code::INVALID_TOPIC_EXCEPTION),
         ("..", 1, -1, code::INVALID_TOPIC_EXCEPTION),

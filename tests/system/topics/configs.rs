@@ -291,3 +291,21 @@ fn streams_group_configs_are_validated() {
         );
     }
 }
+
+#[test]
+fn configs_are_described_with_their_parsed_values() {
+    let (kafka, topic) = (shared(), unique("parsed"));
+    let configs = [
+        ("cleanup.policy", "delete, compact", "delete,compact"),
+        ("min.cleanable.dirty.ratio", "1", "1.0"),
+        ("preallocate", "FALSE", "false"),
+        ("retention.ms", "+5", "5"),
+    ];
+    kafka.create(&topic, 1, &configs.map(|(name, set, _)| (name, set)));
+    for (name, _, expected) in configs {
+        assert_eq!(
+            eventually(name, || describe(&kafka, &topic, name)),
+            expected
+        );
+    }
+}

@@ -32,6 +32,7 @@ use uuid::Uuid;
 
 use crate::broker::Broker;
 use crate::handlers::configs::alter_configs::check_bucket;
+use crate::handlers::configs::describe_configs::parsed;
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::duplicates;
 use crate::handlers::lookup::{missing_topic, not_hosted};
@@ -144,6 +145,17 @@ pub(crate) async fn create_topics(
 
 fn new_topic(broker: &Broker, topic: CreatableTopic) -> Result<NewTopic, Refusal> {
     audit_topic::check_creation(&broker.config, &topic.name)?;
+    // As in Kafka, this error takes precedence: `--if-not-exists` relies on it.
+    read_topic(broker, &topic).map_err(|invalid| match broker.metadata.image().topic(&topic.name) {
+        Some(existing) => {
+            let message = format!("Topic '{}' already exists.", existing.name);
+            Refusal::new(ResponseError::TopicAlreadyExists, message)
+        }
+        None => invalid,
+    })
+}
+
+fn read_topic(broker: &Broker, topic: &CreatableTopic) -> Result<NewTopic, Refusal> {
     let configs = topic.configs.iter().map(|config| {
         let name = config.name.to_string();
         let Some(value) = &config.value else {
@@ -155,7 +167,7 @@ fn new_topic(broker: &Broker, topic: CreatableTopic) -> Result<NewTopic, Refusal
     let configs: Vec<_> = configs.collect::<Result<_, _>>()?;
     Ok(NewTopic {
         configs: (broker.metadata).check_topic_configs(configs, &broker.config)?,
-        partitions: wanted_partitions(broker, &topic)?,
+        partitions: wanted_partitions(broker, topic)?,
         name: topic.name.to_string(),
         id: Uuid::new_v4(),
     })
@@ -270,7 +282,7 @@ fn topic_configs(broker: &Broker, topic: &Topic) -> Vec<CreatableTopicConfigs> {
             let (_, value, source) = values.into_iter().next()?;
             let config = CreatableTopicConfigs::default()
                 .with_name(StrBytes::from_static_str(row.name))
-                .with_value(Some(StrBytes::from_string(value)))
+                .with_value(Some(StrBytes::from_string(parsed(row.kind, &value))))
                 .with_config_source(source as i8);
             Some(config)
         })

@@ -1,7 +1,6 @@
 //! AlterConfigs and IncrementalAlterConfigs: changes the configs of topics, brokers, groups and
 //! roles.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,6 +136,22 @@ impl<'a> Asked<'a> {
     fn key(&self) -> (i8, &'a str) {
         (self.kind, self.name.as_str())
     }
+
+    /// Rejects a malformed request, before any config is looked up.
+    fn check(&self) -> Result<(), Refusal> {
+        let repeated = duplicates(self.operations.iter().map(|it| it.name));
+        let is_null = |it: &&Operation<'_>| it.number != DELETE && it.value.is_none();
+        let message = if let Some(name) = repeated.iter().next() {
+            format!("Duplicate config key {name}")
+        } else if let Some(operation) = self.operations.iter().find(is_null) {
+            format!("Null value not supported for {}", operation.name)
+        } else if self.kind == TOPIC && self.name.is_empty() {
+            "Topic name must not be empty".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(invalid_request(message))
+    }
 }
 
 /// Alters one resource after the other, and returns each with its error code and message.
@@ -184,6 +199,7 @@ async fn alter(
     replace_all: bool,
     validate_only: bool,
 ) -> Result<(), Refusal> {
+    asked.check()?;
     let name = asked.name.as_str();
     if asked.kind == TOPIC {
         let altered = asked.operations.iter().map(|it| (it.name, it.value));
@@ -252,15 +268,8 @@ async fn alter(
         (None, ConfigResource::Topic(_)) => None,
     };
     let bounds = Bounds::of(&broker.config);
-    let mut names = BTreeSet::new();
     let mut changes = Vec::with_capacity(asked.operations.len());
     for operation in &asked.operations {
-        if !names.insert(operation.name) {
-            return Err(invalid_request(format!(
-                "Duplicate config key {}",
-                operation.name
-            )));
-        }
         if let ConfigResource::Role(_) = resource {
             changes.push((operation.name.to_owned(), plain_change(operation)?));
             continue;
@@ -406,9 +415,6 @@ fn plain_change(operation: &Operation<'_>) -> Result<Option<String>, Refusal> {
     match (operation.number, operation.value) {
         (DELETE, _) => Ok(None),
         (SET, Some(value)) => Ok(Some(value.trim().to_owned())),
-        (SET, None) => Err(invalid_config(format!(
-            "Null value not supported for {name}"
-        ))),
         _ => Err(invalid_config(format!(
             "Cannot append to or subtract from {name}, because it is not a list"
         ))),
@@ -430,11 +436,6 @@ fn change(
     let value = match (operation.number, operation.value) {
         // Also of a config that does not exist: it is gone.
         (DELETE, _) => return Ok(None),
-        (SET | APPEND | SUBTRACT, None) => {
-            return Err(invalid_config(format!(
-                "Null value not supported for {name}"
-            )));
-        }
         // As in Kafka, spaces around a value are dropped.
         (SET, Some(value)) => value.trim().to_owned(),
         (APPEND | SUBTRACT, Some(value)) => {
@@ -502,7 +503,6 @@ mod tests {
             Ok(Some("5".into()))
         );
         assert_eq!(changed("retention.ms", DELETE, None), Ok(None));
-        assert_eq!(changed("retention.ms", SET, None), invalid);
         assert_eq!(changed("retention.ms", APPEND, Some("5")), invalid);
         assert_eq!(changed("bogus", DELETE, None), Ok(None));
         assert_eq!(changed("bogus", SET, Some("5")), invalid);
@@ -518,6 +518,29 @@ mod tests {
         assert_eq!(changed("cleanup.policy", SUBTRACT, Some("delete")), invalid);
         let unknown = Err(ResponseError::InvalidRequest.code());
         assert_eq!(changed("retention.ms", 9, Some("5")), unknown);
+    }
+
+    #[test]
+    fn null_values_duplicate_keys_and_empty_topic_names_are_invalid_requests() {
+        let check = |topic, numbers: &[i8]| {
+            let operation = |&number| Operation {
+                name: "unknown",
+                number,
+                value: None,
+            };
+            let asked = Asked {
+                kind: TOPIC,
+                name: &StrBytes::from_static_str(topic),
+                operations: numbers.iter().map(operation).collect(),
+                tags: &Tags::new(),
+            };
+            asked.check().map_err(|refusal| refusal.code)
+        };
+        let invalid = Err(ResponseError::InvalidRequest.code());
+        assert_eq!(check("orders", &[DELETE]), Ok(()));
+        assert_eq!(check("orders", &[SET]), invalid);
+        assert_eq!(check("orders", &[DELETE, DELETE]), invalid);
+        assert_eq!(check("", &[]), invalid);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use drave_base::limits::FETCH_BYTES_MAX;
 use drave_base::log_levels;
+use drave_config::dynamic::split;
 use drave_config::{SETTINGS, ValueType, listeners};
 use drave_groups::assigned::assignors::ASSIGNORS;
 use drave_metadata::controller::placement;
@@ -12,7 +13,7 @@ use drave_metadata::state::command::Refusal;
 use drave_metadata::state::group_configs::{self, GROUP_CONFIGS, GroupConfig, GroupDefault};
 use drave_metadata::state::image::Image;
 use drave_metadata::state::topic_configs::{
-    self, BROKER_CONFIGS, Source, Support, TOPIC_CONFIGS, TopicConfig,
+    self, BROKER_CONFIGS, Kind, Source, Support, TOPIC_CONFIGS, TopicConfig,
 };
 use drave_protocol::extensions::{MIRROR, REMOTE, RESOURCE_MESSAGE, ROLE};
 use kafka_protocol::ResponseError;
@@ -387,7 +388,7 @@ impl Describer<'_> {
             .with_documentation(self.documentation.then(|| StrBytes::from_string(doc(row))));
         if let Some((_, value, source)) = values.first() {
             config = config
-                .with_value(nullable_text(value.clone()))
+                .with_value(nullable_text(parsed(row.kind, value)))
                 .with_config_source(*source as i8);
         }
         if self.synonyms {
@@ -398,6 +399,26 @@ impl Describer<'_> {
         }
         config
     }
+}
+
+/// Kafka describes the parsed value of a config, not the text that was set.
+pub(crate) fn parsed(kind: Kind, value: &str) -> String {
+    let parsed = match kind {
+        Kind::Boolean => Some(value.to_ascii_lowercase()),
+        Kind::Int(..) | Kind::IntOr(..) | Kind::Long(..) => {
+            value.parse::<i64>().ok().map(|it| it.to_string())
+        }
+        Kind::Double(..) => value
+            .parse::<f64>()
+            .ok()
+            .map(|it| format!("{it:?}").replace('e', "E")),
+        Kind::Words(_) | Kind::Replicas => {
+            Some(distinct_by(split(value).collect(), |it: &&str| *it).join(","))
+        }
+        // Free text settings have the kind `List` too.
+        Kind::Word(_) | Kind::List => None,
+    };
+    parsed.unwrap_or_else(|| value.to_owned())
 }
 
 /// The level of a module in the log.
