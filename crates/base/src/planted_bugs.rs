@@ -28,6 +28,9 @@ pub const SHOW_PENDING_OFFSETS: PlantedBug = PlantedBug::named("show-pending-off
 /// A producer can still write in transactions after another one with its transactional id was initialised.
 pub const ACCEPT_ZOMBIES: PlantedBug = PlantedBug::named("accept-zombies");
 
+/// A transactional offset commit checks its member before the transaction is verified, not after.
+pub const CHECK_COMMITTER_EARLY: PlantedBug = PlantedBug::named("check-committer-early");
+
 /// The first compaction round removes a tombstone, before slow consumers have read it.
 pub const FORGET_DELETIONS: PlantedBug = PlantedBug::named("forget-deletions");
 
@@ -112,6 +115,7 @@ pub fn check() -> anyhow::Result<()> {
         LATE_OFFSET_MARKERS,
         SHOW_PENDING_OFFSETS,
         ACCEPT_ZOMBIES,
+        CHECK_COMMITTER_EARLY,
         FORGET_DELETIONS,
         MIX_ROUNDS,
         ACKNOWLEDGE_SHARES_EARLY,

@@ -153,13 +153,13 @@ pub const KAFKA_SETTINGS: &[KafkaSettings] = &[
         "remote.list.offsets.request.timeout.ms remote.log.index.* remote.log.manager.* remote.log.metadata.*
          remote.log.reader.* rlmm.config.*"),
     row(Irrelevant("Internals of Kafka's coordinators"),
-        "add.partitions.to.txn.* group.consumer.assignment.interval.ms group.consumer.assignor.offload.enable
+        "add.partitions.to.txn.* group.consumer.assignor.offload.enable
          group.consumer.max.assignment.interval.ms group.consumer.min.assignment.interval.ms
-         group.consumer.regex.refresh.interval.ms group.coordinator.* group.share.assignment.interval.ms
+         group.consumer.regex.refresh.interval.ms group.coordinator.*
          group.share.assignor.offload.enable group.share.dlq.manager.class.name
          group.share.initialize.retry.interval.ms group.share.max.assignment.interval.ms
          group.share.min.assignment.interval.ms group.share.persister.class.name
-         group.streams.assignment.interval.ms group.streams.assignor.offload.enable
+         group.streams.assignor.offload.enable
          group.streams.max.assignment.interval.ms group.streams.min.assignment.interval.ms offsets.commit.*
          offsets.load.buffer.size offsets.retention.check.interval.ms offsets.topic.compression.codec
          offsets.topic.segment.bytes producer.id.expiration.check.interval.ms share.coordinator.*
@@ -202,18 +202,11 @@ const IMAGE_VARIABLES: &[KafkaSettings] = &[
 ];
 
 /// Values that Kafka accepts for an honoured setting, and that drave replaces with its default.
-const IGNORED_VALUES: [(&str, &str, &str); 2] = [
-    (
-        "unclean.leader.election.enable",
-        "true",
-        "a replica that lacks acknowledged records never becomes the leader",
-    ),
-    (
-        "group.consumer.migration.policy",
-        "bidirectional|downgrade",
-        "a group returns to the classic protocol only after it was empty",
-    ),
-];
+const IGNORED_VALUES: [(&str, &str, &str); 1] = [(
+    "unclean.leader.election.enable",
+    "true",
+    "a replica that lacks acknowledged records never becomes the leader",
+)];
 
 /// The pattern that matches a key.
 #[derive(Clone, Copy)]

@@ -407,9 +407,15 @@ settings! {
     "group.consumer.min.heartbeat.interval.ms" group_consumer_min_heartbeat_interval_ms: u32 = 5_000;
     /// Maximum of the group config `consumer.heartbeat.interval.ms`.
     "group.consumer.max.heartbeat.interval.ms" group_consumer_max_heartbeat_interval_ms: u32 = 15_000;
-    /// Whether a classic group is converted when a member with `group.protocol=consumer` joins:
-    /// upgrade or disabled.
-    "group.consumer.migration.policy" group_consumer_migration_policy: MigrationPolicy = MigrationPolicy::Upgrade;
+    /// Directions in which a group with members converts between the classic and the consumer
+    /// protocol: bidirectional, upgrade, downgrade or disabled.
+    "group.consumer.migration.policy" group_consumer_migration_policy: MigrationPolicy = MigrationPolicy::Bidirectional;
+    /// Minimum time between two target assignments of a consumer group.
+    "group.consumer.assignment.interval.ms" group_consumer_assignment_interval_ms: u32 = 1_000;
+    /// Minimum time between two target assignments of a share group.
+    "group.share.assignment.interval.ms" group_share_assignment_interval_ms: u32 = 1_000;
+    /// Minimum time between two target assignments of a streams group.
+    "group.streams.assignment.interval.ms" group_streams_assignment_interval_ms: u32 = 1_000;
     /// Session timeout of share groups.
     "group.share.session.timeout.ms" group_share_session_timeout_ms: u32 = 45_000, min 1;
     /// Minimum of the group config `share.session.timeout.ms`.

@@ -42,8 +42,24 @@ impl Value for OnDamage {
 pub enum MigrationPolicy {
     /// The first member with the consumer protocol converts the group.
     Upgrade,
+    /// A group becomes classic when its last member with the consumer protocol has left.
+    Downgrade,
+    /// Both conversions.
+    Bidirectional,
     /// A group has to be empty before it changes its protocol.
     Disabled,
+}
+
+impl MigrationPolicy {
+    /// Whether a classic group with members can become a consumer group.
+    pub fn upgrades(self) -> bool {
+        matches!(self, Self::Upgrade | Self::Bidirectional)
+    }
+
+    /// Whether a consumer group with members can become a classic group.
+    pub fn downgrades(self) -> bool {
+        matches!(self, Self::Downgrade | Self::Bidirectional)
+    }
 }
 
 impl Value for MigrationPolicy {
@@ -51,17 +67,16 @@ impl Value for MigrationPolicy {
         match text.to_ascii_lowercase().as_str() {
             "upgrade" => Ok(MigrationPolicy::Upgrade),
             "disabled" => Ok(MigrationPolicy::Disabled),
-            "downgrade" | "bidirectional" => Err(
-                "upgrade or disabled is expected: a group returns to the classic protocol only \
-                 after it was empty"
-                    .to_owned(),
-            ),
-            _ => Err("upgrade or disabled is expected".to_owned()),
+            "downgrade" => Ok(MigrationPolicy::Downgrade),
+            "bidirectional" => Ok(MigrationPolicy::Bidirectional),
+            _ => Err("bidirectional, upgrade, downgrade or disabled is expected".to_owned()),
         }
     }
     fn show(&self) -> String {
         let text = match self {
             MigrationPolicy::Upgrade => "upgrade",
+            MigrationPolicy::Downgrade => "downgrade",
+            MigrationPolicy::Bidirectional => "bidirectional",
             MigrationPolicy::Disabled => "disabled",
         };
         text.to_owned()

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::assigned::kind::Kind;
 use super::assigned::stored::Changes;
+use super::assigned::stored_details::Details;
 use super::assigned::stored_streams::StreamsPart;
 use super::transactions::record::TransactionRecord;
 
@@ -36,6 +37,9 @@ enum CommandTag {
     ChangeShareMembers = 26,
     ChangeStreamsMembers = 27,
     ExpireUnsubscribed = 28,
+    ChangeMembersWithDetails = 29,
+    ReplaceGroup = 30,
+    CommitWithOptions = 31,
 }
 
 /// Command of a coordinator.
@@ -65,6 +69,18 @@ pub(crate) enum GroupCommand {
     /// Deletes expired offsets of topics that no member of their group subscribes to. From feature
     /// level 8 on.
     ExpireUnsubscribed(ExpireUnsubscribed),
+    /// Stores a classic group over an older record of any protocol. From feature level 11 on.
+    ReplaceGroup(StoreGroup),
+    /// Stores offsets that a group has committed. From feature level 11 on.
+    CommitWithOptions(CommitOffsets, CommitOptions),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct CommitOptions {
+    /// The offsets expire at this age, instead of after `offsets.retention.minutes`.
+    pub retention_ms: Option<i64>,
+    /// Skips the partitions that have a committed offset, and leaves pending offsets in place.
+    pub keeps_existing: bool,
 }
 
 /// The offsets that one request commits for a group.
@@ -72,10 +88,16 @@ pub(crate) enum GroupCommand {
 pub struct CommitOffsets {
     /// Group id.
     pub group: String,
-    /// -1 from a consumer that is no member of the group.
+    /// The state machine refuses the commit if this is 0 or more and below the stored generation.
+    /// Only the logs of earlier releases have such values.
     pub generation: i32,
     /// The offsets, by topic.
     pub topics: Vec<TopicCommit>,
+}
+
+impl CommitOffsets {
+    /// The generation of a commit whose member was checked at its position in the log.
+    pub(crate) const CHECKED: i32 = -1;
 }
 
 /// The offsets to commit for one topic.
@@ -123,7 +145,7 @@ pub struct GroupRecord {
     pub protocol_type: String,
     /// Chosen assignment protocol; `None` without members.
     pub protocol: Option<String>,
-    /// Member id; `None` without members.
+    /// Member id; `None` without members, and after a downgrade until the next rebalance.
     pub leader: Option<String>,
     /// The members of this generation.
     pub members: Vec<MemberRecord>,
@@ -247,11 +269,43 @@ pub(crate) struct ChangeMembers {
     pub changes: Changes,
 }
 
+impl ChangeMembers {
+    fn encode_with_details(&mut self) -> Bytes {
+        let is_share = self.changes.kind == Some(Kind::Share);
+        let streams = StreamsPart::of_changes(&self.changes).unwrap_or_default();
+        let details = Details::take_from_changes(&mut self.changes);
+        encode(&(self, is_share, streams, details))
+    }
+
+    fn decode_with_details(payload: &[u8]) -> Result<ChangeMembers, FormatError> {
+        let (mut record, is_share, streams, details): (ChangeMembers, bool, StreamsPart, Details) =
+            decode(payload)?;
+        streams.add_to_changes(&mut record.changes);
+        details.add_to_changes(&mut record.changes)?;
+        if is_share {
+            record.changes.kind = Some(Kind::Share);
+        }
+        Ok(record)
+    }
+}
+
 impl Command for GroupCommand {
-    fn encode(self) -> (u8, Bytes) {
+    fn encode(mut self) -> (u8, Bytes) {
+        if let GroupCommand::ChangeMembers(record) = &mut self
+            && record.changes.has_details
+        {
+            return (
+                CommandTag::ChangeMembersWithDetails as u8,
+                record.encode_with_details(),
+            );
+        }
         let (tag, payload) = match &self {
             GroupCommand::CommitOffsets(record) => (CommandTag::CommitOffsets, encode(record)),
             GroupCommand::StoreGroup(record) => (CommandTag::StoreGroup, encode(record)),
+            GroupCommand::ReplaceGroup(record) => (CommandTag::ReplaceGroup, encode(record)),
+            GroupCommand::CommitWithOptions(record, options) => {
+                (CommandTag::CommitWithOptions, encode(&(record, options)))
+            }
             GroupCommand::DeleteGroup(record) => (CommandTag::DeleteGroup, encode(record)),
             GroupCommand::DeleteOffsets(record) => (CommandTag::DeleteOffsets, encode(record)),
             GroupCommand::ExpireOffsets(record) => (CommandTag::ExpireOffsets, encode(record)),
@@ -336,6 +390,16 @@ impl Command for GroupCommand {
                 streams.add_to_changes(&mut record.changes);
                 GroupCommand::ChangeMembers(record)
             }
+            tag if tag == CommandTag::ChangeMembersWithDetails as u8 => {
+                GroupCommand::ChangeMembers(ChangeMembers::decode_with_details(payload)?)
+            }
+            tag if tag == CommandTag::ReplaceGroup as u8 => {
+                GroupCommand::ReplaceGroup(decode(payload)?)
+            }
+            tag if tag == CommandTag::CommitWithOptions as u8 => {
+                let (record, options) = decode(payload)?;
+                GroupCommand::CommitWithOptions(record, options)
+            }
             tag => return Err(FormatError::Tag(tag)),
         })
     }
@@ -354,6 +418,7 @@ mod tests {
     use super::*;
     use crate::assigned::partitions::Partitions;
     use crate::assigned::stored::{ClassicMember, Member, Subscription};
+    use crate::assigned::topic_lists::TopicList;
     use crate::streams::client::{Endpoint, StreamsClient};
     use crate::streams::topology::{InternalTopic, Subtopology, Topology};
     use crate::transactions::{Participants, Producer, TransactionState};
@@ -387,6 +452,15 @@ mod tests {
             1, 1, 2, 84, 1, 1, b'm',
         ];
         check(GroupCommand::CommitOffsets(commit.clone()), 16, golden);
+        let options = CommitOptions {
+            retention_ms: Some(5),
+            keeps_existing: true,
+        };
+        check(
+            GroupCommand::CommitWithOptions(commit.clone(), options),
+            31,
+            &[golden, &[1, 10, 1]].concat(),
+        );
         let pending = GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
             revision: None,
             producer_id: 300,
@@ -433,7 +507,11 @@ mod tests {
         });
         let golden =
             b"\x01\x01g\x01\x04\x08consumer\x01\x05range\x01\x01a\x01\x01a\x00\x01c\x01h\x14\x28\x01\x05range\x01p\x01x";
-        check(command, 17, golden);
+        check(command.clone(), 17, golden);
+        let GroupCommand::StoreGroup(store) = command else {
+            panic!("another command");
+        };
+        check(GroupCommand::ReplaceGroup(store), 30, golden);
     }
 
     #[test]
@@ -472,7 +550,7 @@ mod tests {
             client_host: "h".into(),
             rebalance_timeout_ms: 10,
             subscription: Subscription {
-                topics: vec!["t".into()],
+                topics: TopicList::new(vec!["t".into()]),
                 pattern: "p".into(),
             },
             assignor: None,
@@ -484,8 +562,9 @@ mod tests {
             classic: Some(ClassicMember {
                 session_timeout_ms: 3,
                 protocols: vec!["x".into()],
+                embedded_version: 0,
             }),
-            streams: None,
+            ..Member::default()
         };
         let command = GroupCommand::ChangeMembers(ChangeMembers {
             group: "g".into(),
@@ -495,7 +574,7 @@ mod tests {
                 epoch: 2,
                 metadata_index: 300,
                 members: [("a".into(), Some(member)), ("b".into(), None)].into(),
-                kind: None,
+                ..Changes::default()
             },
         });
         let topic: &[u8] = b"\x01\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\x02\x01";
@@ -512,6 +591,39 @@ mod tests {
         };
         change.changes.kind = Some(Kind::Share);
         check(GroupCommand::ChangeMembers(change), 26, &golden.concat());
+    }
+
+    #[test]
+    fn changes_with_details_have_each_new_topic_list_once() {
+        let mut member = Member::default();
+        member.subscription.topics = TopicList::new(vec!["t".into()]);
+        let unchanged = Member {
+            assigned_at: [(2, Partitions::default())].into(),
+            ..Member::default()
+        };
+        let members = [("a", member.clone()), ("b", member), ("c", unchanged)];
+        let changes = Changes {
+            members: members.map(|(id, it)| (id.to_owned(), Some(it))).into(),
+            kind: Some(Kind::Share),
+            has_details: true,
+            same_topics: ["c".to_owned()].into(),
+            ..Changes::default()
+        };
+        let golden: [&[u8]; 7] = [
+            b"\x01\x01g\0\0\0\0\x03\x01a\x01",
+            &[0; 14],
+            b"\x01b\x01",
+            &[0; 14],
+            b"\x01c\x01",
+            &[0; 14],
+            b"\x01\0\0\x01\x01\x01t\x03\x01\0\0\0\x01\0\0\0\0\x01\x04\0\0",
+        ];
+        let group = "g".to_owned();
+        check(
+            GroupCommand::ChangeMembers(ChangeMembers { group, changes }),
+            29,
+            &golden.concat(),
+        );
     }
 
     #[test]

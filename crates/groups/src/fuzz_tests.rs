@@ -263,9 +263,9 @@ proptest! {
     #![proptest_config(config(3_000))]
 
     #[test]
-    fn noise_is_judged_without_panic(bytes in noise(200), tag in 16u8..28) {
+    fn noise_is_judged_without_panic(bytes in noise(200), tag in 16u8..32) {
         judge(&bytes);
-        for version in [1, 2, 3, 5] {
+        for version in [1, 2, 3, 5, 6] {
             judge(&[&[version], &bytes[..]].concat());
             judge_part(b"\x01g", &[&[version], &bytes[..]].concat());
         }

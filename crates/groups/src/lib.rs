@@ -23,11 +23,13 @@ pub mod coordinator;
 mod corpus;
 #[cfg(test)]
 mod fuzz_tests;
+mod group;
 pub mod group_type;
 mod live_group;
 pub(crate) mod machine;
 #[cfg(test)]
 mod machine_tests;
+mod membership;
 pub mod offset_expiry;
 pub mod offsets;
 mod open_transactions;
@@ -63,6 +65,7 @@ use kafka_protocol::ResponseError;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+use self::assigned::AssignmentIntervals;
 use self::coordinator::Coordinator;
 use self::group_type::GroupType;
 
@@ -80,6 +83,8 @@ pub struct GroupsConfig {
     pub session_timeout_ms_max: i32,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
+    /// Minimum times between two target assignments.
+    pub assignment_intervals: AssignmentIntervals,
     /// `group.max.size`
     pub members_max: usize,
     /// `group.share.max.size`
@@ -107,6 +112,11 @@ impl GroupsConfig {
             session_timeout_ms_min: config.group_min_session_timeout_ms as i32,
             session_timeout_ms_max: config.group_max_session_timeout_ms as i32,
             migration_policy: config.group_consumer_migration_policy,
+            assignment_intervals: AssignmentIntervals {
+                consumer_ms: config.group_consumer_assignment_interval_ms.into(),
+                share_ms: config.group_share_assignment_interval_ms.into(),
+                streams_ms: config.group_streams_assignment_interval_ms.into(),
+            },
             members_max: GROUP_MEMBERS_MAX,
             share_members_max: config.group_share_max_size as usize,
             streams_members_max: config.group_streams_max_size as usize,
@@ -336,6 +346,7 @@ impl Default for GroupsConfig {
         GroupsConfig::of(&Config {
             group_initial_rebalance_delay_ms: 0,
             group_streams_initial_rebalance_delay_ms: 0,
+            group_consumer_assignment_interval_ms: 0,
             ..Config::default()
         })
     }

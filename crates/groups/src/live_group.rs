@@ -36,6 +36,12 @@ pub(crate) trait LiveGroup: Send + 'static {
     /// Called when a proposed command is committed, or could not be.
     fn stored(&mut self, then: Self::OnStored, outcome: Result<(), ResponseError>, now: Millis);
 
+    /// Revision of the last record that the group has proposed or was restored from.
+    fn revision(&self) -> u64;
+
+    /// Makes the next record supersede all records up to this revision.
+    fn continue_after(&mut self, revision: u64);
+
     /// When [`LiveGroup::tick`] has to be called next.
     fn next_deadline(&self) -> Option<Millis>;
 

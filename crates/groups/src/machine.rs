@@ -16,7 +16,7 @@ use super::assigned::stored::StoredAssignedGroup;
 use super::checkpoint;
 use super::classic::stored::StoredGroup;
 use super::command::{
-    ChangeMembers, CommitOffsets, CommitPendingOffsets, DeleteOffsets, DropTopics,
+    ChangeMembers, CommitOffsets, CommitOptions, CommitPendingOffsets, DeleteOffsets, DropTopics,
     EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, StoreGroup,
     StoreTransaction,
 };
@@ -186,21 +186,20 @@ impl State {
             .sum();
     }
 
-    fn apply(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
-        let counts_itself = matches!(
-            command,
-            GroupCommand::CommitOffsets(_)
-                | GroupCommand::StoreGroup(_)
-                | GroupCommand::CommitPendingOffsets(_)
-                | GroupCommand::EndPendingOffsets(_)
-                | GroupCommand::StoreTransaction(_)
-                | GroupCommand::ChangeMembers(_)
-        );
-        let outcome = self.change(command, stamp);
-        if !counts_itself {
-            self.count_bytes();
+    /// Changes one group, and removes it if `change` returns true. False if there is no such group.
+    fn shrink(&mut self, id: &str, change: impl FnOnce(&mut GroupState) -> bool) -> bool {
+        let Some(group) = self.groups.get_mut(id) else {
+            return false;
+        };
+        let before = group.bytes();
+        if change(group) {
+            self.groups.remove(id);
+            self.resize(0, GROUP_BYTES + id.len() + before);
+        } else {
+            let after = group.bytes();
+            self.resize(after, before);
         }
-        outcome
+        true
     }
 
     /// Counts bytes that were added to the groups, and bytes that were removed.
@@ -220,10 +219,14 @@ impl State {
         self.groups.get_or_default(id)
     }
 
-    fn change(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
+    fn apply(&mut self, command: GroupCommand, stamp: i64) -> Outcome {
         match command {
-            GroupCommand::CommitOffsets(commit) => self.commit(commit, stamp),
-            GroupCommand::StoreGroup(store) => self.store(store, stamp),
+            GroupCommand::CommitOffsets(commit) => {
+                self.commit(commit, CommitOptions::default(), stamp)
+            }
+            GroupCommand::CommitWithOptions(commit, options) => self.commit(commit, options, stamp),
+            GroupCommand::StoreGroup(store) => self.store(store, false, stamp),
+            GroupCommand::ReplaceGroup(store) => self.store(store, true, stamp),
             GroupCommand::DeleteGroup(delete) => self.delete(&delete.group),
             GroupCommand::DeleteOffsets(delete) => self.delete_offsets(&delete),
             GroupCommand::ExpireOffsets(expire) => self.expire(&expire, stamp),
@@ -232,7 +235,7 @@ impl State {
             GroupCommand::CommitPendingOffsets(commit)
                 if planted_bugs::SHOW_PENDING_OFFSETS.is_planted() =>
             {
-                self.commit(commit.commit, stamp)
+                self.commit(commit.commit, CommitOptions::default(), stamp)
             }
             GroupCommand::CommitPendingOffsets(commit) => {
                 self.open_transactions.begin(&commit);
@@ -256,14 +259,12 @@ impl State {
         }
     }
 
-    fn commit(&mut self, commit: CommitOffsets, stamp: i64) -> Outcome {
+    fn commit(&mut self, commit: CommitOffsets, options: CommitOptions, stamp: i64) -> Outcome {
         let group = self.get_or_create(commit.group);
-        // The coordinator has checked the member before it proposed, but a rebalance may have been stored in
-        // between.
         if commit.generation >= 0 && commit.generation < group.generation() {
             return Outcome::StaleGeneration;
         }
-        let (added, replaced) = group.commit(commit.topics, stamp);
+        let (added, replaced) = group.commit(commit.topics, options, stamp);
         self.resize(added, replaced);
         Outcome::Done
     }
@@ -290,18 +291,21 @@ impl State {
         Outcome::Done
     }
 
-    fn store(&mut self, store: StoreGroup, stamp: i64) -> Outcome {
+    fn store(&mut self, store: StoreGroup, replaces: bool, stamp: i64) -> Outcome {
         let group = self.get_or_create(store.group);
-        if !group.consumer.members.is_empty() {
+        if replaces && store.record.revision <= group.members_revision() {
+            return Outcome::StaleRecord;
+        }
+        if !replaces && !group.consumer.members.is_empty() {
             return Outcome::NotEmpty;
         }
-        let before = group.bytes();
+        let before = group.members_bytes();
         if !group.classic.store(store.record, stamp) {
             return Outcome::StaleRecord;
         }
         // A group has one protocol at a time.
         group.consumer = StoredAssignedGroup::default();
-        let after = group.bytes();
+        let after = group.members_bytes();
         self.resize(after, before);
         Outcome::Done
     }
@@ -312,12 +316,12 @@ impl State {
         if !group.classic.is_empty() && !change.changes.is_whole {
             return Outcome::NotEmpty;
         }
-        let before = group.bytes();
+        let before = group.members_bytes();
         if !group.consumer.apply(change.changes, stamp) {
             return Outcome::StaleRecord;
         }
         group.classic = StoredGroup::default();
-        let after = group.bytes();
+        let after = group.members_bytes();
         self.resize(after, before);
         Outcome::Done
     }
@@ -327,45 +331,47 @@ impl State {
             None => Outcome::UnknownGroup,
             Some(group) if !group.is_idle() => Outcome::NotEmpty,
             Some(_) => {
-                self.groups.remove(id);
+                self.shrink(id, |_| true);
                 Outcome::Done
             }
         }
     }
 
     fn delete_offsets(&mut self, delete: &DeleteOffsets) -> Outcome {
-        let Some(group) = self.groups.get_mut(&delete.group) else {
-            return Outcome::UnknownGroup;
-        };
-        group.delete_offsets(&delete.topics);
-        Outcome::Done
+        let exists = self.shrink(&delete.group, |group| {
+            group.delete_offsets(&delete.topics);
+            false
+        });
+        if exists {
+            Outcome::Done
+        } else {
+            Outcome::UnknownGroup
+        }
     }
 
     fn expire(&mut self, expire: &ExpireOffsets, now: i64) -> Outcome {
         let retention_ms = expire.retention_ms;
         for id in &expire.groups {
-            let Some(group) = self.groups.get_mut(id) else {
-                continue;
-            };
-            if !group.is_idle() {
-                continue;
-            }
-            group.expire_offsets(now, retention_ms);
-            if group.is_expired(now, retention_ms) {
-                self.groups.remove(id);
-            }
+            self.shrink(id, |group| {
+                if !group.is_idle() {
+                    return false;
+                }
+                group.expire_offsets(now, retention_ms);
+                group.is_expired(now, retention_ms)
+            });
         }
         Outcome::Done
     }
 
     fn expire_unsubscribed(&mut self, expire: &ExpireUnsubscribed, now: i64) -> Outcome {
         for unsubscribed in &expire.groups {
-            // Members that have changed since the leader's check may subscribe to the topics.
-            if let Some(group) = self.groups.get_mut(&unsubscribed.group)
-                && group.members_revision() == unsubscribed.revision
-            {
-                group.expire_topics(&unsubscribed.topics, now, expire.retention_ms);
-            }
+            self.shrink(&unsubscribed.group, |group| {
+                // Members that have changed since the leader's check may subscribe to the topics.
+                if group.members_revision() == unsubscribed.revision {
+                    group.expire_topics(&unsubscribed.topics, now, expire.retention_ms);
+                }
+                false
+            });
         }
         Outcome::Done
     }
@@ -379,13 +385,10 @@ impl State {
         let affected = affected.filter(|(_, group)| has_any(group) || group.is_unused());
         let affected: Vec<String> = affected.map(|(id, _)| id.clone()).collect();
         for id in &affected {
-            let Some(group) = self.groups.get_mut(id) else {
-                continue;
-            };
-            group.drop_topics(&drop.topics);
-            if group.is_unused() {
-                self.groups.remove(id);
-            }
+            self.shrink(id, |group| {
+                group.drop_topics(&drop.topics);
+                group.is_unused()
+            });
         }
         Outcome::Done
     }

@@ -12,9 +12,9 @@ use uuid::Uuid;
 use super::assigned::kind::Kind;
 use super::assigned::stored::{Changes, Member};
 use super::command::{
-    ChangeMembers, CommitOffsets, CommitPendingOffsets, DeleteGroup, DeleteOffsets, DropTopics,
-    EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord, MemberRecord,
-    PartitionCommit, StoreGroup, StoreTransaction, TopicCommit, Unsubscribed,
+    ChangeMembers, CommitOffsets, CommitOptions, CommitPendingOffsets, DeleteGroup, DeleteOffsets,
+    DropTopics, EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord,
+    MemberRecord, PartitionCommit, StoreGroup, StoreTransaction, TopicCommit, Unsubscribed,
 };
 use super::machine::{CoordinatorMachine, Outcome, StateView};
 use super::offsets::CommittedOffset;
@@ -157,6 +157,7 @@ fn commits_and_groups_survive_checkpoint_and_restore() {
     other.restore(9, &machine.checkpoint()).unwrap();
     assert_eq!(groups(&restored), groups(&view));
     let expected = CommittedOffset {
+        retention_ms: None,
         offset: 42,
         leader_epoch: 4,
         metadata: "mine".into(),
@@ -386,6 +387,7 @@ fn a_checkpoint_and_a_group_by_itself_have_these_bytes() {
     let topic = &group.offsets.topics[&Uuid::from_u128(0x0102)];
     assert_eq!((topic.name.as_str(), topic.metadata_index), ("t", 300));
     let expected = CommittedOffset {
+        retention_ms: None,
         offset: 42,
         leader_epoch: -1,
         metadata: "m".into(),
@@ -434,6 +436,51 @@ fn a_change_of_one_group_writes_that_group_only() {
     assert_eq!(machine.take_parts(), Some(vec![gone]));
 }
 
+fn commit_with(offset: i64, retention_ms: Option<i64>, keeps_existing: bool) -> GroupCommand {
+    let GroupCommand::CommitOffsets(commit) = commit(-1, TOPIC, offset) else {
+        panic!("another command");
+    };
+    GroupCommand::CommitWithOptions(
+        commit,
+        CommitOptions {
+            retention_ms,
+            keeps_existing,
+        },
+    )
+}
+
+#[test]
+fn an_offset_expires_after_the_retention_of_its_last_commit() {
+    for (requested, expires_at) in [(Some(500), 510), (Some(5), 15), (None, 110)] {
+        let (mut machine, view) = new_machine();
+        run(&mut machine, 1, commit_with(1, Some(i64::MAX), false));
+        run(&mut machine, 10, commit_with(2, requested, false));
+        machine.restore(9, &machine.checkpoint()).unwrap();
+        for now in [expires_at - 1, expires_at] {
+            assert_eq!(groups(&view)["g"].needs_expiry(now, 100), now == expires_at);
+            let expire = ExpireOffsets {
+                retention_ms: 100,
+                groups: vec!["g".into()],
+            };
+            run(&mut machine, now, GroupCommand::ExpireOffsets(expire));
+            assert_eq!(offset(&view, TOPIC).is_none(), now == expires_at);
+        }
+    }
+}
+
+#[test]
+fn a_restored_offset_does_not_replace_a_committed_offset() {
+    let (mut machine, view) = new_machine();
+    for (command, expected) in [
+        (commit_with(1, None, true), 1),
+        (commit(-1, TOPIC, 2), 2),
+        (commit_with(1, None, true), 2),
+    ] {
+        run(&mut machine, 1, command);
+        assert_eq!(offset(&view, TOPIC).unwrap().offset, expected);
+    }
+}
+
 /// Any command, to one of a few groups.
 fn commands() -> impl Strategy<Value = GroupCommand> {
     let id = |group: u8| format!("g{group}");
@@ -458,7 +505,14 @@ fn commands() -> impl Strategy<Value = GroupCommand> {
             let state = TransactionState::ALL[usize::from(of) * 3];
             transaction(number % 4, state)
         }
-        0 | 1 => GroupCommand::CommitOffsets(commit(group, of, number)),
+        0 => GroupCommand::CommitOffsets(commit(group, of, number)),
+        1 => {
+            let options = CommitOptions {
+                retention_ms: Some(20),
+                keeps_existing: number > 3,
+            };
+            GroupCommand::CommitWithOptions(commit(group, of, number), options)
+        }
         6 | 7 => GroupCommand::CommitPendingOffsets(CommitPendingOffsets {
             revision: None,
             producer_id: number as i64 % 2,

@@ -40,6 +40,9 @@ pub struct CommittedOffset {
     pub metadata: String,
     /// Time of the commit, ms since 1970.
     pub stamp: i64,
+    /// The retention that the commit has requested. Persisted separately.
+    #[serde(skip)]
+    pub retention_ms: Option<i64>,
 }
 
 impl CommittedOffset {
@@ -72,6 +75,18 @@ impl GroupOffsets {
         self.all().map(CommittedOffset::bytes).sum()
     }
 
+    pub(crate) fn get_mut(&mut self, topic: &Uuid, partition: i32) -> Option<&mut CommittedOffset> {
+        self.topics.get_mut(topic)?.partitions.get_mut(&partition)
+    }
+
+    /// Topic id, partition and retention of each offset that has its own retention.
+    pub(crate) fn retentions(&self) -> impl Iterator<Item = (Uuid, i32, i64)> {
+        self.topics.iter().flat_map(|(id, topic)| {
+            let offsets = topic.partitions.iter();
+            offsets.filter_map(|(partition, offset)| Some((*id, *partition, offset.retention_ms?)))
+        })
+    }
+
     /// Whether a commit only replaces offsets, with metadata that is not longer.
     pub(crate) fn fits_in_place(&self, topics: &[TopicCommit]) -> bool {
         topics.iter().all(|topic| {
@@ -84,7 +99,12 @@ impl GroupOffsets {
     }
 
     /// Stores offsets; returns the bytes of the new ones and of those that they replace.
-    pub fn commit(&mut self, topics: Vec<TopicCommit>, stamp: i64) -> (usize, usize) {
+    pub fn commit(
+        &mut self,
+        topics: Vec<TopicCommit>,
+        stamp: i64,
+        retention_ms: Option<i64>,
+    ) -> (usize, usize) {
         let (mut added, mut replaced) = (0, 0);
         for topic in topics {
             let known = self.topics.entry(topic.id).or_default();
@@ -96,6 +116,7 @@ impl GroupOffsets {
                     leader_epoch: partition.leader_epoch,
                     metadata: partition.metadata,
                     stamp,
+                    retention_ms,
                 };
                 added += committed.bytes();
                 let before = known.partitions.insert(partition.partition, committed);

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_base::limits::COORDINATOR_CHECKPOINT_BYTES;
-use drave_config::MigrationPolicy;
 use drave_metadata::broker::freshness::has_caught_up;
 use drave_metadata::state::feature_level::FeatureLevel;
 use drave_metadata::state::image::Image;
@@ -78,7 +77,8 @@ impl Groups {
                 coordinator_bytes_max: self.config.coordinator_bytes_max,
             };
             let consumer_settings = Settings {
-                converts: self.config.migration_policy == MigrationPolicy::Upgrade,
+                migration_policy: self.config.migration_policy,
+                assignment_intervals: self.config.assignment_intervals,
                 bounds: self.config.bounds,
                 members_max: self.config.members_max,
                 share_members_max: self.config.share_members_max,
@@ -90,6 +90,7 @@ impl Groups {
                 Coordinator::new(group, view, limits, consumer_settings, image, clock);
             let mut tasks = JoinSet::new();
             tasks.spawn(coordinator.clone().lead());
+            tasks.spawn(coordinator.clone().submit_queue());
             tasks.spawn(coordinator.clone().clean_up_offsets(self.image.clone()));
             info!(position, "opened a coordinator");
             self.coordinators.write().unpoisoned().insert(

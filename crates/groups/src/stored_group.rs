@@ -8,9 +8,10 @@ use uuid::Uuid;
 
 use super::assigned::kind::Kind;
 use super::assigned::stored::StoredAssignedGroup;
+use super::assigned::stored_details::Details;
 use super::assigned::stored_streams::StreamsPart;
 use super::classic::stored::StoredGroup;
-use super::command::{EndPendingOffsets, TopicCommit};
+use super::command::{CommitOptions, EndPendingOffsets, TopicCommit};
 use super::offsets::{CommittedOffset, GroupOffsets};
 use super::part_key;
 use super::pending_offsets::PendingOffsets;
@@ -29,6 +30,8 @@ mod version {
     pub(super) const SHARE: u8 = 4;
     /// Topology and processes of a streams group.
     pub(super) const STREAMS: u8 = 5;
+    /// Whether it is a share group, the details of its members, and the retentions of its offsets.
+    pub(super) const DETAILS: u8 = 6;
 }
 
 /// The replicated state of one group: its members and offsets.
@@ -49,7 +52,15 @@ pub struct GroupState {
 impl GroupState {
     /// Estimated memory, in bytes.
     pub fn bytes(&self) -> usize {
-        self.classic.bytes() + self.consumer.bytes() + self.offsets.bytes() + self.pending.bytes()
+        self.members_bytes() + self.offsets.bytes() + self.pending.bytes()
+    }
+
+    pub(crate) fn members_bytes(&self) -> usize {
+        self.classic.bytes() + self.consumer.bytes()
+    }
+
+    pub(crate) fn has_members(&self) -> bool {
+        !self.classic.is_empty() || !self.consumer.members.is_empty()
     }
 
     /// Generation that a member's commit has at least.
@@ -67,7 +78,7 @@ impl GroupState {
 
     /// Whether it has neither members nor open transactions.
     pub(crate) fn is_idle(&self) -> bool {
-        self.classic.is_empty() && self.consumer.members.is_empty() && self.pending.is_empty()
+        !self.has_members() && self.pending.is_empty()
     }
 
     /// Time of the last change of its members, ms since 1970.
@@ -77,7 +88,9 @@ impl GroupState {
 
     /// Whether the first version of a checkpoint has everything of it.
     pub(crate) fn is_plain(&self) -> bool {
-        self.pending.is_empty() && !self.consumer.exists()
+        self.pending.is_empty()
+            && !self.consumer.exists()
+            && self.offsets.retentions().next().is_none()
     }
 
     pub(crate) fn has_offsets_of(&self, topic: &Uuid) -> bool {
@@ -92,23 +105,37 @@ impl GroupState {
     }
 
     /// Stores committed offsets. Returns the bytes of the new ones and of those that they replace.
-    pub fn commit(&mut self, topics: Vec<TopicCommit>, stamp: i64) -> (usize, usize) {
+    pub(crate) fn commit(
+        &mut self,
+        mut topics: Vec<TopicCommit>,
+        options: CommitOptions,
+        stamp: i64,
+    ) -> (usize, usize) {
+        if options.keeps_existing {
+            for topic in &mut topics {
+                topic
+                    .partitions
+                    .retain(|it| self.offsets.get_mut(&topic.id, it.partition).is_none());
+            }
+            topics.retain(|topic| !topic.partitions.is_empty());
+            return self.offsets.commit(topics, stamp, options.retention_ms);
+        }
         let pending_before = self.pending.bytes();
         for topic in &topics {
             for partition in &topic.partitions {
                 self.pending.forget(&topic.id, partition.partition);
             }
         }
-        let (added, replaced) = self.offsets.commit(topics, stamp);
+        let (added, replaced) = self.offsets.commit(topics, stamp, options.retention_ms);
         (added, replaced + pending_before - self.pending.bytes())
     }
 
-    /// Commits or drops the offsets of a producer's transaction. Returns as [`GroupState::commit`].
+    /// Commits or drops the offsets of a producer's transaction. Returns as `commit` does.
     pub fn end_transaction(&mut self, end: &EndPendingOffsets, stamp: i64) -> (usize, usize) {
         let pending_before = self.pending.bytes();
         let ended = (self.pending).end(end.producer_id, end.producer_epoch, end.committed);
         let (added, replaced) = if end.committed {
-            self.offsets.commit(ended, stamp)
+            self.offsets.commit(ended, stamp, None)
         } else {
             (0, 0)
         };
@@ -197,7 +224,10 @@ fn is_offset_expired(
     now: i64,
     retention_ms: i64,
 ) -> bool {
-    now.saturating_sub(offset.stamp.max(empty_since)) >= retention_ms
+    match offset.retention_ms {
+        Some(requested_ms) => now.saturating_sub(offset.stamp) >= requested_ms,
+        None => now.saturating_sub(offset.stamp.max(empty_since)) >= retention_ms,
+    }
 }
 
 /// Encodes a group as a part of a checkpoint: key and value, `None` if the group was deleted.
@@ -205,22 +235,28 @@ pub(crate) fn encode_part(id: &str, group: Option<&GroupState>) -> (Bytes, Optio
     let value = group.map(|group| {
         let streams = StreamsPart::of_group(&group.consumer);
         let has_assigned = group.consumer.exists();
+        let retentions: Vec<_> = group.offsets.retentions().collect();
+        let mut assigned = group.consumer.clone();
+        let details = assigned
+            .has_details
+            .then(|| Details::take_from_group(&mut assigned));
         let version = match &group.consumer.kind {
+            _ if details.is_some() || !retentions.is_empty() => version::DETAILS,
             Kind::Streams(_) => version::STREAMS,
             Kind::Share if has_assigned => version::SHARE,
             Kind::Consumer if has_assigned => version::ASSIGNED,
             Kind::Share | Kind::Consumer if !group.pending.is_empty() => version::PENDING,
             Kind::Share | Kind::Consumer => version::FIRST,
         };
-        let fields = FieldsWriter::new(version)
+        FieldsWriter::new(version)
             .field(version::FIRST, group)
             .field(version::PENDING, &group.pending)
-            .field(version::ASSIGNED, &group.consumer);
-        match &streams {
-            Some(streams) => fields.field(version::STREAMS, streams),
-            None => fields,
-        }
-        .finish()
+            .field(version::ASSIGNED, &assigned)
+            .field(version::STREAMS, &streams.unwrap_or_default())
+            .field(version::DETAILS, &assigned.kind.is_share())
+            .field(version::DETAILS, &details)
+            .field(version::DETAILS, &retentions)
+            .finish()
     });
     (part_key::encode(PART_TAG, id), value)
 }
@@ -228,16 +264,29 @@ pub(crate) fn encode_part(id: &str, group: Option<&GroupState>) -> (Bytes, Optio
 /// Decodes a part that [`encode_part`] wrote for an existing group.
 pub(crate) fn decode_part(key: &[u8], value: &[u8]) -> Result<(String, GroupState), FormatError> {
     let id = part_key::decode(PART_TAG, key)?;
-    let mut fields = FieldsReader::new(version::FIRST..=version::STREAMS, value)?;
+    let mut fields = FieldsReader::new(version::FIRST..=version::DETAILS, value)?;
     let mut group: GroupState = fields.first()?;
     group.pending = fields.field(version::PENDING)?.unwrap_or_default();
     group.consumer = fields.field(version::ASSIGNED)?.unwrap_or_default();
-    if fields.version() == version::SHARE {
-        group.consumer.kind = Kind::Share;
-    }
     if let Some(streams) = fields.field::<StreamsPart>(version::STREAMS)? {
         streams.add_to_group(&mut group.consumer);
     }
+    if fields
+        .field(version::DETAILS)?
+        .unwrap_or(fields.version() == version::SHARE)
+    {
+        group.consumer.kind = Kind::Share;
+    }
+    if let Some(details) = fields.field::<Option<Details>>(version::DETAILS)?.flatten() {
+        details.add_to_group(&mut group.consumer)?;
+    }
+    let retentions = fields.field::<Vec<(Uuid, i32, i64)>>(version::DETAILS)?;
+    for (topic, partition, retention_ms) in retentions.into_iter().flatten() {
+        if let Some(offset) = group.offsets.get_mut(&topic, partition) {
+            offset.retention_ms = Some(retention_ms);
+        }
+    }
+    group.consumer.index_decoded();
     fields.finish()?;
     Ok((id, group))
 }

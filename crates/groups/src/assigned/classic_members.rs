@@ -4,43 +4,56 @@
 //! A classic member reconciles its assignment by rejoining. The heartbeat response tells the member
 //! when to rejoin.
 
-use std::collections::BTreeSet;
-
-use drave_metadata::state::image::Image;
+use drave_config::MigrationPolicy;
 use kafka_protocol::ResponseError;
 
-use super::embedded::{identified, read_assignment, read_subscription, write_assignment};
-use super::partitions::Partitions;
-use super::stored::{ClassicMember, Member, StoredAssignedGroup, Subscription};
+use super::embedded::{identified, read_subscription, write_assignment};
+use super::stored::{ClassicMember, Member};
 use super::{AssignedGroup, Heartbeat};
-use crate::classic::{ClassicGroup, Identity, Join, Synced};
+use crate::classic::{Join, JoinRefused, Sync, Synced};
 use crate::live_group::Millis;
+use crate::membership::{Identity, Membership};
 
 /// Kafka's protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
 impl AssignedGroup {
-    /// Translates JoinGroup of a member with this id.
-    pub(crate) fn as_heartbeat(&self, id: &str, join: Join) -> Result<Heartbeat, ResponseError> {
+    /// Translates a JoinGroup request.
+    pub(crate) fn as_heartbeat(&self, join: Join) -> Result<Heartbeat, JoinRefused> {
+        if self.settings.migration_policy == MigrationPolicy::Disabled {
+            return Err(ResponseError::InconsistentGroupProtocol.into());
+        }
         self.check_image()?;
+        let Identity {
+            member_id,
+            instance_id,
+        } = join.identity;
+        let rejoins = !member_id.is_empty();
+        let member_id = if rejoins { member_id } else { join.fresh_id };
+        let holder = instance_id.as_ref().and_then(|it| self.holder_of(it));
+        let id = holder.unwrap_or(&member_id);
         let metadata = join.protocols.first().map(|(_, metadata)| metadata.clone());
-        let subscription = metadata
-            .filter(|_| join.protocol_type == CONSUMER)
-            .and_then(read_subscription)
-            .ok_or(ResponseError::InconsistentGroupProtocol)?;
         let protocols: Vec<String> = join.protocols.into_iter().map(|(name, _)| name).collect();
         let others = self.state.members.iter().filter(|(other, _)| *other != id);
         let others: Vec<_> = others
             .filter_map(|(_, member)| member.classic.as_ref())
             .collect();
         let is_common = |name: &String| others.iter().all(|other| other.protocols.contains(name));
-        if !protocols.iter().any(is_common) {
-            return Err(ResponseError::InconsistentGroupProtocol);
+        if join.protocol_type != CONSUMER || !protocols.iter().any(is_common) {
+            return Err(ResponseError::InconsistentGroupProtocol.into());
         }
+        if !rejoins && join.knows_member_id_required && instance_id.is_none() {
+            let error = ResponseError::MemberIdRequired;
+            return Err(JoinRefused { error, member_id });
+        }
+        let subscription = metadata.and_then(read_subscription);
+        let subscription = subscription.ok_or(ResponseError::InconsistentGroupProtocol)?;
         Ok(Heartbeat {
-            member_id: id.to_owned(),
+            member_id,
             epoch: 0,
-            instance_id: join.identity.instance_id,
+            instance_id,
+            rejoins,
+            rack: subscription.rack,
             client_id: join.client_id,
             client_host: join.client_host,
             rebalance_timeout_ms: Some(join.rebalance_timeout_ms),
@@ -50,6 +63,7 @@ impl AssignedGroup {
             classic: Some(ClassicMember {
                 session_timeout_ms: join.session_timeout_ms,
                 protocols,
+                embedded_version: subscription.version,
             }),
             ..Heartbeat::default()
         })
@@ -62,7 +76,9 @@ impl AssignedGroup {
         generation: i32,
         now: Millis,
     ) -> Result<(), ResponseError> {
-        self.advance(now);
+        self.find_classic(identity, generation)?;
+        // The group may have no other kind of member whose heartbeat computes the target.
+        self.advance(true, now);
         let member = self.find_classic(identity, generation)?;
         let missing = member.target.without(&member.assigned);
         let is_free = |partition| !self.owners.contains_key(&partition);
@@ -81,37 +97,35 @@ impl AssignedGroup {
 
     /// Returns the assignment of a classic member that has joined.
     pub(crate) fn classic_sync(
-        &self,
-        identity: &Identity,
-        generation: i32,
-        protocol: Option<String>,
+        &mut self,
+        sync: Sync,
+        now: Millis,
     ) -> Result<Synced, ResponseError> {
+        let member = self.find_classic(&sync.identity, sync.generation)?;
         self.check_image()?;
-        let member = self.find_classic(identity, generation)?;
-        if member.epoch < self.state.epoch && member.revoking.is_empty() {
-            Err(ResponseError::RebalanceInProgress)
-        } else {
-            Ok(Synced {
-                protocol_type: CONSUMER.to_owned(),
-                protocol: protocol.unwrap_or_default(),
-                assignment: write_assignment(&member.assigned, &self.image),
-            })
+        let classic = member
+            .classic
+            .as_ref()
+            .ok_or(ResponseError::UnknownMemberId)?;
+        let protocol = classic.protocols.first().cloned().unwrap_or_default();
+        // The member may have joined the classic group, which can choose any of its protocols.
+        let is_unknown = |name: &String| !classic.protocols.contains(name);
+        if sync.protocol_type.is_some_and(|it| it != CONSUMER)
+            || sync.protocol.as_ref().is_some_and(is_unknown)
+        {
+            return Err(ResponseError::InconsistentGroupProtocol);
         }
-    }
-
-    /// The id of a member that leaves by LeaveGroup. A tool may name a static one by its instance id alone.
-    pub(crate) fn find_leaving(&self, identity: &Identity) -> Result<String, ResponseError> {
-        let id = match &identity.instance_id {
-            Some(instance) => self.instances.get(instance),
-            None => Some(&identity.member_id),
-        };
-        let id = id.filter(|id| self.state.members.contains_key(*id));
-        let id = id.ok_or(ResponseError::UnknownMemberId)?;
-        if identity.member_id.is_empty() || *id == identity.member_id {
-            Ok(id.clone())
-        } else {
-            Err(ResponseError::FencedInstanceId)
+        // Until the conversion is stored, the log may have another assignment for this generation.
+        if self.is_unsure || member.epoch < self.state.epoch && member.revoking.is_empty() {
+            return Err(ResponseError::RebalanceInProgress);
         }
+        let assignment = write_assignment(classic.embedded_version, &member.assigned, &self.image);
+        self.extend_session(&sync.identity.member_id, now);
+        Ok(Synced {
+            protocol_type: CONSUMER.to_owned(),
+            protocol: sync.protocol.unwrap_or(protocol),
+            assignment,
+        })
     }
 
     /// Checks that the names of all assigned topics are known: classic members use those.
@@ -124,15 +138,7 @@ impl AssignedGroup {
     }
 
     fn find_classic(&self, identity: &Identity, generation: i32) -> Result<&Member, ResponseError> {
-        if let Some(instance) = &identity.instance_id {
-            match self.instances.get(instance) {
-                None => return Err(ResponseError::UnknownMemberId),
-                Some(holder) if *holder != identity.member_id => {
-                    return Err(ResponseError::FencedInstanceId);
-                }
-                Some(_) => {}
-            }
-        }
+        self.check_member(identity)?;
         let member = self.state.members.get(&identity.member_id);
         let member = member.filter(|member| member.classic.is_some());
         match member.ok_or(ResponseError::UnknownMemberId)? {
@@ -140,54 +146,4 @@ impl AssignedGroup {
             _ => Err(ResponseError::IllegalGeneration),
         }
     }
-}
-
-/// The state of a classic group with the consumer protocol. `None` if its members are no consumers, or use an assignor
-/// of their own that keeps data in assignments.
-pub(crate) fn convert(classic: &ClassicGroup, image: &Image) -> Option<StoredAssignedGroup> {
-    if classic.protocol_type() != CONSUMER {
-        return None;
-    }
-    let mut taken = BTreeSet::new();
-    let epoch = classic.generation().max(1);
-    let members = classic.members().map(|record| {
-        let (_, metadata) = record.protocols.first()?;
-        let subscription = read_subscription(metadata.clone())?;
-        let assigned = identified(&read_assignment(record.assignment.clone())?, image);
-        // Nothing has kept a client's assignor from giving a partition to two members.
-        let assigned = assigned.iter().filter(|partition| taken.insert(*partition));
-        let assigned: Partitions = assigned.collect();
-        let mut topics = subscription.topics;
-        topics.sort();
-        topics.dedup();
-        let member = Member {
-            instance_id: record.instance_id.clone(),
-            client_id: record.client_id.clone(),
-            client_host: record.client_host.clone(),
-            rebalance_timeout_ms: record.rebalance_timeout_ms,
-            subscription: Subscription {
-                topics,
-                pattern: String::new(),
-            },
-            epoch,
-            previous_epoch: epoch,
-            target: assigned.clone(),
-            assigned,
-            classic: Some(ClassicMember {
-                session_timeout_ms: record.session_timeout_ms,
-                protocols: record
-                    .protocols
-                    .iter()
-                    .map(|(name, _)| name.clone())
-                    .collect(),
-            }),
-            ..Member::default()
-        };
-        Some((record.id.clone(), member))
-    });
-    Some(StoredAssignedGroup {
-        epoch,
-        members: members.collect::<Option<_>>()?,
-        ..StoredAssignedGroup::default()
-    })
 }

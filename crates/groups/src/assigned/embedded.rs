@@ -11,12 +11,15 @@ use super::partitions::Partitions;
 
 /// First version of a subscription that has the member's partitions.
 const OWNED_PARTITIONS: i16 = 1;
-/// Version in which assignments are written; every client can read it.
-const ASSIGNMENT_VERSION: i16 = 0;
+/// First version of a subscription with a rack. It is also the newest version of an assignment,
+/// whose versions all have the same fields.
+const RACK: i16 = 3;
 
 /// Subscription of a classic member.
 #[derive(Debug, PartialEq)]
 pub(crate) struct EmbeddedSubscription {
+    pub version: i16,
+    pub rack: Option<String>,
     pub topics: Vec<String>,
     /// Partitions that it has not given up, by topic.
     pub owned: Vec<(String, Vec<i32>)>,
@@ -35,7 +38,18 @@ pub(crate) fn read_subscription(mut bytes: Bytes) -> Option<EmbeddedSubscription
     } else {
         Vec::new()
     };
-    Some(EmbeddedSubscription { topics, owned })
+    // The rack follows the generation.
+    let has_rack = version >= RACK && bytes.try_get_i32().is_ok();
+    let rack = has_rack
+        .then(|| read_text(&mut bytes))
+        .flatten()
+        .filter(|it| !it.is_empty());
+    Some(EmbeddedSubscription {
+        version,
+        rack,
+        topics,
+        owned,
+    })
 }
 
 /// Reads an assignment without data of a client's own assignor; `None` if it has such data, or is malformed.
@@ -48,27 +62,47 @@ pub(crate) fn read_assignment(mut bytes: Bytes) -> Option<Vec<(String, Vec<i32>)
     read_bytes(&mut bytes)?.is_empty().then_some(partitions)
 }
 
-/// Writes an assignment, without topics that were deleted.
-pub(crate) fn write_assignment(partitions: &Partitions, image: &Image) -> Bytes {
+/// Writes an assignment for a member whose subscription has this version.
+pub(crate) fn write_assignment(version: i16, partitions: &Partitions, image: &Image) -> Bytes {
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(version.clamp(0, RACK));
+    write_partitions(&mut bytes, partitions, image);
+    bytes.put_i32(-1); // no data of an assignor
+    bytes.freeze()
+}
+
+/// Writes a subscription that stands in for a member's own until the member rejoins.
+pub(crate) fn write_subscription(topics: &[String], owned: &Partitions, image: &Image) -> Bytes {
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(OWNED_PARTITIONS);
+    bytes.put_i32(topics.len() as i32);
+    topics.iter().for_each(|name| write_text(&mut bytes, name));
+    bytes.put_i32(-1); // no data of an assignor
+    write_partitions(&mut bytes, owned, image);
+    bytes.freeze()
+}
+
+fn write_text(bytes: &mut BytesMut, text: &str) {
+    bytes.put_u16(text.len() as u16);
+    bytes.put_slice(text.as_bytes());
+}
+
+/// Omits topics that were deleted.
+fn write_partitions(bytes: &mut BytesMut, partitions: &Partitions, image: &Image) {
     let topics = partitions.topics();
     let named = topics.filter_map(|(id, partitions)| {
         let topic = image.topic_by_id(id)?;
         Some((&topic.name, partitions))
     });
     let named: Vec<_> = named.collect();
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(ASSIGNMENT_VERSION);
     bytes.put_i32(named.len() as i32);
     for (name, partitions) in named {
-        bytes.put_i16(name.len() as i16);
-        bytes.put_slice(name.as_bytes());
+        write_text(bytes, name);
         bytes.put_i32(partitions.len() as i32);
         partitions
             .iter()
             .for_each(|partition| bytes.put_i32(*partition));
     }
-    bytes.put_i32(-1); // no data of an assignor
-    bytes.freeze()
 }
 
 /// Partitions of the topics that exist, by their ids.
@@ -139,6 +173,7 @@ mod tests {
         );
         let new = read(&[b"\0\x03", topics, owned, b"\0\0\0\x07\0\x01r"]).expect("version 3");
         assert_eq!(new.owned, [("orders".to_owned(), vec![5])]);
+        assert_eq!(new.rack.as_deref(), Some("r"));
         let cuts: [&[&[u8]]; 4] = [
             &[],
             &[b"\0\x01"],
@@ -155,7 +190,7 @@ mod tests {
         let partitions: Partitions = [(Uuid::from_u128(1), 2), (Uuid::from_u128(1), 0)]
             .into_iter()
             .collect();
-        let written = write_assignment(&partitions, &image());
+        let written = write_assignment(0, &partitions, &image());
         let golden = b"\0\0\0\0\0\x01\0\x06orders\0\0\0\x02\0\0\0\0\0\0\0\x02\xff\xff\xff\xff";
         assert_eq!(&written[..], golden);
         let read = read_assignment(written.clone()).expect("an assignment");

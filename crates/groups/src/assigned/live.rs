@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
-use super::stored::{Changes, Member};
-use super::{Accepted, Answer, AssignedGroup, Effect, Heartbeat, Responses, reconcile, target};
+use super::stored::Changes;
+use super::{Accepted, Answer, AssignedGroup, Effect, Heartbeat, Responses, reconcile};
 use crate::command::{ChangeMembers, GroupCommand};
 use crate::live_group::{LiveGroup, Millis, Token};
 
@@ -20,13 +20,15 @@ impl AssignedGroup {
         let id = &heartbeat.member_id;
         let member = self.state.members.get(id)?;
         let is_known = heartbeat.is_plain()
+            && !heartbeat.may_lack(&member.assigned)
             && member.classic.is_none()
             && heartbeat.epoch == member.epoch
             && (heartbeat.instance_id.is_none() || heartbeat.instance_id == member.instance_id)
             && heartbeat.client_id == member.client_id
             && heartbeat.client_host == member.client_host
             && (member.subscription.pattern.is_empty() || self.rights.contains_key(id));
-        let is_settled = self.is_saved() && !self.needs_target && self.queue.is_empty();
+        let is_settled =
+            self.is_saved() && !self.needs_target && !self.topics_changed && self.queue.is_empty();
         if !is_known || !is_settled || !reconcile::has_followed(member, self.state.epoch) {
             return None;
         }
@@ -43,7 +45,7 @@ impl AssignedGroup {
     pub(crate) fn heartbeat(&mut self, heartbeat: Heartbeat, token: Token, now: Millis) {
         self.extend_session(&heartbeat.member_id, now);
         self.queue.push((token, heartbeat));
-        self.advance(now);
+        self.advance(false, now);
     }
 
     pub(super) fn extend_session(&mut self, id: &str, now: Millis) {
@@ -54,7 +56,8 @@ impl AssignedGroup {
     }
 
     /// Handles the heartbeats that wait and stores what has changed, unless changes are being stored.
-    pub(super) fn advance(&mut self, now: Millis) {
+    /// `assigns` computes a due target assignment even without a heartbeat.
+    pub(super) fn advance(&mut self, mut assigns: bool, now: Millis) {
         if self.is_storing || self.retry_at.is_some() {
             return;
         }
@@ -62,10 +65,13 @@ impl AssignedGroup {
         let admitted: Vec<_> = heartbeats
             .map(|(token, heartbeat)| {
                 let admitted = self.admit(&heartbeat, now);
+                assigns |= admitted.is_ok() && heartbeat.epoch >= 0;
                 (token, heartbeat, admitted)
             })
             .collect();
-        self.update_target(now);
+        if assigns {
+            self.update_target(now);
+        }
         for (token, heartbeat, admitted) in admitted {
             let answer = admitted.and_then(|()| self.respond(&heartbeat, now));
             self.responses.push((token, answer));
@@ -73,44 +79,14 @@ impl AssignedGroup {
         self.save();
     }
 
-    fn update_target(&mut self, now: Millis) {
-        if !self.needs_target {
-            return;
-        }
-        if self.streams.assigns_at.is_some_and(|at| at > now) {
-            // Its members have an epoch all the same, and nothing else.
-            self.state.epoch = self.state.epoch.max(1);
-            return;
-        }
-        self.streams.assigns_at = None;
-        // An older image may lack topics that members have.
-        if self.image.applied_index < self.state.metadata_index {
-            return;
-        }
-        self.needs_target = false;
-        self.state.metadata_index = self.image.applied_index;
-        let mut has_changed = self.state.epoch == 0;
-        let targets = match self.state.kind {
-            Kind::Streams(_) => self.assign_tasks(),
-            Kind::Consumer | Kind::Share => target::assign(&self.state, &self.rights, &self.image),
-        };
-        for (id, target) in targets {
-            let member = &self.state.members[&id];
-            if member.target != target {
-                let member = Member {
-                    target,
-                    ..member.clone()
-                };
-                self.put(&id, Some(member));
-                has_changed = true;
-            }
-        }
-        if has_changed {
-            self.state.epoch = self.state.epoch.checked_add(1).unwrap_or(1);
-        }
+    /// Stores a new group without members, and then responds.
+    pub(crate) fn store_empty(&mut self, token: Token) {
+        self.is_unsure = true;
+        self.responses.push((token, Ok(Accepted::default())));
+        self.save();
     }
 
-    fn is_saved(&self) -> bool {
+    pub(super) fn is_saved(&self) -> bool {
         !self.is_storing && !self.is_unsure && self.unsaved.is_empty()
     }
 
@@ -121,8 +97,13 @@ impl AssignedGroup {
             return self.send(responses);
         }
         let mut unsaved = std::mem::take(&mut self.unsaved);
-        if self.is_unsure {
+        let resubscribed = std::mem::take(&mut self.resubscribed);
+        let is_whole = self.is_unsure || self.was_empty;
+        self.was_empty = self.state.members.is_empty();
+        let mut same_topics = &unsaved - &resubscribed;
+        if is_whole {
             unsaved = self.state.members.keys().cloned().collect();
+            same_topics.clear();
         }
         let members = unsaved.into_iter().map(|id| {
             let member = self.state.members.get(&id).cloned();
@@ -134,17 +115,17 @@ impl AssignedGroup {
             Kind::Consumer => None,
             Kind::Share => Some(Kind::Share),
             // Its topology is large, so only the first changes have it.
-            streams @ Kind::Streams(_) => {
-                (self.is_unsure || self.state.revision == 1).then(|| streams.clone())
-            }
+            streams @ Kind::Streams(_) => is_whole.then(|| streams.clone()),
         };
         let changes = Changes {
             revision: self.state.revision,
-            is_whole: self.is_unsure,
+            is_whole,
             epoch: self.state.epoch,
             metadata_index: self.state.metadata_index,
             members,
             kind,
+            has_details: self.stores_details(),
+            same_topics,
         };
         self.is_storing = true;
         let command = GroupCommand::ChangeMembers(ChangeMembers {
@@ -201,7 +182,15 @@ impl LiveGroup for AssignedGroup {
                 );
             }
         }
-        self.advance(now);
+        self.advance(false, now);
+    }
+
+    fn revision(&self) -> u64 {
+        self.state.revision
+    }
+
+    fn continue_after(&mut self, revision: u64) {
+        self.state.revision = self.state.revision.max(revision);
     }
 
     fn next_deadline(&self) -> Option<Millis> {
@@ -223,7 +212,8 @@ impl LiveGroup for AssignedGroup {
         if self.retry_at.take().is_none() {
             self.expire_sessions(now);
         }
-        self.advance(now);
+        let is_delay_over = self.streams.assigns_at.take_if(|at| *at <= now).is_some();
+        self.advance(is_delay_over, now);
     }
 
     fn is_idle(&self) -> bool {
@@ -231,6 +221,6 @@ impl LiveGroup for AssignedGroup {
     }
 
     fn bytes(&self) -> usize {
-        self.bytes
+        self.state.bytes()
     }
 }

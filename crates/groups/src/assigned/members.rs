@@ -8,11 +8,12 @@ use kafka_protocol::ResponseError;
 
 use super::kind::Kind;
 use super::requests::{Heartbeat, Refused};
-use super::stored::{Member, Subscription};
+use super::stored::Member;
 use super::streams_members::has_any;
 use super::{AWAY, AssignedGroup, Session, reconcile};
 use crate::assigned::requests::Accepted;
 use crate::live_group::Millis;
+use crate::membership::Membership;
 
 impl AssignedGroup {
     /// Checks a heartbeat, and adds, changes or removes its member.
@@ -27,25 +28,28 @@ impl AssignedGroup {
             Kind::Streams(_) => self.settings.streams_members_max,
             Kind::Consumer => self.settings.members_max,
         };
-        if members.len() >= members_max && !members.contains_key(id) {
+        let holder = heartbeat
+            .instance_id
+            .as_ref()
+            .and_then(|it| self.holder_of(it));
+        if members.len() >= members_max && !members.contains_key(id) && holder.is_none() {
             return Err(Refused::full("members"));
         }
         let (replaced, before) = match heartbeat.epoch {
             0 => self.find_joining(heartbeat)?,
             _ => (None, Some(self.find(heartbeat)?)),
         };
-        let is_new = before.is_none();
         let before = before.cloned().unwrap_or_default();
         if let Some(told) = heartbeat.streams() {
             self.hear(id, told, now)?;
         }
         let subscription = heartbeat.subscription(&before.subscription);
-        if subscription != before.subscription {
-            self.check_subscription(id, &subscription)?;
+        if subscription.pattern != before.subscription.pattern {
+            self.check_pattern(id, &subscription.pattern)?;
         }
         let mut after = Member {
-            instance_id: heartbeat.instance_id.clone().or(before.instance_id),
-            rack: heartbeat.rack.clone().or(before.rack),
+            instance_id: heartbeat.instance_id.clone().or(before.instance_id.clone()),
+            rack: heartbeat.rack.clone().or(before.rack.clone()),
             client_id: heartbeat.client_id.clone(),
             client_host: heartbeat.client_host.clone(),
             rebalance_timeout_ms: (heartbeat.rebalance_timeout_ms)
@@ -56,23 +60,21 @@ impl AssignedGroup {
             streams: heartbeat
                 .streams()
                 .map(|it| it.client(before.streams.as_ref())),
-            ..before
+            ..before.clone()
         };
-        if after.streams != before.streams {
-            self.check_room(id, after.chosen_bytes())?;
+        if after.streams != before.streams || after.subscription != before.subscription {
+            self.check_room(&before, &after)?;
+        }
+        if replaced.is_some() || before.epoch == AWAY {
+            (after.epoch, after.previous_epoch) = (self.state.epoch, 0);
         }
         if heartbeat.streams().is_some() && heartbeat.epoch == 0 {
             // Its process has no tasks, whatever it had before.
             (after.assigned, after.revoking) = Default::default();
         }
-        let is_elsewhere = match (&before.streams, &after.streams) {
-            (Some(before), Some(after)) => !after.is_placed_as(before),
-            _ => false,
-        };
-        self.needs_target |= is_new
-            || is_elsewhere
-            || after.subscription != before.subscription
-            || after.assignor != before.assignor;
+        let starts_epoch = self.starts_epoch(&before, &after);
+        let assignor = (after.assignor != before.assignor).then(|| self.assignor());
+        self.needs_target |= after.subscription.pattern != before.subscription.pattern;
         if let Some(replaced) = replaced {
             self.put(&replaced, None);
         }
@@ -81,6 +83,9 @@ impl AssignedGroup {
             self.needs_target |= known.is_none();
         }
         self.put(id, Some(after));
+        if starts_epoch || assignor.is_some_and(|before| before != self.assignor()) {
+            self.bump_epoch();
+        }
         if !self.sessions.contains_key(id) {
             self.begin_session(id, now);
         }
@@ -95,6 +100,9 @@ impl AssignedGroup {
     ) -> Result<(Option<String>, Option<&Member>), Refused> {
         let id = &heartbeat.member_id;
         let instance = heartbeat.instance_id.as_ref();
+        if heartbeat.rejoins && instance.is_some() {
+            return Ok((None, Some(self.find_by_id(heartbeat)?)));
+        }
         let holder = instance.and_then(|instance| self.instances.get(instance));
         let Some(holder) = holder.filter(|holder| *holder != id) else {
             return Ok((None, self.state.members.get(id)));
@@ -123,32 +131,30 @@ impl AssignedGroup {
             return Ok(member);
         }
         let (epoch, known) = (heartbeat.epoch, member.epoch);
+        let kind = self.state.kind.group_type().name();
+        let order = if epoch > known { "greater" } else { "smaller" };
         let message = format!(
-            "The member's epoch is {known}, not {epoch}. The member must abandon all its \
-             partitions and rejoin."
+            "The {kind} group member has a {order} member epoch ({epoch}) than the one known by \
+             the group coordinator ({known}). The member must abandon all its partitions and \
+             rejoin."
         );
         Err(Refused::new(ResponseError::FencedMemberEpoch, message))
     }
 
     fn find_by_id(&self, heartbeat: &Heartbeat) -> Result<&Member, Refused> {
         let id = &heartbeat.member_id;
-        let unknown = |message: String| Refused::new(ResponseError::UnknownMemberId, message);
-        if let Some(instance) = &heartbeat.instance_id {
-            match self.instances.get(instance) {
-                None => {
-                    return Err(unknown(format!(
-                        "No member has the instance id {instance}."
-                    )));
+        let instance = heartbeat.instance_id.as_deref();
+        self.check_ids(id, instance).map_err(|error| {
+            let message = match instance.map(|it| (it, self.holder_of(it))) {
+                Some((it, Some(holder))) => {
+                    format!("Instance id {it} now belongs to member {holder}.")
                 }
-                Some(holder) if holder != id => {
-                    let message = format!("Instance id {instance} now belongs to member {holder}.");
-                    return Err(Refused::new(ResponseError::FencedInstanceId, message));
-                }
-                Some(_) => {}
-            }
-        }
-        let member = self.state.members.get(id);
-        member.ok_or_else(|| unknown(format!("Member {id} is not in group {}.", self.id)))
+                Some((it, None)) => format!("No member has the instance id {it}."),
+                None => format!("Member {id} is not a member of group {}.", self.id),
+            };
+            Refused::new(error, message)
+        })?;
+        Ok(&self.state.members[id])
     }
 
     /// Removes a member, or notes that a static one will come back.
@@ -173,25 +179,36 @@ impl AssignedGroup {
 
     pub(super) fn remove(&mut self, id: &str) {
         self.put(id, None);
-        self.needs_target = true;
+        self.bump_epoch();
+        if self.state.members.is_empty() {
+            self.state.epoch = self.group_epoch;
+            (self.needs_target, self.next_target_at) = (false, 0);
+        }
     }
 
-    /// Checks that a member with so many chosen bytes fits into the group.
-    fn check_room(&self, id: &str, bytes: usize) -> Result<(), Refused> {
-        let others = self.state.members.iter().filter(|(other, _)| *other != id);
-        let others = others.map(|(_, member)| member.chosen_bytes());
-        if others.sum::<usize>() + bytes > self.settings.bytes_max {
+    /// Checks that the group stays within its size limit when a member changes.
+    fn check_room(&self, before: &Member, after: &Member) -> Result<(), Refused> {
+        let total = |bytes: fn(&Member) -> usize| {
+            self.state.members.values().map(bytes).sum::<usize>() + bytes(after) - bytes(before)
+        };
+        let lists = if self.stores_details() {
+            self.state
+                .lists
+                .bytes_after(&before.subscription.topics, &after.subscription.topics)
+        } else {
+            // The older format has a copy for each member.
+            total(|member| member.subscription.topics.bytes())
+        };
+        if lists + total(Member::chosen_bytes) > self.settings.bytes_max {
             Err(Refused::full("subscriptions"))
         } else {
             Ok(())
         }
     }
 
-    fn check_subscription(&self, id: &str, subscription: &Subscription) -> Result<(), Refused> {
+    fn check_pattern(&self, id: &str, pattern: &String) -> Result<(), Refused> {
         let others = self.state.members.iter().filter(|(other, _)| *other != id);
         let others = others.map(|(_, member)| &member.subscription);
-        self.check_room(id, subscription.bytes())?;
-        let pattern = &subscription.pattern;
         if pattern.is_empty() {
             return Ok(());
         }
@@ -226,6 +243,7 @@ impl AssignedGroup {
                 streams: None,
             });
         }
+        self.trim_target(id);
         let before = self.find_by_id(heartbeat)?;
         let threads = self.same_process(id, before);
         let is_free = |topic, partition| {
@@ -234,7 +252,9 @@ impl AssignedGroup {
         };
         let owned = heartbeat.owned.as_ref();
         let after = reconcile::step(before, self.state.epoch, owned, is_free);
-        let may_not_know = heartbeat.epoch != before.epoch || heartbeat.is_full();
+        let may_not_know = heartbeat.epoch == 0
+            || heartbeat.epoch != before.epoch
+            || heartbeat.may_lack(&after.assigned);
         let mut accepted = Accepted {
             member_id: id.clone(),
             epoch: after.epoch,

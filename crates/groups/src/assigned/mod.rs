@@ -18,7 +18,10 @@
 
 pub mod assignors;
 pub(crate) mod classic_members;
+mod commits;
+pub(crate) mod conversion;
 mod embedded;
+mod epochs;
 pub mod kind;
 mod live;
 mod members;
@@ -26,17 +29,21 @@ pub mod partitions;
 mod reconcile;
 mod requests;
 pub mod stored;
+pub(crate) mod stored_details;
 pub(crate) mod stored_streams;
 mod streams_members;
 mod target;
 #[cfg(test)]
 mod tests;
+pub mod topic_lists;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
+use drave_config::MigrationPolicy;
 use drave_metadata::state::changes::TopicChange;
+use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_metadata::state::group_configs::{
     Bounds, SESSION_TIMEOUT_MS, SHARE_SESSION_TIMEOUT_MS, STREAMS_SESSION_TIMEOUT_MS,
 };
@@ -49,7 +56,6 @@ pub use self::requests::{Accepted, Heartbeat, MemberKind, Refused};
 use self::stored::{Member, StoredAssignedGroup};
 use self::streams_members::StreamsState;
 use self::target::Patterns;
-use super::classic::Identity;
 use super::group_type::GroupType;
 use super::live_group::{Millis, Token};
 use super::streams::assignor::STICKY;
@@ -60,11 +66,23 @@ pub const LEAVE: i32 = -1;
 /// Epoch with which a static member leaves that will come back.
 pub const AWAY: i32 = -2;
 
+/// Minimum time between two target assignments, by group type.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AssignmentIntervals {
+    /// `group.consumer.assignment.interval.ms`
+    pub consumer_ms: u64,
+    /// `group.share.assignment.interval.ms`
+    pub share_ms: u64,
+    /// `group.streams.assignment.interval.ms`
+    pub streams_ms: u64,
+}
+
 /// Settings of all groups.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
-    /// Members with the classic protocol can be in the group too (`group.consumer.migration.policy`).
-    pub converts: bool,
+    /// `group.consumer.migration.policy`
+    pub migration_policy: MigrationPolicy,
+    pub assignment_intervals: AssignmentIntervals,
     /// Timeouts and intervals, which the group may set of its own.
     pub bounds: Bounds,
     /// `group.max.size`
@@ -77,9 +95,9 @@ pub(crate) struct Settings {
     pub bytes_max: usize,
 }
 
-type Answer = Result<Accepted, Refused>;
+pub(crate) type Answer = Result<Accepted, Refused>;
 /// Requests and the responses that they get once changes are stored.
-type Responses = Vec<(Token, Answer)>;
+pub(crate) type Responses = Vec<(Token, Answer)>;
 type Effect = super::live_group::Effect<Answer, Responses>;
 
 /// Deadlines of a member.
@@ -105,17 +123,26 @@ pub(crate) struct AssignedGroup {
     owners: BTreeMap<(Uuid, i32), String>,
     /// Of a streams group.
     streams: StreamsState,
-    /// Estimated memory of the members.
-    bytes: usize,
     /// The newest metadata that the group knows.
     image: Arc<Image>,
     /// Members, subscriptions or topics have changed since the last target assignment.
     needs_target: bool,
+    /// See [`epochs`].
+    group_epoch: i32,
+    /// The metadata has changed in a way that starts a group epoch.
+    topics_changed: bool,
+    /// End of the assignment interval.
+    next_target_at: Millis,
     /// Heartbeats that are not handled yet.
     queue: Vec<(Token, Heartbeat)>,
     responses: Responses,
     /// Ids of members that have changed since changes were proposed.
     unsaved: BTreeSet<String>,
+    /// Those of them that are new or have another topic list.
+    resubscribed: BTreeSet<String>,
+    /// The last record had no members, so the group may have been deleted since. The next record
+    /// must not depend on the stored state.
+    was_empty: bool,
     /// It is unknown what is stored: all members have to be stored again.
     is_unsure: bool,
     /// Changes are proposed, and nothing changes until they are stored.
@@ -134,20 +161,24 @@ impl AssignedGroup {
         image: Arc<Image>,
         now: Millis,
     ) -> AssignedGroup {
+        let mut state = stored.clone();
+        let members = state.take_members();
+        // Epoch 0 is reserved for joining members.
+        state.epoch = state.epoch.max(1);
         let mut group = AssignedGroup {
             id: id.to_owned(),
             settings,
-            state: StoredAssignedGroup {
-                members: BTreeMap::new(),
-                kind: stored.kind.clone(),
-                ..*stored
-            },
+            group_epoch: state.epoch,
+            state,
+            topics_changed: false,
+            next_target_at: 0,
+            resubscribed: BTreeSet::new(),
+            was_empty: members.is_empty(),
             sessions: BTreeMap::new(),
             instances: BTreeMap::new(),
             rights: BTreeMap::new(),
             owners: BTreeMap::new(),
             streams: StreamsState::default(),
-            bytes: stored.kind.bytes(),
             image,
             // Topics may have changed while nobody led.
             needs_target: !stored.members.is_empty(),
@@ -159,11 +190,12 @@ impl AssignedGroup {
             retry_at: None,
             effects: Vec::new(),
         };
-        for (id, member) in &stored.members {
-            group.put(id, Some(member.clone()));
-            group.begin_session(id, now);
-            group.watch_revocation(id, now);
+        for (id, member) in members {
+            group.put(&id, Some(member));
+            group.begin_session(&id, now);
+            group.watch_revocation(&id, now);
         }
+        group.resubscribed.clear();
         group.unsaved.clear();
         let image = group.image.clone();
         group.follow_image(&image);
@@ -179,7 +211,7 @@ impl AssignedGroup {
         now: Millis,
     ) -> AssignedGroup {
         AssignedGroup {
-            is_unsure: true,
+            is_unsure: !converted.members.is_empty(),
             ..AssignedGroup::restore(id, settings, converted, image, now)
         }
     }
@@ -189,8 +221,12 @@ impl AssignedGroup {
         if self.state.members.get(id) == member.as_ref() {
             return;
         }
-        if let Some(before) = self.state.members.remove(id) {
-            self.bytes -= id.len() + before.bytes();
+        let before = self.state.remove(id);
+        let topics = [&before, &member].map(|it| it.as_ref().map(|it| &it.subscription.topics));
+        if topics[0] != topics[1] {
+            self.resubscribed.insert(id.to_owned());
+        }
+        if let Some(before) = before {
             for partition in self.exclusive(&before) {
                 let owner = self.owners.remove(&partition);
                 assert_eq!(
@@ -212,7 +248,6 @@ impl AssignedGroup {
         }
         match member {
             Some(member) => {
-                self.bytes += id.len() + member.bytes();
                 for partition in self.exclusive(&member) {
                     let other = self.owners.insert(partition, id.to_owned());
                     assert_eq!(other, None, "a partition has two owners");
@@ -220,7 +255,7 @@ impl AssignedGroup {
                 if let Some(instance) = &member.instance_id {
                     self.instances.insert(instance.clone(), id.to_owned());
                 }
-                self.state.members.insert(id.to_owned(), member);
+                self.state.insert(id.to_owned(), member);
             }
             None => {
                 self.sessions.remove(id);
@@ -248,12 +283,13 @@ impl AssignedGroup {
         if image.applied_index <= self.image.applied_index {
             return;
         }
-        if !self.needs_target {
+        if !self.topics_changed {
             let changes = image.topics_since(&self.image);
             let resized: Vec<&str> = changes.filter_map(resized).collect();
             let are_others = !image.acls.are_as(&self.image.acls);
             let sees_others = are_others && self.rights.values().any(|it| !it.are_all());
-            self.needs_target = sees_others || self.is_subscribed(&resized);
+            self.needs_target |= sees_others;
+            self.topics_changed = self.is_subscribed(&resized);
         }
         let before = std::mem::replace(&mut self.image, image.clone());
         self.follow_image(&before);
@@ -269,16 +305,19 @@ impl AssignedGroup {
             return !self.state.members.is_empty() && needed.any(|name| topics.contains(&name));
         }
         let patterns = Patterns::of(self.state.members.values());
-        let mut members = self.state.members.values();
-        members.any(|member| {
-            let wanted = &member.subscription;
-            let is_named = |topic: &&str| wanted.topics.iter().any(|name| name == topic);
-            let pattern = patterns.get(&wanted.pattern);
-            let is_matched = |topic: &&str| pattern.is_some_and(|pattern| pattern.matches(topic));
-            topics
-                .iter()
-                .any(|topic| is_named(topic) || is_matched(topic))
-        })
+        topics
+            .iter()
+            .any(|topic| self.state.lists.has(topic) || patterns.match_any(topic))
+    }
+
+    /// Whether every broker can read [`stored_details`].
+    fn stores_details(&self) -> bool {
+        self.state.has_details || self.image.feature_level >= GROUP_DETAILS
+    }
+
+    /// Whether the metadata is as new as that which the target was computed for.
+    fn knows_topics(&self) -> bool {
+        self.image.applied_index >= self.state.metadata_index
     }
 
     fn session_timeout_ms(&self, member: &str) -> Millis {
@@ -315,7 +354,7 @@ impl AssignedGroup {
             true => "Empty",
             false if self.state.kind.is_share() => "Stable",
             false if self.lacks_topics() => "NotReady",
-            false if self.needs_target => "Assigning",
+            false if self.group_epoch != epoch => "Assigning",
             false if members.all(|member| reconcile::has_followed(member, epoch)) => "Stable",
             false => "Reconciling",
         }
@@ -326,33 +365,6 @@ impl AssignedGroup {
         match self.state.kind {
             Kind::Streams(_) => STICKY,
             Kind::Consumer | Kind::Share => target::assignor(&self.state).0,
-        }
-    }
-
-    /// Checks that a member or a standalone consumer may commit offsets. `knows_epochs` is false
-    /// for request versions that predate member epochs, which members must not use.
-    pub(crate) fn check_commit(
-        &self,
-        identity: &Identity,
-        epoch: i32,
-        knows_epochs: bool,
-    ) -> Result<(), ResponseError> {
-        if epoch < 0 && self.state.members.is_empty() {
-            return Ok(());
-        }
-        let member = self.state.members.get(&identity.member_id);
-        let member = member.ok_or(ResponseError::UnknownMemberId)?;
-        match epoch == member.epoch {
-            is_same if member.classic.is_some() => {
-                if is_same {
-                    Ok(())
-                } else {
-                    Err(ResponseError::IllegalGeneration)
-                }
-            }
-            _ if !knows_epochs => Err(ResponseError::UnsupportedVersion),
-            true => Ok(()),
-            false => Err(ResponseError::StaleMemberEpoch),
         }
     }
 

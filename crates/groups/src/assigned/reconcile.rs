@@ -3,6 +3,8 @@
 //! The member first revokes the partitions that it loses. It gets a new partition once no other
 //! member owns that partition.
 
+use std::collections::BTreeMap;
+
 use uuid::Uuid;
 
 use super::partitions::Partitions;
@@ -36,6 +38,16 @@ pub(super) fn step(
     let mut assigned = kept;
     let missing = member.target.without(&assigned);
     assigned.extend(missing.iter().filter(|(topic, at)| is_free(*topic, *at)));
+    let mut assigned_at: BTreeMap<i32, Partitions> = BTreeMap::new();
+    for (topic, at) in assigned.iter() {
+        let since = member
+            .owned_since(topic, at)
+            .filter(|_| member.assigned.contains(topic, at));
+        assigned_at
+            .entry(since.unwrap_or(group_epoch))
+            .or_default()
+            .insert(topic, at);
+    }
     let previous_epoch = if member.epoch == group_epoch {
         member.previous_epoch
     } else {
@@ -45,6 +57,7 @@ pub(super) fn step(
         epoch: group_epoch,
         previous_epoch,
         assigned,
+        assigned_at,
         revoking: Partitions::default(),
         ..member.clone()
     }

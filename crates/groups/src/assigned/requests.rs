@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError;
 use super::kind::Kind;
 use super::partitions::Partitions;
 use super::stored::{ClassicMember, Subscription};
+use super::topic_lists::TopicList;
 use crate::group_type::GroupType;
 use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
 
@@ -38,6 +39,8 @@ pub struct Heartbeat {
     pub owned: Option<Partitions>,
     /// The member uses the classic protocol.
     pub classic: Option<ClassicMember>,
+    /// A classic member joins with the id that it has. It cannot replace a static member.
+    pub rejoins: bool,
     /// The type of group that the member belongs to.
     pub kind: MemberKind,
 }
@@ -83,11 +86,14 @@ impl Heartbeat {
         }
     }
 
-    /// Whether this is a full heartbeat, which a member sends after a failed request. The member
-    /// may not know its assignment then.
-    pub(super) fn is_full(&self) -> bool {
+    /// Whether the member may have missed the response with its assignment. After a failed request,
+    /// a consumer sends all fields, and a member of a streams group reports its tasks.
+    pub(super) fn may_lack(&self, assigned: &Partitions) -> bool {
+        if self.streams().is_some() {
+            return self.owned.as_ref().is_some_and(|owned| owned != assigned);
+        }
         self.rebalance_timeout_ms.is_some()
-            && (self.topics.is_some() || self.pattern.is_some() || self.streams().is_some())
+            && (self.topics.is_some() || self.pattern.is_some())
             && self.owned.is_some()
     }
 
@@ -104,11 +110,7 @@ impl Heartbeat {
 
     /// The subscription after this request.
     pub(super) fn subscription(&self, before: &Subscription) -> Subscription {
-        let topics = self.topics.clone().map(|mut topics| {
-            topics.sort();
-            topics.dedup();
-            topics
-        });
+        let topics = self.topics.clone().map(TopicList::new);
         Subscription {
             topics: topics.unwrap_or_else(|| before.topics.clone()),
             pattern: (self.pattern.clone()).unwrap_or_else(|| before.pattern.clone()),
@@ -117,7 +119,7 @@ impl Heartbeat {
 }
 
 /// Response to a heartbeat.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Accepted {
     /// The id that the member must use in later requests.
     pub member_id: String,

@@ -1,12 +1,14 @@
 //! The persisted state of a group with broker-side assignment: its members with their
 //! subscriptions, assignments and epochs. A new leader resumes from this state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::kind::Kind;
 use super::partitions::Partitions;
+use super::topic_lists::{TopicList, TopicLists};
 use crate::streams::client::StreamsClient;
 
 /// Estimated memory of a member besides its texts and partitions.
@@ -17,12 +19,12 @@ const MEMBER_BYTES: usize = 512;
 pub struct StoredAssignedGroup {
     /// Grows with every change, so that none is applied twice or out of order; 0 if no member has ever joined.
     pub revision: u64,
-    /// Grows with every new target assignment.
+    /// The assignment epoch: the group epoch for which the target assignment was computed.
     pub epoch: i32,
     /// Index of the metadata that the target assignment was made for. An older image that lacks a topic does not
     /// prove that it was deleted.
     pub metadata_index: u64,
-    /// By member id.
+    /// By member id. Changed only through `insert` and `remove`, which keep the totals.
     pub members: BTreeMap<String, Member>,
     /// Revision of the last change that removed a member. What was allowed before may not be any more.
     pub removed_at: u64,
@@ -31,6 +33,14 @@ pub struct StoredAssignedGroup {
     /// What it is stored with says so.
     #[serde(skip)]
     pub kind: Kind,
+    /// The group is persisted with [details](super::stored_details).
+    #[serde(skip)]
+    pub(crate) has_details: bool,
+    #[serde(skip)]
+    pub(crate) lists: TopicLists,
+    /// Estimated memory of the members, without their topic lists.
+    #[serde(skip)]
+    pub(crate) members_bytes: usize,
 }
 
 /// A member of a consumer group. Persisted.
@@ -65,6 +75,10 @@ pub struct Member {
     /// Set in a streams group, which stores it in a part of its own.
     #[serde(skip)]
     pub streams: Option<StreamsClient>,
+    /// `assigned` and `revoking`, by the epoch in which the member received them. Persisted in the
+    /// group's details, so it is incomplete for a member from before feature level 11.
+    #[serde(skip)]
+    pub assigned_at: BTreeMap<i32, Partitions>,
 }
 
 /// What is only known of members with the classic protocol. Persisted.
@@ -74,13 +88,16 @@ pub struct ClassicMember {
     pub session_timeout_ms: i32,
     /// Names of its assignors, preferred first.
     pub protocols: Vec<String>,
+    /// Version of its embedded subscription. Persisted in the group's details.
+    #[serde(skip)]
+    pub embedded_version: i16,
 }
 
 /// What a member wants to read. Persisted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Subscription {
     /// Names of topics, ordered.
-    pub topics: Vec<String>,
+    pub topics: TopicList,
     /// Regular expression for names of topics; empty for none.
     pub pattern: String,
 }
@@ -99,9 +116,42 @@ pub(crate) struct Changes {
     /// consumer group. Encoded in the command's tag.
     #[serde(skip)]
     pub kind: Option<Kind>,
+    /// The changes are persisted with [details](super::stored_details).
+    #[serde(skip)]
+    pub has_details: bool,
+    /// Ids of the members that keep their stored topic lists. Encoded in the details.
+    #[serde(skip)]
+    pub same_topics: BTreeSet<String>,
 }
 
 impl StoredAssignedGroup {
+    /// Adds or replaces a member.
+    pub(crate) fn insert(&mut self, id: String, mut member: Member) {
+        self.lists.add(&mut member.subscription.topics);
+        self.remove(&id);
+        self.members_bytes += id.len() + member.bytes();
+        self.members.insert(id, member);
+    }
+
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        self.lists.remove(&member.subscription.topics);
+        self.members_bytes -= id.len() + member.bytes();
+        Some(member)
+    }
+
+    pub(crate) fn take_members(&mut self) -> BTreeMap<String, Member> {
+        (self.lists, self.members_bytes) = Default::default();
+        std::mem::take(&mut self.members)
+    }
+
+    /// Computes the totals, which are not persisted.
+    pub(crate) fn index_decoded(&mut self) {
+        for (id, member) in self.take_members() {
+            self.insert(id, member);
+        }
+    }
+
     /// Applies changes that follow on what is stored; false if they don't.
     pub(crate) fn apply(&mut self, changes: Changes, stamp: i64) -> bool {
         let follows = if changes.is_whole {
@@ -113,16 +163,23 @@ impl StoredAssignedGroup {
             return false;
         }
         if changes.is_whole {
-            self.members.clear();
+            self.take_members();
             self.removed_at = changes.revision;
             // A group of another type may have had this id.
             self.kind = Kind::Consumer;
         }
         for (id, member) in changes.members {
             match member {
-                Some(member) => drop(self.members.insert(id, member)),
+                Some(mut member) => {
+                    if changes.same_topics.contains(&id)
+                        && let Some(stored) = self.members.get(&id)
+                    {
+                        member.subscription.topics = stored.subscription.topics.clone();
+                    }
+                    self.insert(id, member);
+                }
                 None => {
-                    self.members.remove(&id);
+                    self.remove(&id);
                     self.removed_at = changes.revision;
                 }
             }
@@ -131,6 +188,7 @@ impl StoredAssignedGroup {
         self.epoch = changes.epoch;
         self.metadata_index = changes.metadata_index;
         self.stamp = stamp;
+        self.has_details |= changes.has_details;
         if let Some(kind) = changes.kind {
             self.kind = kind;
         }
@@ -153,9 +211,7 @@ impl StoredAssignedGroup {
 
     /// Estimated memory, in bytes.
     pub fn bytes(&self) -> usize {
-        let members = self.members.iter();
-        let members = members.map(|(id, member)| id.len() + member.bytes());
-        members.sum::<usize>() + self.kind.bytes()
+        self.members_bytes + self.lists.bytes() + self.kind.bytes()
     }
 }
 
@@ -165,7 +221,20 @@ pub(crate) fn generation(revision: u64) -> i32 {
 }
 
 impl Member {
-    /// Estimated memory, in bytes.
+    /// The epoch since which the member may read a partition without interruption.
+    pub(crate) fn owned_since(&self, topic: Uuid, partition: i32) -> Option<i32> {
+        let has = |partitions: &Partitions| partitions.contains(topic, partition);
+        if !has(&self.assigned) && !has(&self.revoking) {
+            return None;
+        }
+        let known = self
+            .assigned_at
+            .iter()
+            .find(|(_, partitions)| has(partitions));
+        Some(known.map_or(self.previous_epoch.max(1), |(epoch, _)| *epoch))
+    }
+
+    /// Estimated memory in bytes, without the shared topic list.
     pub fn bytes(&self) -> usize {
         MEMBER_BYTES
             + self.instance_id.as_ref().map_or(0, String::len)
@@ -174,6 +243,11 @@ impl Member {
             + self.chosen_bytes()
             + self.assigned.bytes()
             + self.revoking.bytes()
+            + self
+                .assigned_at
+                .values()
+                .map(Partitions::bytes)
+                .sum::<usize>()
             + self.target.bytes()
             + self
                 .classic
@@ -183,17 +257,8 @@ impl Member {
                 .sum::<usize>()
     }
 
-    /// Bytes whose number the client chooses, and of which a group has room for so many.
+    /// Bytes that count against the group's limit, besides the topic list.
     pub(crate) fn chosen_bytes(&self) -> usize {
-        self.subscription.bytes() + self.streams.as_ref().map_or(0, StreamsClient::bytes)
-    }
-}
-
-impl Subscription {
-    /// Bytes whose number the client chooses.
-    pub fn bytes(&self) -> usize {
-        let topics = self.topics.iter();
-        let topics = topics.map(|name| size_of::<String>() + name.len());
-        topics.sum::<usize>() + self.pattern.len()
+        self.subscription.pattern.len() + self.streams.as_ref().map_or(0, StreamsClient::bytes)
     }
 }

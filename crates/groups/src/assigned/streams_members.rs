@@ -12,14 +12,13 @@ use uuid::Uuid;
 use super::partitions::Partitions;
 use super::stored::{self, Member};
 use super::{AssignedGroup, Heartbeat, Refused};
-use crate::command::TopicCommit;
 use crate::live_group::Millis;
 use crate::streams::assignor::{Offsets, Work, Worker, assign};
 use crate::streams::endpoints;
 use crate::streams::plan::{Plan, check, plan};
 use crate::streams::requests::{StreamsAnswer, StreamsHeartbeat};
 use crate::streams::status::{Status, StatusCode};
-use crate::streams::tasks::{self, Role};
+use crate::streams::tasks;
 
 /// The leader's in-memory state of a streams group, in addition to the stored state.
 #[derive(Default)]
@@ -54,7 +53,7 @@ impl AssignedGroup {
     pub(super) fn follow_image(&mut self, before: &Image) {
         if let Some(topology) = self.state.kind.topology() {
             self.streams.plan = plan(topology, &self.image);
-            self.needs_target |= configs(self, before) != configs(self, &self.image);
+            self.topics_changed |= configs(self, before) != configs(self, &self.image);
         }
     }
 
@@ -164,38 +163,18 @@ impl AssignedGroup {
         ids.zip(assign(&work)).collect()
     }
 
-    /// Whether a member may commit offsets with its previous epoch, because it has kept these
-    /// partitions or the tasks that read them. The commit may have been sent before the response
-    /// with the current epoch arrived.
-    pub(crate) fn has_kept(&self, id: &str, epoch: i32, topics: &[TopicCommit]) -> bool {
-        let member = self.state.members.get(id);
-        let Some(member) = member.filter(|it| epoch > 0 && epoch == it.previous_epoch) else {
-            return false;
-        };
-        let reads = |topic: &TopicCommit, partition: i32| {
-            let Some(topology) = self.state.kind.topology() else {
-                return member.assigned.contains(topic.id, partition);
-            };
-            let mut subtopologies = topology.subtopologies.iter().enumerate();
-            subtopologies.any(|(position, subtopology)| {
-                let id = tasks::id(Role::Active, position);
-                member.assigned.contains(id, partition)
-                    && subtopology.inputs().any(|name| *name == topic.name)
-            })
-        };
-        topics.iter().all(|topic| {
-            let mut partitions = topic.partitions.iter();
-            partitions.all(|it| reads(topic, it.partition))
-        })
-    }
-
     /// The streams-specific response fields other than the member's tasks.
     pub(super) fn streams_answer(&self, heartbeat: &Heartbeat) -> Option<StreamsAnswer> {
         let told = heartbeat.streams()?;
         let topology = self.state.kind.topology()?;
         let member = self.state.members.get(&heartbeat.member_id)?;
-        // Any change of the members gets another revision.
-        let endpoints_epoch = stored::generation(self.state.revision);
+        let mut clients = self.state.members.values().flat_map(|it| &it.streams);
+        let endpoints_epoch = if clients.any(|client| client.endpoint.is_some()) {
+            // Any change of the members gets another revision.
+            stored::generation(self.state.revision + 1)
+        } else {
+            0
+        };
         let members = self.state.members.values();
         let answering =
             members.filter_map(|member| Some((member.streams.as_ref()?, &member.assigned)));
@@ -215,11 +194,6 @@ impl AssignedGroup {
         })
     }
 
-    /// Whether the metadata is as new as that which the target was made for.
-    fn knows_topics(&self) -> bool {
-        self.image.applied_index >= self.state.metadata_index
-    }
-
     fn statuses(&self, told: &StreamsHeartbeat, member: &Member) -> Vec<Status> {
         let (Some(client), Some(topology)) = (&member.streams, self.state.kind.topology()) else {
             return Vec::new();
@@ -233,8 +207,11 @@ impl AssignedGroup {
             );
             add(StatusCode::StaleTopology, detail);
         }
-        if self.needs_target {
-            let detail = "The group is waiting for more members before it assigns tasks.";
+        if self.group_epoch != self.state.epoch {
+            let detail = match self.streams.assigns_at {
+                Some(_) => "The group is waiting for more members before it assigns tasks.",
+                None => "The next assignment waits for group.streams.assignment.interval.ms.",
+            };
             add(StatusCode::AssignmentDelayed, detail.to_owned());
         }
         let fault = self.streams.plan.fault.as_ref();

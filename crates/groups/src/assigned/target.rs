@@ -116,9 +116,8 @@ impl<'a> Patterns<'a> {
         Patterns(parsed.collect())
     }
 
-    /// `None` for a subscription without one.
-    pub(super) fn get(&self, text: &str) -> Option<&Pattern> {
-        self.0.get(text)
+    pub(super) fn match_any(&self, topic: &str) -> bool {
+        self.0.values().any(|pattern| pattern.matches(topic))
     }
 }
 

@@ -2,6 +2,7 @@
 //! changes.
 
 mod clients;
+mod epochs;
 mod streams;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 use self::clients::{Client, World, partitions, topic};
 use super::{AWAY, Heartbeat, LEAVE};
 use crate::command::{PartitionCommit, TopicCommit};
+use crate::membership::{Committer, Membership};
 
 fn error(world: &mut World, heartbeat: Heartbeat) -> ResponseError {
     world.send(heartbeat).expect_err("a refusal").error
@@ -25,19 +27,19 @@ fn a_second_member_gets_partitions_only_after_the_first_has_given_them_up() {
     let mut world = World::new(&[4]);
     let (mut one, mut two) = (Client::new("one"), Client::new("two"));
     one.beat(&mut world);
-    assert_eq!((one.epoch, &one.owned), (1, &partitions(0..4)));
+    assert_eq!((one.epoch, &one.owned), (2, &partitions(0..4)));
     two.beat(&mut world);
-    assert_eq!((two.epoch, &two.owned), (2, &partitions(0..0)), "it waits");
+    assert_eq!((two.epoch, &two.owned), (3, &partitions(0..0)), "it waits");
     one.beat(&mut world);
     assert_eq!(
         (one.epoch, &one.owned),
-        (1, &partitions(0..2)),
+        (2, &partitions(0..2)),
         "it gives up two"
     );
     two.beat(&mut world);
     assert_eq!(two.owned, partitions(0..0), "they may still be read");
     one.beat(&mut world);
-    assert_eq!(one.epoch, 2);
+    assert_eq!(one.epoch, 3);
     two.beat(&mut world);
     assert_eq!(two.owned, partitions(2..4));
     assert_eq!(world.group.phase(), "Stable");
@@ -123,7 +125,7 @@ fn epochs_and_ids_that_are_not_the_members_are_fenced() {
     };
     assert_eq!(error(&mut world, nobody), ResponseError::UnknownMemberId);
     one.beat(&mut world);
-    for epoch in [2, 100] {
+    for epoch in [3, 100] {
         let newer = Heartbeat {
             epoch,
             ..one.heartbeat()
@@ -135,16 +137,16 @@ fn epochs_and_ids_that_are_not_the_members_are_fenced() {
         two.beat(&mut world);
         one.beat(&mut world);
     }
-    assert_eq!((one.epoch, two.epoch), (2, 2));
-    // The response that told of epoch 2 may have been lost.
+    assert_eq!((one.epoch, two.epoch), (3, 3));
+    // The response that told of epoch 3 may have been lost.
     let mut before = Heartbeat {
-        epoch: 1,
+        epoch: 2,
         owned: Some(one.owned.clone()),
         ..one.heartbeat()
     };
     assert_eq!(
         world.send(before.clone()).map(|accepted| accepted.epoch),
-        Ok(2)
+        Ok(3)
     );
     before.owned = Some(partitions(0..2));
     assert_eq!(error(&mut world, before), ResponseError::FencedMemberEpoch);
@@ -265,7 +267,7 @@ fn an_offset_may_come_with_the_epoch_before_if_its_partition_has_stayed() {
                 metadata: String::new(),
             }],
         };
-        world.group.has_kept("one", epoch, &[commit])
+        world.may_commit("one", epoch, &[commit])
     };
     for partition in 0..4 {
         let has_it = one.owned.contains(topic(0), partition);
@@ -283,20 +285,27 @@ fn only_members_in_their_epoch_commit_offsets() {
         member_id: id.to_owned(),
         instance_id: None,
     };
-    assert_eq!(world.group.check_commit(&identity(""), -1, true), Ok(()));
+    assert!(world.may_commit("", -1, &[]));
     one.beat(&mut world);
-    let check = |id, epoch, knows| world.group.check_commit(&identity(id), epoch, knows);
-    assert_eq!(check("one", 1, true), Ok(()));
-    assert_eq!(check("one", 0, true), Err(ResponseError::StaleMemberEpoch));
+    let check = |id, epoch, knows_epochs| {
+        let identity = identity(id);
+        let committer = Committer {
+            knows_epochs,
+            ..Committer::new(&identity, epoch)
+        };
+        world.group.check_commit(committer, &[])
+    };
+    assert_eq!(check("one", 2, true), Ok(()));
+    assert_eq!(check("one", 3, true), Err(ResponseError::StaleMemberEpoch));
     assert_eq!(
-        check("one", 1, false),
+        check("one", 2, false),
         Err(ResponseError::UnsupportedVersion)
     );
     assert_eq!(check("", -1, true), Err(ResponseError::UnknownMemberId));
     assert_eq!(world.group.check_fetch(None, -1), Ok(()));
-    assert_eq!(world.group.check_fetch(Some("one"), 1), Ok(()));
+    assert_eq!(world.group.check_fetch(Some("one"), 2), Ok(()));
     assert_eq!(
-        world.group.check_fetch(Some("one"), 2),
+        world.group.check_fetch(Some("one"), 3),
         Err(ResponseError::StaleMemberEpoch)
     );
     assert_eq!(

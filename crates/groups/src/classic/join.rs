@@ -7,6 +7,7 @@ use super::{
 };
 use crate::command::MemberRecord;
 use crate::live_group::{Millis, Token};
+use crate::membership::Membership;
 
 impl ClassicGroup {
     /// Handles JoinGroup. The response is an effect, now or when the rebalance is complete.

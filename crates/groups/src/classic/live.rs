@@ -46,6 +46,14 @@ impl LiveGroup for ClassicGroup {
         self.complete_join_when_ready(now);
     }
 
+    fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    fn continue_after(&mut self, revision: u64) {
+        self.revision = self.revision.max(revision);
+    }
+
     fn next_deadline(&self) -> Option<Millis> {
         self.next_session_end()
     }

@@ -9,7 +9,8 @@
 //! - From the first completed rebalance on, a group with members has exactly one group leader.
 //! - The generation never decreases.
 //! - A member has at most one pending JoinGroup and one pending SyncGroup.
-//!
+//! - A member keeps its assignment until the next one is stored, because a cooperative consumer
+//!   continues to read during a rebalance.
 
 mod join;
 mod live;
@@ -29,9 +30,11 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
 use self::members::{Member, Members};
-pub use self::requests::{Answer, Identity, Join, JoinRefused, Joined, JoinedMember, Sync, Synced};
-use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup};
+pub use self::requests::{Answer, Join, JoinRefused, Joined, JoinedMember, Sync, Synced};
+use super::command::{GroupCommand, GroupRecord, MemberRecord, StoreGroup, TopicCommit};
 use super::live_group::{Millis, Token};
+pub use super::membership::Identity;
+use super::membership::{Committer, Membership};
 
 /// A new member is removed if its join is not complete after this time.
 const NEW_MEMBER_JOIN_MS: Millis = 5 * 60 * 1000;
@@ -117,6 +120,8 @@ pub(crate) struct ClassicGroup {
     /// Members that have not sent SyncGroup by then are removed.
     sync_deadline: Option<Millis>,
     stores_in_flight: u32,
+    /// The stored state may still be that of a consumer group with members.
+    is_downgraded: bool,
     effects: Vec<Effect>,
 }
 
@@ -144,7 +149,7 @@ impl ClassicGroup {
         let instances = records
             .filter_map(|record| Some((record.instance_id.clone()?, record.id.clone())))
             .collect();
-        ClassicGroup {
+        let mut group = ClassicGroup {
             id: id.to_owned(),
             limits,
             phase: if members.is_empty() {
@@ -162,8 +167,27 @@ impl ClassicGroup {
             pending: BTreeMap::new(),
             sync_deadline: None,
             stores_in_flight: 0,
+            is_downgraded: false,
             effects: Vec::new(),
+        };
+        // After a downgrade, a rebalance elects the member that assigns partitions.
+        if group.has_members() && group.leader.is_none() {
+            group.prepare_rebalance(now);
         }
+        group
+    }
+
+    /// Takes over the members of a consumer group, and proposes the record that replaces it.
+    pub(crate) fn downgraded(
+        id: &str,
+        limits: Limits,
+        record: &GroupRecord,
+        now: Millis,
+    ) -> ClassicGroup {
+        let mut group = ClassicGroup::restore(id, limits, record, now);
+        group.is_downgraded = true;
+        group.store(None, OnStored::Nothing);
+        group
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -189,84 +213,15 @@ impl ClassicGroup {
         self.members.values().map(Member::record)
     }
 
-    /// Checks that a member, or a consumer that is no member, may commit offsets now.
-    pub(crate) fn check_commit(
-        &mut self,
-        identity: &Identity,
-        generation: i32,
-        now: Millis,
-    ) -> Result<(), ResponseError> {
-        let anonymous = identity.member_id.is_empty() && identity.instance_id.is_none();
-        if generation < 0 && self.phase == Phase::Empty {
-            return Ok(());
-        }
-        if generation < 0 && anonymous {
-            return Err(ResponseError::UnknownMemberId);
-        }
-        self.check_member(identity)?;
-        self.check_generation(generation)?;
-        self.extend_session(&identity.member_id, now);
-        match self.phase {
-            Phase::Completing { .. } => Err(ResponseError::RebalanceInProgress),
-            _ => Ok(()),
-        }
-    }
-
-    /// Checks that a member may commit offsets in a transaction. Old clients don't say who they are, and are
-    /// trusted. A rebalance in progress does not matter: the member still owns what it has read.
-    pub(crate) fn check_transactional_commit(
-        &self,
-        identity: &Identity,
-        generation: i32,
-    ) -> Result<(), ResponseError> {
-        let is_anonymous = identity.member_id.is_empty() && identity.instance_id.is_none();
-        if generation < 0 && (is_anonymous || self.phase == Phase::Empty) {
-            return Ok(());
-        }
-        self.check_member(identity)?;
-        self.check_generation(generation)
-    }
-
     /// Removes a member. A tool may name a static one by its instance id alone.
     pub(crate) fn leave(&mut self, identity: &Identity, now: Millis) -> Result<(), ResponseError> {
         if identity.instance_id.is_none() && self.pending.remove(&identity.member_id).is_some() {
             self.complete_join_when_ready(now);
             return Ok(());
         }
-        let id = match &identity.instance_id {
-            Some(instance) => {
-                let id = self
-                    .instances
-                    .get(instance)
-                    .ok_or(ResponseError::UnknownMemberId)?;
-                if !identity.member_id.is_empty() && *id != identity.member_id {
-                    return Err(ResponseError::FencedInstanceId);
-                }
-                id.clone()
-            }
-            None if self.members.contains_key(&identity.member_id) => identity.member_id.clone(),
-            None => return Err(ResponseError::UnknownMemberId),
-        };
+        let id = self.find_leaving(identity)?;
         self.remove_member(&id, now);
         Ok(())
-    }
-
-    /// Checks that the member is in the group, and that no other process has taken its instance id.
-    fn check_member(&self, identity: &Identity) -> Result<(), ResponseError> {
-        if let Some(instance) = &identity.instance_id {
-            match self.instances.get(instance) {
-                None => return Err(ResponseError::UnknownMemberId),
-                Some(id) if *id != identity.member_id => {
-                    return Err(ResponseError::FencedInstanceId);
-                }
-                Some(_) => {}
-            }
-        }
-        if self.members.contains_key(&identity.member_id) {
-            Ok(())
-        } else {
-            Err(ResponseError::UnknownMemberId)
-        }
     }
 
     fn check_generation(&self, generation: i32) -> Result<(), ResponseError> {
@@ -310,8 +265,41 @@ impl ClassicGroup {
             group: self.id.clone(),
             record,
         };
-        self.effects
-            .push(Effect::Propose(GroupCommand::StoreGroup(store), then));
+        let command = if self.is_downgraded {
+            GroupCommand::ReplaceGroup(store)
+        } else {
+            GroupCommand::StoreGroup(store)
+        };
+        self.effects.push(Effect::Propose(command, then));
+    }
+}
+
+impl Membership for ClassicGroup {
+    fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    fn has_member(&self, id: &str) -> bool {
+        self.members.contains_key(id)
+    }
+
+    fn holder_of(&self, instance: &str) -> Option<&String> {
+        self.instances.get(instance)
+    }
+
+    fn check_member_commit(
+        &self,
+        committer: Committer<'_>,
+        _topics: &[TopicCommit],
+    ) -> Result<(), ResponseError> {
+        self.check_member(committer.identity)?;
+        self.check_generation(committer.epoch)?;
+        match self.phase {
+            Phase::Completing { .. } if !committer.is_transactional => {
+                Err(ResponseError::RebalanceInProgress)
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -1,7 +1,5 @@
 //! Rebalances: when one starts, which members it waits for, and how it ends.
 
-use std::collections::BTreeMap;
-
 use kafka_protocol::ResponseError;
 
 use super::{ClassicGroup, JoinedMember, OnStored, Phase, millis};
@@ -95,7 +93,6 @@ impl ClassicGroup {
         self.protocol = self.select_protocol();
         self.phase = Phase::Completing { storing: false };
         self.sync_deadline = Some(now + self.rebalance_timeout());
-        self.members.assign(BTreeMap::new());
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             let joined = self.joined(&id);

@@ -5,14 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 
-/// Ids in a member's request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
-    /// Empty in a new member's first request.
-    pub member_id: String,
-    /// `group.instance.id` of a static member.
-    pub instance_id: Option<String>,
-}
+use crate::membership::Identity;
 
 /// JoinGroup request.
 #[derive(Clone, Debug, Default)]
@@ -87,8 +80,17 @@ pub struct JoinedMember {
 pub struct JoinRefused {
     /// Error code of the response.
     pub error: ResponseError,
-    /// With MEMBER_ID_REQUIRED the new id, else the one in the request.
+    /// With MEMBER_ID_REQUIRED the new id, else the one in the request, or empty.
     pub member_id: String,
+}
+
+impl From<ResponseError> for JoinRefused {
+    fn from(error: ResponseError) -> JoinRefused {
+        JoinRefused {
+            error,
+            member_id: String::new(),
+        }
+    }
 }
 
 /// SyncGroup request.

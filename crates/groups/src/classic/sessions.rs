@@ -5,6 +5,7 @@ use kafka_protocol::ResponseError;
 
 use super::{ClassicGroup, Identity, Phase, millis};
 use crate::live_group::Millis;
+use crate::membership::Membership;
 
 impl ClassicGroup {
     /// Extends the session of a member.
@@ -24,7 +25,7 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn extend_session(&mut self, id: &str, now: Millis) {
+    pub(crate) fn extend_session(&mut self, id: &str, now: Millis) {
         if let Some(member) = self.members.get_mut(id) {
             member.deadline = now + millis(member.record().session_timeout_ms);
         }

@@ -5,6 +5,7 @@ use kafka_protocol::ResponseError;
 
 use super::{ClassicGroup, OnStored, Phase, Sync, Synced};
 use crate::live_group::{Millis, Token};
+use crate::membership::Membership;
 
 impl ClassicGroup {
     /// Handles SyncGroup. The response is an effect, now or when the leader's assignments are stored.

@@ -385,7 +385,10 @@ fn the_replaced_static_member_is_fenced() {
     };
     let fenced = Err(ResponseError::FencedInstanceId);
     assert_eq!(story.group.heartbeat(&old, 1, story.now), fenced);
-    assert_eq!(story.group.check_commit(&old, 1, story.now), fenced);
+    assert_eq!(
+        story.group.check_commit(Committer::new(&old, 1), &[]),
+        fenced
+    );
     assert_eq!(
         story.group.leave(&old, story.now),
         Err(ResponseError::FencedInstanceId)
@@ -410,7 +413,10 @@ fn a_new_leader_lets_members_go_on_with_their_generation() {
     assert_eq!(after.heartbeat("fresh-a", 2), Ok(()));
     assert_eq!(after.heartbeat("fresh-b", 2), Ok(()));
     let identity = member("fresh-b");
-    assert_eq!(after.group.check_commit(&identity, 2, 0), Ok(()));
+    assert_eq!(
+        after.group.check_commit(Committer::new(&identity, 2), &[]),
+        Ok(())
+    );
     let sync = after.sync("fresh-b", 2, &[]);
     assert_eq!(after.synced(sync), Ok("two".into()));
     after.wait(SESSION);
@@ -439,32 +445,37 @@ fn a_rebalance_lost_in_a_failover_is_done_again() {
 fn commits_need_the_present_generation_and_a_settled_group() {
     let mut story = Story::of_two();
     let (a, nobody) = (member("fresh-a"), Identity::default());
-    assert_eq!(story.group.check_commit(&a, 2, 0), Ok(()));
+    assert_eq!(story.group.check_commit(Committer::new(&a, 2), &[]), Ok(()));
     assert_eq!(
-        story.group.check_commit(&a, 1, 0),
+        story.group.check_commit(Committer::new(&a, 1), &[]),
         Err(ResponseError::IllegalGeneration)
     );
     assert_eq!(
-        story.group.check_commit(&nobody, -1, 0),
+        story.group.check_commit(Committer::new(&nobody, -1), &[]),
         Err(ResponseError::UnknownMemberId)
     );
     assert_eq!(
-        story.group.check_commit(&member("x"), 2, 0),
+        story
+            .group
+            .check_commit(Committer::new(&member("x"), 2), &[]),
         Err(ResponseError::UnknownMemberId)
     );
     story.join(request("fresh-a"));
     assert_eq!(
-        story.group.check_commit(&a, 2, 0),
+        story.group.check_commit(Committer::new(&a, 2), &[]),
         Ok(()),
         "a last commit while others join"
     );
     story.join(request("fresh-b"));
     assert_eq!(
-        story.group.check_commit(&a, 3, 0),
+        story.group.check_commit(Committer::new(&a, 3), &[]),
         Err(ResponseError::RebalanceInProgress)
     );
-    let mut empty = Story::new();
-    assert_eq!(empty.group.check_commit(&nobody, -1, 0), Ok(()));
+    let empty = Story::new();
+    assert_eq!(
+        empty.group.check_commit(Committer::new(&nobody, -1), &[]),
+        Ok(())
+    );
 }
 
 #[test]

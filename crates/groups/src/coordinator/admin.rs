@@ -1,20 +1,15 @@
 //! Describes, lists and deletes consumer groups.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use kafka_protocol::ResponseError;
-use tokio::time::Instant;
 
-use super::term::Term;
-use super::{Coordinator, STORE_TIMEOUT};
+use super::Coordinator;
 use crate::command::{DeleteGroup, GroupCommand, MemberRecord};
+use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::live_group::LiveGroup;
 use crate::machine::Outcome;
-
-/// Interval of checks whether a group is stored as empty.
-const SETTLE_POLL: Duration = Duration::from_millis(5);
 
 /// A group in DescribeGroups and ListGroups.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,83 +29,69 @@ pub struct Description {
 impl Coordinator {
     /// Describes a group; `None` if it does not exist.
     pub fn describe(&self, group: &str) -> Result<Option<Description>, ResponseError> {
-        let mut term = self.serving()?;
-        Ok(self.describe_in(&mut term, group))
+        let mut locked = self.lock(group)?;
+        if !locked.exists() {
+            return Ok(None);
+        }
+        let group_type = locked.group().group_type();
+        Ok(Some(match locked.group() {
+            Group::Assigned(live) => Description {
+                state: live.phase(),
+                protocol_type: group_type.name().to_owned(),
+                group_type,
+                ..Description::default()
+            },
+            Group::Classic(live) => Description {
+                state: live.phase().name(),
+                protocol_type: live.protocol_type().to_string(),
+                protocol: live.protocol().unwrap_or_default().to_string(),
+                members: live.members().cloned().collect(),
+                group_type,
+            },
+        }))
     }
 
     /// Describes all live and stored groups, ordered by id. Fails unless this replica is serving.
     pub fn list(&self) -> Result<Vec<(String, Description)>, ResponseError> {
-        let mut term = self.serving()?;
-        let live = term.classic.ids().chain(term.consumer.ids());
-        let mut ids: BTreeSet<String> = live.cloned().collect();
+        let mut ids: BTreeSet<String> = self.serving()?.ids().cloned().collect();
         ids.extend(self.state().groups.keys().cloned());
-        let describe = |id: String| {
-            self.describe_in(&mut term, &id)
-                .map(|description| (id, description))
-        };
-        Ok(ids.into_iter().filter_map(describe).collect())
+        let mut listed = Vec::new();
+        for id in ids {
+            listed.extend(self.describe(&id)?.map(|description| (id, description)));
+        }
+        Ok(listed)
     }
 
     /// Deletes a group without members, and its offsets.
     pub async fn delete(&self, group: &str) -> Result<(), ResponseError> {
-        let deadline = Instant::now() + STORE_TIMEOUT;
-        while !self.is_settled_and_empty(group)? {
-            // The last member has left, and the group's new record is not committed yet.
-            if Instant::now() > deadline {
-                return Err(ResponseError::CoordinatorNotAvailable);
+        let (write, checked) = {
+            let mut locked = self.lock(group)?;
+            if !locked.exists() {
+                return Err(ResponseError::GroupIdNotFound);
             }
-            tokio::time::sleep(SETTLE_POLL).await;
-        }
-        let delete = DeleteGroup {
-            group: group.to_string(),
+            if locked.group().membership().has_members() {
+                return Err(ResponseError::NonEmptyGroup);
+            }
+            let checked = (locked.entry().serial, locked.group().revision());
+            let group = group.to_owned();
+            (
+                locked.write(GroupCommand::DeleteGroup(DeleteGroup { group })),
+                checked,
+            )
         };
-        match self.propose(GroupCommand::DeleteGroup(delete)).await? {
-            Outcome::NotEmpty => Err(ResponseError::NonEmptyGroup),
-            Outcome::UnknownGroup => Err(ResponseError::GroupIdNotFound),
-            _ => Ok(()),
+        if self.outcome(write).await? == Outcome::NotEmpty {
+            return Err(ResponseError::NonEmptyGroup);
         }
-    }
-
-    /// Whether a group without members is stored as empty. An error if it has members.
-    fn is_settled_and_empty(&self, group: &str) -> Result<bool, ResponseError> {
-        let mut term = self.serving()?;
-        let settled = term.classic.get(group).is_none_or(LiveGroup::is_idle)
-            && term.consumer.get(group).is_none_or(LiveGroup::is_idle);
-        match self.describe_in(&mut term, group) {
-            None => Err(ResponseError::GroupIdNotFound),
-            Some(description) if description.state != "Empty" => Err(ResponseError::NonEmptyGroup),
-            Some(_) => Ok(settled),
+        // A classic group stays live while it has issued member ids that no client has used.
+        let mut term = self.lock_term();
+        let is_unchanged = term.get(group).is_some_and(|live| {
+            (live.serial, live.group.revision()) == checked
+                && live.group.group_type() == GroupType::Classic
+                && !live.group.membership().has_members()
+        });
+        if is_unchanged {
+            term.remove(group);
         }
-    }
-
-    fn describe_in(&self, term: &mut Term, group: &str) -> Option<Description> {
-        if let Some(consumer) = self.consumer_group(term, group) {
-            let group_type = consumer.state().kind.group_type();
-            let description = Description {
-                state: consumer.phase(),
-                protocol_type: group_type.name().to_owned(),
-                group_type,
-                ..Description::default()
-            };
-            term.consumer.settle(group);
-            return Some(description);
-        }
-        if let Some(classic) = self.classic_group(term, group) {
-            let description = Description {
-                state: classic.phase().name(),
-                protocol_type: classic.protocol_type().to_string(),
-                protocol: classic.protocol().unwrap_or_default().to_string(),
-                members: classic.members().cloned().collect(),
-                group_type: GroupType::Classic,
-            };
-            term.classic.settle(group);
-            return Some(description);
-        }
-        // The group only has offsets.
-        let state = self.state();
-        state.groups.get(group).map(|_| Description {
-            state: "Empty",
-            ..Description::default()
-        })
+        Ok(())
     }
 }

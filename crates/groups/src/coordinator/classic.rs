@@ -1,89 +1,132 @@
-//! Requests of members of classic groups.
+//! Handles the requests of the classic protocol, in classic groups and in consumer groups.
 
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError;
+use tokio::sync::oneshot::Receiver;
 
 use super::Coordinator;
-use super::term::Term;
-use crate::assigned::AssignedGroup;
-use crate::classic::{Answer, ClassicGroup, Identity, Join, JoinRefused, Joined, Sync, Synced};
+use super::locked::Locked;
+use crate::assigned::classic_members::CONSUMER;
+use crate::assigned::{Heartbeat, LEAVE};
+use crate::classic::{self, ClassicGroup, Join, JoinRefused, Joined, Sync, Synced};
+use crate::group::{Answer, Group};
+use crate::group_type::GroupType;
+use crate::live_group::LiveGroup;
+use crate::membership::{Identity, Membership};
 
 impl Coordinator {
-    /// Joins a group and waits for the rebalance to complete.
+    /// Joins a group. In a classic group, waits for the rebalance to complete.
     pub async fn join(self: &Arc<Self>, group: &str, join: Join) -> Result<Joined, JoinRefused> {
-        if self.uses_consumer_protocol(group, &join)? {
-            return self.join_as_classic(group, join).await;
-        }
         let member_id = join.identity.member_id.clone();
+        let protocol = join.protocols.first().map(|(name, _)| name.clone());
+        match self.begin_join(group, join)?.await {
+            Ok(Answer::Classic(classic::Answer::Join(answer))) => answer,
+            Ok(Answer::Assigned(Ok(accepted))) => Ok(Joined {
+                generation: accepted.epoch,
+                protocol_type: CONSUMER.to_owned(),
+                protocol: protocol.unwrap_or_default(),
+                // The broker assigns partitions.
+                leader: String::new(),
+                member_id: accepted.member_id,
+                skip_assignment: false,
+                members: Vec::new(),
+            }),
+            Ok(Answer::Assigned(Err(refused))) => Err(refused.error.into()),
+            _ => Err(JoinRefused {
+                error: ResponseError::NotCoordinator,
+                member_id,
+            }),
+        }
+    }
+
+    fn begin_join(
+        self: &Arc<Self>,
+        group: &str,
+        join: Join,
+    ) -> Result<Receiver<Answer>, JoinRefused> {
+        let member_id = &join.identity.member_id;
         let refused = |error| JoinRefused {
             error,
             member_id: member_id.clone(),
         };
-        let answer = {
-            let mut term = self.serving().map_err(refused)?;
-            if !member_id.is_empty() && self.classic_group(&mut term, group).is_none() {
-                return Err(refused(ResponseError::UnknownMemberId));
-            }
-            if !self.has_room(&term, group, &join) {
-                return Err(refused(ResponseError::GroupMaxSizeReached));
-            }
-            if self.classic_group(&mut term, group).is_none() {
-                let new = ClassicGroup::new(group, self.limits);
-                term.classic.insert(group, new);
-            }
-            let (token, answer) = term.classic.wait();
-            self.with(&mut term, group, |classic: &mut ClassicGroup, now| {
-                classic.join(join, token, now)
-            });
-            answer
-        };
-        match answer.await {
-            Ok(Answer::Join(answer)) => answer,
-            _ => Err(refused(ResponseError::NotCoordinator)),
+        let mut locked = self.lock(group).map_err(refused)?;
+        if !member_id.is_empty() && !locked.exists() {
+            return Err(refused(ResponseError::UnknownMemberId));
         }
+        self.check_room(&locked, member_id.is_empty(), join.bytes())
+            .map_err(refused)?;
+        let live = locked.group();
+        match (live.group_type(), live.membership().has_members()) {
+            (GroupType::Classic, _) | (GroupType::Consumer, true) => {}
+            (GroupType::Share, _) | (GroupType::Streams, true) => {
+                return Err(ResponseError::InconsistentGroupProtocol.into());
+            }
+            // The last member has left, and that is not stored yet.
+            _ if !live.is_idle() => return Err(refused(ResponseError::CoordinatorLoadInProgress)),
+            _ => {
+                let classic = ClassicGroup::new(group, self.limits);
+                locked.entry().convert(Group::Classic(classic.into()));
+            }
+        }
+        let entry = locked.entry();
+        let (token, answer) = entry.wait();
+        match &mut entry.group {
+            Group::Classic(classic) => classic.join(join, token, self.now()),
+            Group::Assigned(consumer) => {
+                consumer.observe(&self.image.borrow());
+                match consumer.as_heartbeat(join) {
+                    Ok(heartbeat) => consumer.heartbeat(heartbeat, token, self.now()),
+                    Err(why) => {
+                        entry.answer(token, Answer::Classic(classic::Answer::Join(Err(why))))
+                    }
+                }
+            }
+        }
+        self.flush(&mut locked);
+        Ok(answer)
     }
 
-    /// Whether a join fits in `coordinator_bytes_max`. Existing members may use twice as much, so that a full
-    /// coordinator refuses only new ones.
-    fn has_room(&self, term: &Term, group: &str, join: &Join) -> bool {
+    /// Checks that a member's request fits in `coordinator_bytes_max`. Existing members may use
+    /// twice as much, so that a full coordinator refuses only new ones.
+    pub(super) fn check_room(
+        &self,
+        locked: &Locked<'_>,
+        is_new: bool,
+        bytes: usize,
+    ) -> Result<(), ResponseError> {
         let bytes_max = self.limits.coordinator_bytes_max;
-        let is_new = join.identity.member_id.is_empty();
         let state = self.state();
-        let fits = if is_new {
-            state.groups.contains_key(group) || state.bytes() < bytes_max
-        } else {
-            true
-        };
+        let fits = !is_new || state.groups.contains_key(locked.id) || state.bytes() < bytes_max;
         let members_max = if is_new { bytes_max } else { bytes_max * 2 };
-        let has_room = fits && term.bytes() + join.bytes() <= members_max;
-        if !has_room {
-            self.refuse_full(group, ResponseError::GroupMaxSizeReached);
+        if fits && locked.term.bytes() + bytes <= members_max {
+            Ok(())
+        } else {
+            Err(self.refuse_full(locked.id, ResponseError::GroupMaxSizeReached))
         }
-        has_room
     }
 
-    /// Returns the member's assignment, and waits for the group's leader to send it.
+    /// Returns the member's assignment. In a classic group, waits for the leader to send it.
     pub async fn sync(self: &Arc<Self>, group: &str, sync: Sync) -> Result<Synced, ResponseError> {
         let answer = {
-            let mut term = self.serving()?;
-            if let Some(consumer) = self.consumer_group(&mut term, group) {
-                return consumer.classic_sync(&sync.identity, sync.generation, sync.protocol);
+            let mut locked = self.lock(group)?;
+            let assigned = sync.assignments.values().map(|bytes| bytes.len()).sum();
+            self.check_room(&locked, false, assigned)?;
+            let entry = locked.entry();
+            let (token, answer) = entry.wait();
+            match &mut entry.group {
+                Group::Classic(classic) => classic.sync(sync, token, self.now()),
+                Group::Assigned(consumer) => {
+                    consumer.observe(&self.image.borrow());
+                    let synced = consumer.classic_sync(sync, self.now());
+                    entry.answer(token, Answer::Classic(classic::Answer::Sync(synced)));
+                }
             }
-            self.classic_group(&mut term, group)
-                .ok_or(ResponseError::UnknownMemberId)?;
-            let assigned: usize = sync.assignments.values().map(|bytes| bytes.len()).sum();
-            if term.bytes() + assigned > self.limits.coordinator_bytes_max * 2 {
-                return Err(self.refuse_full(group, ResponseError::GroupMaxSizeReached));
-            }
-            let (token, answer) = term.classic.wait();
-            self.with(&mut term, group, |classic: &mut ClassicGroup, now| {
-                classic.sync(sync, token, now)
-            });
+            self.flush(&mut locked);
             answer
         };
         match answer.await {
-            Ok(Answer::Sync(answer)) => answer,
+            Ok(Answer::Classic(classic::Answer::Sync(answer))) => answer,
             _ => Err(ResponseError::NotCoordinator),
         }
     }
@@ -95,59 +138,60 @@ impl Coordinator {
         identity: &Identity,
         generation: i32,
     ) -> Result<(), ResponseError> {
-        let mut term = self.serving()?;
-        if let Some(consumer) = self.consumer_group(&mut term, group) {
-            consumer.observe(&self.image.borrow());
-            let beat = |consumer: &mut AssignedGroup, now| {
-                consumer.classic_heartbeat(identity, generation, now)
-            };
-            let answer = self.with(&mut term, group, beat);
-            return answer.unwrap_or(Err(ResponseError::UnknownMemberId));
+        let mut locked = self.lock(group)?;
+        match locked.group() {
+            // The heartbeat only postpones a deadline, so the timer stays as it is.
+            Group::Classic(classic) => classic.heartbeat(identity, generation, self.now()),
+            Group::Assigned(consumer) => {
+                consumer.observe(&self.image.borrow());
+                let answer = consumer.classic_heartbeat(identity, generation, self.now());
+                self.flush(&mut locked);
+                answer
+            }
         }
-        let classic = self
-            .classic_group(&mut term, group)
-            .ok_or(ResponseError::UnknownMemberId)?;
-        // A heartbeat only makes a deadline later, so the timer need not be set anew.
-        classic.heartbeat(identity, generation, self.now())
     }
 
     /// Removes members; returns one result for each, in order.
-    pub fn leave(
+    pub async fn leave(
         self: &Arc<Self>,
         group: &str,
         members: &[Identity],
     ) -> Result<Vec<Result<(), ResponseError>>, ResponseError> {
-        let mut term = self.serving()?;
-        let leave = |identity: &Identity| {
-            if let Some(consumer) = self.consumer_group(&mut term, group) {
-                let id = consumer.find_leaving(identity)?;
-                self.remove_member(&mut term, group, id);
-                return Ok(());
+        let (mut results, mut removals) = (Vec::new(), Vec::new());
+        {
+            let mut locked = self.lock(group)?;
+            let entry = locked.entry();
+            for identity in members {
+                let leaving = match &mut entry.group {
+                    Group::Classic(classic) => {
+                        results.push(classic.leave(identity, self.now()));
+                        continue;
+                    }
+                    Group::Assigned(consumer) => consumer.find_leaving(identity),
+                };
+                results.push(leaving.map(|member_id| {
+                    let (token, removed) = entry.wait();
+                    removals.push(removed);
+                    let leave = Heartbeat {
+                        member_id,
+                        epoch: LEAVE,
+                        ..Heartbeat::default()
+                    };
+                    if let Group::Assigned(consumer) = &mut entry.group {
+                        consumer.heartbeat(leave, token, self.now());
+                    }
+                }));
             }
-            self.classic_group(&mut term, group)
-                .ok_or(ResponseError::UnknownMemberId)?;
-            self.with(&mut term, group, |classic: &mut ClassicGroup, now| {
-                classic.leave(identity, now)
-            })
-            .unwrap_or(Err(ResponseError::UnknownMemberId))
-        };
-        Ok(members.iter().map(leave).collect())
-    }
-
-    /// The live group, which is restored from its stored record if necessary.
-    pub(super) fn classic_group<'a>(
-        &self,
-        term: &'a mut Term,
-        group: &str,
-    ) -> Option<&'a mut ClassicGroup> {
-        if term.classic.get(group).is_none() {
-            let state = self.state();
-            let record = state.groups.get(group)?.classic.record.as_ref()?;
-            let classic = ClassicGroup::restore(group, self.limits, record, self.now());
-            if term.classic.insert(group, classic) {
-                self.rescheduled.notify_one();
+            self.flush(&mut locked);
+        }
+        for removed in removals {
+            match removed.await.map_err(|_| ResponseError::NotCoordinator)? {
+                Answer::Assigned(Err(why)) if why.error != ResponseError::UnknownMemberId => {
+                    return Err(why.error);
+                }
+                _ => {}
             }
         }
-        term.classic.get_mut(group)
+        Ok(results)
     }
 }

@@ -9,9 +9,7 @@ use tokio::time::Instant;
 use tracing::{debug, info};
 
 use super::Coordinator;
-use super::term::{LiveGroups, Term};
-use crate::assigned::AssignedGroup;
-use crate::classic::ClassicGroup;
+use super::term::Term;
 use crate::live_group::LiveGroup;
 
 /// Interval of checks whether a new leader may serve.
@@ -46,7 +44,7 @@ impl Coordinator {
             Ok(_) => true,
             Err(ResponseError::CoordinatorLoadInProgress) => false,
             Err(_) => {
-                *self.lock_term() = Term::default();
+                self.lock_term().reset(None);
                 true
             }
         }
@@ -55,24 +53,13 @@ impl Coordinator {
     /// Begins a term with the stored groups. Requests that still wait from an earlier term get
     /// NOT_COORDINATOR.
     pub(super) fn take_over(&self, term: &mut Term, number: u64) {
-        *term = Term {
-            number: Some(number),
-            ..Term::default()
-        };
-        let now = self.now();
+        term.reset(Some(number));
         for (id, group) in self.state().groups.iter() {
-            if let Some(record) = &group.classic.record
-                && !record.members.is_empty()
-            {
-                let classic = ClassicGroup::restore(id, self.limits, record, now);
-                term.classic.insert(id, classic);
-            }
-            if !group.consumer.members.is_empty() {
-                let consumer = self.restore_consumer(id, &group.consumer);
-                term.consumer.insert(id, consumer);
+            if group.has_members() {
+                term.insert(id, self.restore(id, Some(group)));
             }
         }
-        let groups = term.classic.ids().count() + term.consumer.ids().count();
+        let groups = term.ids().count();
         info!(
             coordinator = %self.group.id(), term = number, groups,
             "serving as coordinator"
@@ -81,26 +68,25 @@ impl Coordinator {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let at = self.lock_term().next_deadline()?;
+        let (at, _) = self.lock_term().next_deadline()?;
         Some(self.epoch + Duration::from_millis(at))
     }
 
     /// Calls every group whose deadline has passed.
     fn tick(self: &Arc<Self>) {
-        if let Ok(mut term) = self.serving() {
-            self.tick_kind::<ClassicGroup>(&mut term);
-            self.tick_kind::<AssignedGroup>(&mut term);
-        }
-    }
-
-    fn tick_kind<K: LiveGroup>(self: &Arc<Self>, term: &mut Term)
-    where
-        Term: AsMut<LiveGroups<K>>,
-    {
         let now = self.now();
-        while let Some(id) = AsMut::<LiveGroups<K>>::as_mut(term).take_due(now) {
+        let next_due = || {
+            self.lock_term()
+                .next_deadline()
+                .filter(|(at, _)| *at <= now)
+        };
+        while let Some((_, id)) = next_due() {
+            let Ok(mut locked) = self.lock(&id) else {
+                return;
+            };
             debug!(coordinator = %self.group.id(), group = id, "a group deadline expired");
-            self.with(term, &id, |group: &mut K, now| group.tick(now));
+            locked.group().tick(self.now());
+            self.flush(&mut locked);
         }
     }
 }

@@ -5,9 +5,9 @@
 //! [`super::machine`]. A new leader restores the live groups from that state, so members keep their
 //! generation.
 //!
-//! A coordinator has two tasks. [`lead`] tracks the leadership, owns the single timer for all
-//! deadlines, and never waits for anything else. [`offset_cleanup`] does the work that waits for
-//! the log.
+//! A coordinator has three tasks. [`lead`] tracks the leadership, owns the single timer for all
+//! deadlines, and never waits for anything else. [`writes`] submits the commands of groups in
+//! order. [`offset_cleanup`] deletes the offsets of deleted topics.
 //!
 //! Invariant: the state of a [`term`] is used only in that term, and its lock is never held across
 //! an await.
@@ -15,13 +15,14 @@
 mod admin;
 mod assigned;
 mod classic;
-mod classic_members;
 mod lead;
+mod locked;
 mod offset_cleanup;
 mod offsets;
 mod pending_offsets;
 mod term;
 mod transactions;
+mod writes;
 
 use std::sync::{Arc, Mutex, MutexGuard, RwLockReadGuard};
 use std::time::Duration;
@@ -38,11 +39,11 @@ use tracing::warn;
 pub use self::admin::Description;
 pub use self::assigned::AssignedDescription;
 use self::pending_offsets::Confirmations;
-use self::term::{LiveGroups, Term};
+use self::term::Term;
 use super::assigned::Settings;
 use super::classic::Limits;
 use super::command::GroupCommand;
-use super::live_group::{Effect, LiveGroup, Millis};
+use super::live_group::Millis;
 use super::machine::{CoordinatorMachine, Outcome, State, StateView};
 
 /// Time-out of a proposal.
@@ -63,6 +64,8 @@ pub struct Coordinator {
     serves: watch::Sender<bool>,
     /// Notified when there may be an earlier deadline.
     rescheduled: Notify,
+    /// Notified when the term has queued commands.
+    queued: Notify,
     /// Zero of [`Millis`].
     epoch: Instant,
 }
@@ -87,6 +90,7 @@ impl Coordinator {
             confirmations: Confirmations::default(),
             serves: watch::Sender::new(false),
             rescheduled: Notify::new(),
+            queued: Notify::new(),
             epoch: Instant::now(),
         })
     }
@@ -126,71 +130,6 @@ impl Coordinator {
         self.view.read().unpoisoned()
     }
 
-    /// Calls a live group, then carries out its effects.
-    fn with<K: LiveGroup, T>(
-        self: &Arc<Self>,
-        term: &mut Term,
-        id: &str,
-        call: impl FnOnce(&mut K, Millis) -> T,
-    ) -> Option<T>
-    where
-        Term: AsMut<LiveGroups<K>>,
-    {
-        let number = term.number;
-        let groups: &mut LiveGroups<K> = term.as_mut();
-        let group = groups.get_mut(id)?;
-        let result = call(group, self.now());
-        for effect in group.take_effects() {
-            match effect {
-                Effect::Answer(token, answer) => groups.answer(token, answer),
-                Effect::Propose(command, on_stored) => {
-                    self.propose_for::<K>(number, id, command, on_stored);
-                }
-            }
-        }
-        if groups.settle(id) {
-            self.rescheduled.notify_one();
-        }
-        Some(result)
-    }
-
-    /// Proposes a command of a group in another task, which then calls [`LiveGroup::stored`].
-    fn propose_for<K: LiveGroup>(
-        self: &Arc<Self>,
-        number: Option<u64>,
-        id: &str,
-        command: GroupCommand,
-        on_stored: K::OnStored,
-    ) where
-        Term: AsMut<LiveGroups<K>>,
-    {
-        let coordinator = self.clone();
-        let id = id.to_owned();
-        tokio::spawn(async move {
-            let stored = match coordinator.propose(command).await {
-                Ok(Outcome::Done) => Ok(()),
-                // An earlier command, whose outcome was unknown, was committed first.
-                Ok(_) => Err(ResponseError::CoordinatorNotAvailable),
-                Err(error) => Err(error),
-            };
-            if let Err(error) = stored {
-                warn!(
-                    coordinator = %coordinator.group.id(),
-                    group = id,
-                    %error,
-                    "cannot store a consumer group"
-                );
-            }
-            if let Ok(mut term) = coordinator.serving()
-                && term.number == number
-            {
-                coordinator.with(&mut term, &id, |group: &mut K, now| {
-                    group.stored(on_stored, stored, now);
-                });
-            }
-        });
-    }
-
     /// Waits until a quorum has confirmed this replica's leadership. Its stored state is then
     /// current.
     pub async fn confirm_leadership(&self) -> Result<(), ResponseError> {
@@ -199,6 +138,8 @@ impl Coordinator {
         confirmed.map_err(|error| self.refusal(&error))
     }
 
+    /// Proposes a command whose preconditions the state machine checks. A command that depends on a
+    /// live group goes through [`writes`].
     async fn propose(&self, command: GroupCommand) -> Result<Outcome, ResponseError> {
         let proposed = self
             .group

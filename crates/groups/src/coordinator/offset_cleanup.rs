@@ -17,8 +17,8 @@ use uuid::Uuid;
 use super::Coordinator;
 use super::term::Term;
 use crate::classic::Phase;
-use crate::classic::subscription::subscribes;
 use crate::command::{DropTopics, ExpireOffsets, ExpireUnsubscribed, GroupCommand, Unsubscribed};
+use crate::group::Group;
 use crate::machine::State;
 use crate::stored_group::GroupState;
 
@@ -94,9 +94,7 @@ impl Coordinator {
     /// Finds groups without members that have offsets older than `retention_ms`.
     fn expired_groups(&self, now: i64, retention_ms: i64) -> Option<Expiry> {
         let image = self.image.borrow().clone();
-        let mut term = self.serving().ok()?;
-        term.classic.drop_idle();
-        term.consumer.drop_idle();
+        let term = self.serving().ok()?;
         let groups = due_groups(&self.state(), &term, &image, now, retention_ms);
         (!groups.is_empty()).then_some(Expiry::Groups(ExpireOffsets {
             retention_ms,
@@ -172,7 +170,7 @@ fn due_groups(
     retention_ms: i64,
 ) -> Vec<String> {
     let expired = state.groups.iter().filter(|(id, group)| {
-        let is_live = term.classic.get(id).is_some() || term.consumer.get(id).is_some();
+        let is_live = term.get(id).is_some();
         let mut topics = group.offsets.topics.values();
         group.needs_expiry(now, retention_ms)
             && !is_live
@@ -207,14 +205,12 @@ fn one_command<T>(items: impl Iterator<Item = T>, bytes_of: impl Fn(&T) -> usize
 /// Whether a group has members, and none of them subscribes to the topic. As in Kafka, that is known
 /// of a classic group only if it is a stable group of consumers.
 fn is_unsubscribed(term: &Term, group: &str, topic: &str) -> bool {
-    let assigned = term.consumer.get(group);
-    if let Some(assigned) = assigned.filter(|it| !it.state().members.is_empty()) {
-        return !assigned.is_subscribed(&[topic]);
-    }
-    term.classic.get(group).is_some_and(|classic| {
-        classic.phase() == Phase::Stable
-            && classic.protocol_type() == "consumer"
-            && !subscribes(classic.members(), topic)
+    term.get(group).is_some_and(|live| {
+        let is_settled = match &live.group {
+            Group::Classic(classic) => classic.phase() == Phase::Stable,
+            Group::Assigned(assigned) => !assigned.state().members.is_empty(),
+        };
+        is_settled && live.group.knows_subscriptions() && !live.group.is_subscribed(topic)
     })
 }
 
@@ -239,6 +235,7 @@ mod tests {
         let record = GroupRecord {
             protocol_type: protocol_type.to_owned(),
             members: members.collect(),
+            leader: Some("0".to_owned()),
             ..GroupRecord::default()
         };
         let limits = Limits {
@@ -248,7 +245,8 @@ mod tests {
             coordinator_bytes_max: 1 << 20,
         };
         let mut term = Term::default();
-        (term.classic).insert("g", ClassicGroup::restore("g", limits, &record, 0));
+        let classic = ClassicGroup::restore("g", limits, &record, 0);
+        term.insert("g", Group::Classic(classic.into()));
         term
     }
 

@@ -1,14 +1,20 @@
 //! Commits, reads and deletes offsets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use drave_metadata::state::feature_level::GROUP_DETAILS;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
 use super::Coordinator;
-use crate::classic::Identity;
-use crate::command::{CommitOffsets, DeleteOffsets, GroupCommand, TopicCommit};
+use super::locked::Locked;
+use super::writes::Write;
+use crate::command::{CommitOffsets, CommitOptions, DeleteOffsets, GroupCommand, TopicCommit};
+use crate::group::Group;
+use crate::group_type::GroupType;
 use crate::machine::Outcome;
+use crate::membership::{Committer, Identity};
 use crate::stored_group::GroupState;
 
 /// A committed offset, for metrics.
@@ -31,18 +37,41 @@ impl Coordinator {
         knows_epochs: bool,
         topics: Vec<TopicCommit>,
     ) -> Result<(), ResponseError> {
-        let generation = self.check_committer(
-            group,
-            identity,
-            generation,
+        self.commit_with_retention(group, identity, generation, knows_epochs, topics, None)
+            .await
+    }
+
+    /// As [`Coordinator::commit`]. From feature level 11 on, `retention_ms` replaces
+    /// `offsets.retention.minutes` for these offsets.
+    pub async fn commit_with_retention(
+        &self,
+        group: &str,
+        identity: &Identity,
+        generation: i32,
+        knows_epochs: bool,
+        topics: Vec<TopicCommit>,
+        retention_ms: Option<i64>,
+    ) -> Result<(), ResponseError> {
+        let committer = Committer {
             knows_epochs,
-            &topics,
-            |classic| classic.check_commit(identity, generation, self.now()),
-        )?;
-        if topics.is_empty() {
-            return Ok(());
-        }
-        self.store_offsets(group, generation, topics).await
+            ..Committer::new(identity, generation)
+        };
+        let write = {
+            let mut locked = self.lock(group)?;
+            locked.check_commit(committer, &topics)?;
+            if let Group::Classic(classic) = locked.group() {
+                classic.extend_session(&identity.member_id, self.now());
+            }
+            if topics.is_empty() {
+                return Ok(());
+            }
+            let options = CommitOptions {
+                retention_ms,
+                keeps_existing: false,
+            };
+            self.write_offsets(&mut locked, topics, options)?
+        };
+        self.outcome(write).await.map(drop)
     }
 
     /// Stores those offsets of a restored topic that the group lacks. The group may have members,
@@ -63,7 +92,13 @@ impl Coordinator {
         if is_share.await? || topic.partitions.is_empty() {
             return Ok(());
         }
-        self.store_offsets(group, -1, vec![topic]).await
+        // A member may have committed since the read.
+        let options = CommitOptions {
+            retention_ms: None,
+            keeps_existing: true,
+        };
+        let write = self.write_offsets(&mut self.lock(group)?, vec![topic], options)?;
+        self.outcome(write).await.map(drop)
     }
 
     /// The next `count` offsets with their metadata, ordered by group, topic id and partition.
@@ -93,25 +128,28 @@ impl Coordinator {
         page
     }
 
-    async fn store_offsets(
+    fn write_offsets(
         &self,
-        group: &str,
-        generation: i32,
+        locked: &mut Locked<'_>,
         topics: Vec<TopicCommit>,
-    ) -> Result<(), ResponseError> {
+        options: CommitOptions,
+    ) -> Result<Write, ResponseError> {
         let commit = CommitOffsets {
-            group: group.to_string(),
-            generation,
+            group: locked.id.to_owned(),
+            generation: CommitOffsets::CHECKED,
             topics,
         };
         let bytes_max = self.limits.coordinator_bytes_max;
         if !self.state().has_room(&commit, bytes_max) {
-            return Err(self.refuse_full(group, ResponseError::InvalidCommitOffsetSize));
+            return Err(self.refuse_full(locked.id, ResponseError::InvalidCommitOffsetSize));
         }
-        match self.propose(GroupCommand::CommitOffsets(commit)).await? {
-            Outcome::StaleGeneration => Err(self.late_commit(group)),
-            _ => Ok(()),
-        }
+        let is_plain = options == CommitOptions::default()
+            || self.image.borrow().feature_level < GROUP_DETAILS;
+        Ok(locked.write(if is_plain {
+            GroupCommand::CommitOffsets(commit)
+        } else {
+            GroupCommand::CommitWithOptions(commit, options)
+        }))
     }
 
     /// Reads a group's stored state, after a quorum has confirmed that this replica leads.
@@ -145,20 +183,70 @@ impl Coordinator {
         committed
     }
 
-    /// Deletes a group's offsets of some partitions, by topic id.
+    /// Deletes a group's offsets of some partitions, by topic id, whatever its members subscribe to.
     pub async fn delete_offsets(
         &self,
         group: &str,
         topics: Vec<(Uuid, Vec<i32>)>,
     ) -> Result<(), ResponseError> {
-        drop(self.serving()?);
-        let delete = DeleteOffsets {
-            group: group.to_string(),
-            topics,
-        };
-        match self.propose(GroupCommand::DeleteOffsets(delete)).await? {
+        let write = self.lock(group)?.delete_offsets(topics);
+        match self.outcome(write).await? {
             Outcome::UnknownGroup => Err(ResponseError::GroupIdNotFound),
             _ => Ok(()),
         }
+    }
+
+    /// Deletes a group's offsets of some partitions, by topic id and name. Skips the topics that a
+    /// member subscribes to, and returns their ids.
+    pub async fn delete_unsubscribed_offsets(
+        &self,
+        group: &str,
+        topics: Vec<(Uuid, &str, Vec<i32>)>,
+    ) -> Result<BTreeSet<Uuid>, ResponseError> {
+        let (mut subscribed, mut deleted) = (BTreeSet::new(), Vec::new());
+        let write = {
+            let mut locked = self.lock(group)?;
+            if !locked.exists() || locked.group().group_type() == GroupType::Share {
+                return Err(ResponseError::GroupIdNotFound);
+            }
+            if !locked.group().knows_subscriptions() {
+                return Err(ResponseError::NonEmptyGroup);
+            }
+            for (id, name, partitions) in topics {
+                if locked.group().is_subscribed(name) {
+                    subscribed.insert(id);
+                } else {
+                    deleted.push((id, partitions));
+                }
+            }
+            if deleted.is_empty() {
+                return Ok(subscribed);
+            }
+            locked.delete_offsets(deleted)
+        };
+        self.outcome(write).await.map(|_| subscribed)
+    }
+}
+
+impl Locked<'_> {
+    /// The result holds for a command that is queued before the lock is released.
+    pub(super) fn check_commit(
+        &mut self,
+        committer: Committer<'_>,
+        topics: &[TopicCommit],
+    ) -> Result<(), ResponseError> {
+        let is_missing = committer.epoch >= 0 && !self.exists();
+        if is_missing && !committer.knows_epochs {
+            Err(ResponseError::IllegalGeneration)
+        } else if is_missing || self.group().group_type() == GroupType::Share {
+            Err(ResponseError::GroupIdNotFound)
+        } else {
+            self.group().membership().check_commit(committer, topics)
+        }
+    }
+
+    fn delete_offsets(&mut self, topics: Vec<(Uuid, Vec<i32>)>) -> Write {
+        let group = self.id.to_owned();
+        self.write(GroupCommand::DeleteOffsets(DeleteOffsets { group, topics }))
     }
 }

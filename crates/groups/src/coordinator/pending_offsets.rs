@@ -6,30 +6,28 @@
 //!
 //! The transaction can end while the verification is in flight. A commit is therefore registered
 //! before the verification, the end of the transaction revokes it, and a revoked commit is not
-//! stored.
+//! stored. The member can be fenced during the verification too, so it is checked afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use drave_base::limits::FENCED_PRODUCERS_MAX;
+use drave_base::planted_bugs::CHECK_COMMITTER_EARLY;
 use drave_protocol::marker::Marker;
-use drave_raft::ProposeError;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 
-use super::{Coordinator, STORE_TIMEOUT};
-use crate::classic::Identity;
-use crate::command::{CommitPendingOffsets, EndPendingOffsets, GroupCommand};
+use super::Coordinator;
+use crate::command::{CommitOffsets, CommitPendingOffsets, EndPendingOffsets, GroupCommand};
 use crate::machine::Outcome;
+use crate::membership::{Committer, Identity};
 
 /// Commits whose transactions are being confirmed.
 #[derive(Default)]
 pub(super) struct Confirmations {
     commits: Mutex<Vec<Weak<Confirmation>>>,
-    /// Held from the look at a confirmation until its commit is submitted. The log then has the commit before the
-    /// end of the transaction, or not at all.
-    submitting: tokio::sync::Mutex<CoordinatorEpochs>,
+    epochs: Mutex<CoordinatorEpochs>,
 }
 
 /// The highest epoch of a transaction coordinator that has ended each producer's transactions here.
@@ -95,44 +93,48 @@ impl Coordinator {
     pub async fn commit_in_transaction(
         &self,
         identity: &Identity,
+        knows_epochs: bool,
         mut pending: CommitPendingOffsets,
         confirmed: impl Future<Output = Result<Option<u64>, ResponseError>>,
     ) -> Result<(), ResponseError> {
         let commit = &mut pending.commit;
-        let (group, generation) = (&commit.group.clone(), commit.generation);
-        commit.generation = self.check_committer(
-            group,
+        let group = &commit.group.clone();
+        let epoch = std::mem::replace(&mut commit.generation, CommitOffsets::CHECKED);
+        let committer = Committer {
             identity,
-            generation,
-            true,
-            &commit.topics,
-            |classic| classic.check_transactional_commit(identity, generation),
-        )?;
+            epoch,
+            is_transactional: true,
+            knows_epochs,
+        };
         if commit.topics.is_empty() {
-            return Ok(());
+            return self.lock(group)?.check_commit(committer, &[]);
         }
+        if CHECK_COMMITTER_EARLY.is_planted() {
+            self.lock(group)?.check_commit(committer, &commit.topics)?;
+        }
+        let term = self.serving()?.number;
         let bytes_max = self.limits.coordinator_bytes_max;
         if !self.state().has_room_for_pending(commit, bytes_max) {
             return Err(self.refuse_full(group, ResponseError::InvalidCommitOffsetSize));
         }
-        let term = self.group.ready_term();
         let confirmation = self
             .confirmations
             .register(group, pending.producer_id, term);
         pending.revision = confirmed.await?;
-        let command = GroupCommand::CommitPendingOffsets(pending);
-        let holds = |_: &mut CoordinatorEpochs| {
-            let holds = !confirmation.is_revoked.load(Ordering::Relaxed)
-                && confirmation.term == self.group.ready_term();
-            // The client repeats its request, and hears from the transaction's coordinator how it ended.
-            holds
-                .then_some(())
-                .ok_or(ResponseError::CoordinatorLoadInProgress)
+        let write = {
+            let mut locked = self.lock(group)?;
+            if confirmation.is_revoked.load(Ordering::Relaxed)
+                || confirmation.term != locked.term.number
+            {
+                // The client retries, and the transaction coordinator then reports the outcome.
+                return Err(ResponseError::CoordinatorLoadInProgress);
+            }
+            if !CHECK_COMMITTER_EARLY.is_planted() {
+                locked.check_commit(committer, &pending.commit.topics)?;
+            }
+            locked.write(GroupCommand::CommitPendingOffsets(pending))
         };
-        match self.propose_in_order(command, holds).await? {
-            Outcome::StaleGeneration => Err(self.late_commit(group)),
-            _ => Ok(()),
-        }
+        self.outcome(write).await.map(drop)
     }
 
     /// Ends a producer's transaction in a group: its offsets become the group's committed ones, or are dropped. Can
@@ -143,8 +145,6 @@ impl Coordinator {
         marker: Marker,
         revision: Option<u64>,
     ) -> Result<(), ResponseError> {
-        drop(self.serving()?);
-        self.confirmations.revoke(group, marker.producer_id);
         let end = GroupCommand::EndPendingOffsets(EndPendingOffsets {
             group: group.to_owned(),
             producer_id: marker.producer_id,
@@ -152,37 +152,20 @@ impl Coordinator {
             revision,
             committed: marker.committed,
         });
-        let is_current = |epochs: &mut CoordinatorEpochs| {
-            ((revision.is_some() || epochs.admit(&marker)).then_some(()))
-                .ok_or(ResponseError::TransactionCoordinatorFenced)
+        let write = {
+            let mut term = self.serving()?;
+            // An operator's marker has the highest revision, and must not fence a coordinator.
+            let is_current = revision == Some(u64::MAX)
+                || self.confirmations.epochs.lock().unpoisoned().admit(&marker);
+            if !is_current && revision.is_none() {
+                return Err(ResponseError::TransactionCoordinatorFenced);
+            }
+            self.confirmations.revoke(group, marker.producer_id);
+            self.enqueue(&mut term, end)
         };
-        match self.propose_in_order(end, is_current).await? {
+        match self.outcome(write).await? {
             Outcome::StaleRecord => Err(ResponseError::InvalidProducerEpoch),
             _ => Ok(()),
         }
-    }
-
-    /// Proposes a command about a transaction if `check` passes. No other such command is submitted in between.
-    async fn propose_in_order(
-        &self,
-        command: GroupCommand,
-        check: impl FnOnce(&mut CoordinatorEpochs) -> Result<(), ResponseError>,
-    ) -> Result<Outcome, ResponseError> {
-        let proposed = async {
-            let mut submitting = self.confirmations.submitting.lock().await;
-            check(&mut submitting)?;
-            let submitted = self.group.submit(command).await;
-            drop(submitting);
-            let proposed = match submitted {
-                Ok(submitted) => submitted.await,
-                Err(error) => Err(error),
-            };
-            proposed
-                .map(|proposed| proposed.reply)
-                .map_err(|error| self.refusal(&error))
-        };
-        tokio::time::timeout(STORE_TIMEOUT, proposed)
-            .await
-            .unwrap_or_else(|_| Err(self.refusal(&ProposeError::Unknown)))
     }
 }

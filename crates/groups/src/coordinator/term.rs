@@ -1,81 +1,101 @@
-//! State that a leader keeps for one term: live groups, waiting requests and deadlines.
+//! State that a leader keeps for one term: live groups, waiting requests, deadlines and the queue
+//! of commands.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use drave_raft::{PendingProposal, ProposeError};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use crate::assigned::AssignedGroup;
-use crate::classic::ClassicGroup;
+use crate::command::GroupCommand;
+use crate::group::{Answer, Group};
 use crate::live_group::{LiveGroup, Millis, Token};
+use crate::machine::Outcome;
 
-/// State of one term. Each type of live group has a field, and an [`AsMut`] through which the coordinator
-/// accesses it.
+pub(super) type Submitted = Result<PendingProposal<Outcome>, ProposeError>;
+
+/// A command that has passed its check and is not yet submitted to Raft.
+pub(super) struct Queued {
+    pub command: GroupCommand,
+    pub deadline: Instant,
+    pub submitted: oneshot::Sender<Submitted>,
+}
+
 #[derive(Default)]
 pub(super) struct Term {
     /// Raft term; `None` while this replica does not lead.
     pub(super) number: Option<u64>,
-    pub(super) classic: LiveGroups<ClassicGroup>,
-    pub(super) consumer: LiveGroups<AssignedGroup>,
+    /// In the order of their checks.
+    pub(super) queue: Vec<Queued>,
+    groups: HashMap<String, Entry>,
+    /// The next deadline of each group that has one.
+    deadlines: BTreeSet<(Millis, String)>,
+    /// Sum of [`Entry::bytes`].
+    bytes: usize,
+    /// Continues across terms.
+    last_serial: u64,
 }
 
-impl AsMut<LiveGroups<ClassicGroup>> for Term {
-    fn as_mut(&mut self) -> &mut LiveGroups<ClassicGroup> {
-        &mut self.classic
+/// A live group with the requests and writes that wait for it.
+pub(super) struct Entry {
+    pub group: Group,
+    /// Distinguishes the entry from earlier ones with the same group id.
+    pub serial: u64,
+    /// Number of protocol changes.
+    pub conversions: u64,
+    /// Membership records in flight. Until they complete, the stored state is outdated.
+    pub writes: usize,
+    waiting: BTreeMap<Token, oneshot::Sender<Answer>>,
+    last_token: Token,
+    deadline: Option<Millis>,
+    bytes: usize,
+}
+
+impl Entry {
+    /// Whether the entry can be dropped, and later restored from the stored state.
+    pub(super) fn is_idle(&self) -> bool {
+        self.writes == 0 && self.group.is_idle()
     }
-}
 
-impl AsMut<LiveGroups<AssignedGroup>> for Term {
-    fn as_mut(&mut self) -> &mut LiveGroups<AssignedGroup> {
-        &mut self.consumer
+    /// Registers a request that waits for its response.
+    pub(super) fn wait(&mut self) -> (Token, oneshot::Receiver<Answer>) {
+        let (sender, receiver) = oneshot::channel();
+        self.last_token += 1;
+        self.waiting.insert(self.last_token, sender);
+        (self.last_token, receiver)
+    }
+
+    pub(super) fn answer(&mut self, token: Token, answer: Answer) {
+        if let Some(waiting) = self.waiting.remove(&token) {
+            // Fails if the client has disconnected.
+            drop(waiting.send(answer));
+        }
+    }
+
+    /// Changes the group's protocol. Requests that still wait get a retriable error.
+    pub(super) fn convert(&mut self, mut group: Group) {
+        group.continue_after(self.group.revision());
+        self.group = group;
+        self.conversions += 1;
+        self.waiting.clear();
     }
 }
 
 impl Term {
-    /// The earliest deadline of all groups.
-    pub(super) fn next_deadline(&self) -> Option<Millis> {
-        let deadlines = [self.classic.next_deadline(), self.consumer.next_deadline()];
-        deadlines.into_iter().flatten().min()
+    /// Drops all state. Requests that still wait get NOT_COORDINATOR.
+    pub(super) fn reset(&mut self, number: Option<u64>) {
+        *self = Term {
+            number,
+            last_serial: self.last_serial,
+            ..Term::default()
+        };
     }
 
-    /// Estimated memory of the members of all groups, in bytes.
-    pub(super) fn bytes(&self) -> usize {
-        self.classic.bytes() + self.consumer.bytes()
-    }
-}
-
-/// Live groups of one type, by id.
-pub(super) struct LiveGroups<K: LiveGroup> {
-    groups: HashMap<String, K>,
-    waiting: HashMap<Token, oneshot::Sender<K::Answer>>,
-    last_token: Token,
-    /// The next deadline of each group that has one.
-    deadlines: BTreeSet<(Millis, String)>,
-    deadline_of: HashMap<String, Millis>,
-    /// Estimated memory of the members, by group; `bytes` is the sum.
-    bytes_of: HashMap<String, usize>,
-    bytes: usize,
-}
-
-impl<K: LiveGroup> Default for LiveGroups<K> {
-    fn default() -> LiveGroups<K> {
-        LiveGroups {
-            groups: HashMap::new(),
-            waiting: HashMap::new(),
-            last_token: 0,
-            deadlines: BTreeSet::new(),
-            deadline_of: HashMap::new(),
-            bytes_of: HashMap::new(),
-            bytes: 0,
-        }
-    }
-}
-
-impl<K: LiveGroup> LiveGroups<K> {
-    pub(super) fn get(&self, id: &str) -> Option<&K> {
+    pub(super) fn get(&self, id: &str) -> Option<&Entry> {
         self.groups.get(id)
     }
 
-    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut K> {
+    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut Entry> {
         self.groups.get_mut(id)
     }
 
@@ -88,88 +108,50 @@ impl<K: LiveGroup> LiveGroups<K> {
         self.bytes
     }
 
-    /// Adds a group. Returns whether its deadline is the earliest.
-    pub(super) fn insert(&mut self, id: &str, group: K) -> bool {
-        self.groups.insert(id.to_owned(), group);
-        self.reschedule(id)
-    }
-
-    /// Drops the group if it is idle, and otherwise updates its memory usage and its deadline.
-    /// Returns whether that deadline is the earliest.
-    pub(super) fn settle(&mut self, id: &str) -> bool {
-        if self.groups.get(id).is_some_and(LiveGroup::is_idle) {
-            self.groups.remove(id);
-        }
-        self.reschedule(id)
-    }
-
-    /// Drops a group, whatever its state.
-    pub(super) fn remove(&mut self, id: &str) {
-        self.groups.remove(id);
-        self.reschedule(id);
-    }
-
-    /// Drops all idle groups.
-    pub(super) fn drop_idle(&mut self) {
-        self.groups.retain(|_, group| !group.is_idle());
-    }
-
-    /// Registers a request that waits for its response.
-    pub(super) fn wait(&mut self) -> (Token, oneshot::Receiver<K::Answer>) {
-        let (sender, receiver) = oneshot::channel();
-        self.last_token += 1;
-        self.waiting.insert(self.last_token, sender);
-        (self.last_token, receiver)
-    }
-
-    pub(super) fn answer(&mut self, token: Token, answer: K::Answer) {
-        if let Some(waiting) = self.waiting.remove(&token) {
-            // Fails if the client has disconnected.
-            drop(waiting.send(answer));
-        }
-    }
-
-    fn next_deadline(&self) -> Option<Millis> {
-        self.deadlines.first().map(|(at, _)| *at)
-    }
-
-    /// Returns a group whose deadline has passed, and removes the deadline.
-    pub(super) fn take_due(&mut self, now: Millis) -> Option<String> {
-        self.next_deadline().filter(|at| *at <= now)?;
-        let (_, id) = self.deadlines.pop_first()?;
-        self.deadline_of.remove(&id);
-        Some(id)
-    }
-
-    /// Updates the estimated memory of a group.
-    fn count_bytes(&mut self, id: &str) {
-        let bytes = self.groups.get(id).map_or(0, LiveGroup::bytes);
-        let before = match bytes {
-            0 => self.bytes_of.remove(id),
-            _ => self.bytes_of.insert(id.to_owned(), bytes),
+    /// Adds a group that is not live. Returns whether its deadline is the earliest.
+    pub(super) fn insert(&mut self, id: &str, group: Group) -> bool {
+        self.last_serial += 1;
+        let entry = Entry {
+            group,
+            serial: self.last_serial,
+            conversions: 0,
+            writes: 0,
+            waiting: BTreeMap::new(),
+            last_token: 0,
+            deadline: None,
+            bytes: 0,
         };
-        let before = before.unwrap_or(0);
-        assert!(
-            self.bytes >= before,
-            "the byte count of all groups is less than that of one group"
-        );
-        self.bytes = self.bytes - before + bytes;
+        let before = self.groups.insert(id.to_owned(), entry);
+        assert!(before.is_none(), "a group id has two live groups");
+        self.reschedule(id)
     }
 
-    fn reschedule(&mut self, id: &str) -> bool {
-        self.count_bytes(id);
-        if let Some(old) = self.deadline_of.remove(id) {
-            let removed = self.deadlines.remove(&(old, id.to_owned()));
-            assert!(
-                removed,
-                "a group's deadline is missing from the set of deadlines"
-            );
+    pub(super) fn remove(&mut self, id: &str) {
+        if let Some((id, entry)) = self.groups.remove_entry(id) {
+            self.bytes -= entry.bytes;
+            if let Some(at) = entry.deadline {
+                self.deadlines.remove(&(at, id));
+            }
         }
-        let Some(at) = self.groups.get(id).and_then(LiveGroup::next_deadline) else {
+    }
+
+    /// The earliest deadline, and the id of its group.
+    pub(super) fn next_deadline(&self) -> Option<(Millis, String)> {
+        self.deadlines.first().cloned()
+    }
+
+    /// Updates a group's memory usage and deadline. Returns whether that deadline is the earliest.
+    pub(super) fn reschedule(&mut self, id: &str) -> bool {
+        let Some(entry) = self.groups.get_mut(id) else {
             return false;
         };
-        self.deadlines.insert((at, id.to_owned()));
-        self.deadline_of.insert(id.to_owned(), at);
+        let before = std::mem::replace(&mut entry.bytes, entry.group.bytes());
+        self.bytes = self.bytes - before + entry.bytes;
+        if let Some(old) = std::mem::replace(&mut entry.deadline, entry.group.next_deadline()) {
+            self.deadlines.remove(&(old, id.to_owned()));
+        }
+        self.deadlines
+            .extend(entry.deadline.map(|at| (at, id.to_owned())));
         self.deadlines.first().is_some_and(|(_, first)| first == id)
     }
 }

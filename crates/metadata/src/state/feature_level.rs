@@ -21,7 +21,7 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
-//! | 11 | disabled group protocols; markers that name their transaction |
+//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,9 @@ pub const TRANSACTIONS: FeatureLevel = FeatureLevel(3);
 pub const COMPACTION: FeatureLevel = FeatureLevel(3);
 /// From this level on there are groups with the consumer protocol.
 pub const CONSUMER_PROTOCOL: FeatureLevel = FeatureLevel(4);
+/// From this level on groups store shared topic lists, the assignment epoch of each partition and
+/// the retention of a commit, and can return to the classic protocol with their members.
+pub const GROUP_DETAILS: FeatureLevel = FeatureLevel(11);
 /// From this level on the replicas of a group can be changed.
 pub(crate) const MOVES: FeatureLevel = FeatureLevel(5);
 /// From this level on a replica that is moved to a broker has the id of its arrival

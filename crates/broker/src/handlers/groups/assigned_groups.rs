@@ -45,12 +45,11 @@ pub(crate) async fn accept(
 
 /// What the response to a refused heartbeat says.
 pub(crate) fn message(refused: Refused) -> Option<StrBytes> {
-    let message = if refused.message.is_empty() {
-        refused.error.to_string()
+    if refused.message.is_empty() {
+        None
     } else {
-        refused.message
-    };
-    nullable_text(message)
+        nullable_text(refused.message)
+    }
 }
 
 /// Describes a group of this type, or returns an error with its explanation.
@@ -59,6 +58,9 @@ pub(crate) fn describe(
     id: &str,
     of: GroupType,
 ) -> Result<AssignedDescription, (i16, Option<StrBytes>)> {
+    if id.is_empty() {
+        return Err((ResponseError::InvalidGroupId.code(), None));
+    }
     let coordinator = groups.coordinator(id);
     let described = coordinator.and_then(|coordinator| coordinator.describe_assigned(id, of));
     match described {

@@ -76,13 +76,13 @@ fn check(
     let needs_id = context.version >= OWN_MEMBER_IDS || epoch > 0 || epoch == LEAVE;
     let owned = request.topic_partitions.as_ref();
     let fault = if needs_id && is_blank(&request.member_id) {
-        "MemberId is empty."
+        "MemberId can't be empty."
     } else if is_blank(&request.group_id) {
-        "GroupId is empty."
+        "GroupId can't be empty."
     } else if is_given_blank(&request.instance_id) {
-        "InstanceId is empty."
+        "InstanceId can't be empty."
     } else if is_given_blank(&request.rack_id) {
-        "RackId is empty."
+        "RackId can't be empty."
     } else if epoch == 0 && request.rebalance_timeout_ms == -1 {
         "RebalanceTimeoutMs must be provided in the first request."
     } else if epoch == 0 && owned.is_none_or(|owned| !owned.is_empty()) {
@@ -146,6 +146,7 @@ fn read_heartbeat(context: &Context, request: ConsumerGroupHeartbeatRequest) -> 
         assignor: given(request.server_assignor),
         owned,
         classic: None,
+        rejoins: false,
         kind: MemberKind::Consumer,
     }
 }
@@ -194,16 +195,18 @@ fn describe_group(
     let members = members.map(|(id, member)| describe_member(id, member, image));
     response
         .with_group_state(StrBytes::from_static_str(description.state))
-        .with_group_epoch(group.epoch)
+        .with_group_epoch(description.group_epoch)
         .with_assignment_epoch(group.epoch)
         .with_assignor_name(StrBytes::from_static_str(description.assignor))
         .with_members(members.collect())
 }
 
 fn describe_member(id: String, member: Member, image: &Image) -> DescribedMember {
-    let topics = member.subscription.topics.into_iter();
+    let topics = member.subscription.topics.iter().cloned();
     let topics = topics.map(|name| TopicName(text(name))).collect();
-    let pattern = Some(member.subscription.pattern).filter(|pattern| !pattern.is_empty());
+    // The member still owns the partitions that it is revoking.
+    let mut owned = member.assigned;
+    owned.extend(member.revoking.iter());
     DescribedMember::default()
         .with_member_id(text(id))
         .with_instance_id(member.instance_id.map(text))
@@ -212,8 +215,8 @@ fn describe_member(id: String, member: Member, image: &Image) -> DescribedMember
         .with_client_id(text(member.client_id))
         .with_client_host(text(member.client_host))
         .with_subscribed_topic_names(topics)
-        .with_subscribed_topic_regex(pattern.map(text))
-        .with_assignment(named(&member.assigned, image))
+        .with_subscribed_topic_regex(Some(text(member.subscription.pattern)))
+        .with_assignment(named(&owned, image))
         .with_target_assignment(named(&member.target, image))
         .with_member_type(match member.classic {
             Some(_) => CLASSIC_MEMBER,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drave_groups::Groups;
 use drave_groups::classic::{Identity, Join, JoinRefused, Joined, Sync};
+use drave_groups::coordinator::Coordinator;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
@@ -127,7 +128,7 @@ pub(crate) async fn sync_group(
             .map(|said| (said.member_id.to_string(), copy(&said.assignment)))
             .collect(),
     };
-    let synced = match groups.coordinator(&request.group_id) {
+    let synced = match coordinator_of(&groups, &request.group_id) {
         Ok(coordinator) => coordinator.sync(&request.group_id, sync).await,
         Err(error) => Err(error),
     };
@@ -146,11 +147,9 @@ pub(crate) async fn heartbeat(
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
     let member = identity(&request.member_id, request.group_instance_id.as_ref());
-    let alive = groups
-        .coordinator(&request.group_id)
-        .and_then(|coordinator| {
-            coordinator.heartbeat(&request.group_id, &member, request.generation_id)
-        });
+    let alive = coordinator_of(&groups, &request.group_id).and_then(|coordinator| {
+        coordinator.heartbeat(&request.group_id, &member, request.generation_id)
+    });
     HeartbeatResponse::default().with_error_code(code(alive))
 }
 
@@ -168,9 +167,10 @@ pub(crate) async fn leave_group(
             .map(|member| identity(&member.member_id, member.group_instance_id.as_ref()))
             .collect(),
     };
-    let left = groups
-        .coordinator(&request.group_id)
-        .and_then(|coordinator| coordinator.leave(&request.group_id, &members));
+    let left = match coordinator_of(&groups, &request.group_id) {
+        Ok(coordinator) => coordinator.leave(&request.group_id, &members).await,
+        Err(error) => Err(error),
+    };
     let results = match left {
         Ok(results) => results,
         Err(error) => return LeaveGroupResponse::default().with_error_code(error.code()),
@@ -190,6 +190,17 @@ pub(crate) async fn leave_group(
             .with_error_code(code(result))
     });
     LeaveGroupResponse::default().with_members(members.collect())
+}
+
+/// The coordinator for a request that needs a non-empty group id.
+pub(crate) fn coordinator_of(
+    groups: &Groups,
+    group: &str,
+) -> Result<Arc<Coordinator>, ResponseError> {
+    if group.is_empty() {
+        return Err(ResponseError::InvalidGroupId);
+    }
+    groups.coordinator(group)
 }
 
 /// Groups keep these bytes for as long as the member exists. A slice would keep the whole request

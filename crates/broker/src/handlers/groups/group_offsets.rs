@@ -4,12 +4,10 @@
 //! translate with this broker's metadata image, so a re-created topic does not inherit the offsets
 //! of the deleted one.
 
-use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use drave_groups::Groups;
-use drave_groups::classic::subscription::subscribes;
 use drave_groups::offsets::CommittedOffset;
 use drave_groups::stored_group::GroupState;
 use drave_metadata::state::image::Image;
@@ -28,7 +26,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::group_members::{code, text};
+use super::group_members::{code, coordinator_of, text};
 use super::topic_ids::{self, TOPIC_IDS, topic_ref};
 use crate::handlers::context::Context;
 use crate::handlers::duplicates::distinct_by;
@@ -268,65 +266,48 @@ pub(crate) async fn offset_delete(
 ) -> OffsetDeleteResponse {
     let refused =
         |error: ResponseError| OffsetDeleteResponse::default().with_error_code(error.code());
-    let coordinator = match groups.coordinator(&request.group_id) {
+    let coordinator = match coordinator_of(&groups, &request.group_id) {
         Ok(coordinator) => coordinator,
         Err(error) => return refused(error),
     };
-    let description = match coordinator.describe(&request.group_id) {
-        Ok(Some(description)) => description,
-        Ok(None) => return refused(ResponseError::GroupIdNotFound),
+    let image = groups.image();
+    let mut existing = Vec::new();
+    for topic in &request.topics {
+        if let Some(known) = image.topic(&topic.name) {
+            let partitions = topic.partitions.iter().map(|it| it.partition_index);
+            let partitions = partitions.filter(|it| known.has_partition(*it));
+            existing.push((known.id, known.name.as_str(), partitions.collect()));
+        }
+    }
+    let deleted = coordinator.delete_unsubscribed_offsets(&request.group_id, existing);
+    let subscribed = match deleted.await {
+        Ok(subscribed) => subscribed,
         Err(error) => return refused(error),
     };
-    let empty = description.members.is_empty();
-    if !empty && description.protocol_type != "consumer" {
-        return refused(ResponseError::NonEmptyGroup);
-    }
-    let image = groups.image();
-    let mut deleted: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
-        let in_use = match coordinator.is_subscribed(&request.group_id, &topic.name) {
-            Ok(is_subscribed) => is_subscribed || subscribes(&description.members, &topic.name),
-            Err(error) => return refused(error),
-        };
-        let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic
-            .partitions
-            .into_iter()
-            .map(|partition| partition.partition_index)
-        {
-            let result = match image.topic(&topic.name) {
-                _ if in_use => Err(ResponseError::GroupSubscribedToTopic),
-                Some(known) if known.has_partition(partition) => {
-                    deleted.entry(known.id).or_default().push(partition);
-                    Ok(())
+    let topics = request.topics.into_iter().map(|topic| {
+        let known = image.topic(&topic.name);
+        let partitions = topic.partitions.iter().map(|partition| {
+            let result = match known.filter(|it| it.has_partition(partition.partition_index)) {
+                Some(known) if subscribed.contains(&known.id) => {
+                    Err(ResponseError::GroupSubscribedToTopic)
                 }
-                _ => Err(groups.missing_partition()),
+                Some(_) => Ok(()),
+                None => Err(groups.missing_partition()),
             };
-            partitions.push(
-                OffsetDeleteResponsePartition::default()
-                    .with_partition_index(partition)
-                    .with_error_code(code(result)),
-            );
-        }
-        topics.push(
-            OffsetDeleteResponseTopic::default()
-                .with_name(topic.name)
-                .with_partitions(partitions),
-        );
-    }
-    if !deleted.is_empty()
-        && let Err(error) = coordinator
-            .delete_offsets(&request.group_id, deleted.into_iter().collect())
-            .await
-    {
-        return refused(error);
-    }
-    OffsetDeleteResponse::default().with_topics(topics)
+            OffsetDeleteResponsePartition::default()
+                .with_partition_index(partition.partition_index)
+                .with_error_code(code(result))
+        });
+        OffsetDeleteResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_name(topic.name)
+    });
+    OffsetDeleteResponse::default().with_topics(topics.collect())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use drave_groups::command::{PartitionCommit, TopicCommit};

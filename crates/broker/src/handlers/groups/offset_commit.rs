@@ -30,7 +30,7 @@ use crate::transactions::TransactionalProducer;
 
 /// First version of OffsetCommit that members with the consumer protocol may use.
 const MEMBER_EPOCHS: i16 = 9;
-/// First version of TxnOffsetCommit with topic ids.
+/// First version of TxnOffsetCommit with topic ids, STALE_MEMBER_EPOCH and GROUP_ID_NOT_FOUND.
 pub(crate) const TXN_TOPIC_IDS: i16 = 6;
 /// First version whose clients know TRANSACTION_ABORTABLE.
 const KNOWS_ABORTABLE: i16 = 4;
@@ -53,7 +53,18 @@ pub(crate) async fn offset_commit(
         Ok(coordinator) => {
             let (group, valid) = (&request.group_id, offsets.valid());
             let knows_epochs = context.version >= MEMBER_EPOCHS;
-            (coordinator.commit(group, &member, generation, knows_epochs, valid)).await
+            // Versions 2 to 4 have the field.
+            let retention_ms = Some(request.retention_time_ms).filter(|it| *it >= 0);
+            coordinator
+                .commit_with_retention(
+                    group,
+                    &member,
+                    generation,
+                    knows_epochs,
+                    valid,
+                    retention_ms,
+                )
+                .await
         }
         Err(error) => Err(error),
     };
@@ -144,7 +155,7 @@ pub(crate) async fn commit_in_transaction(
                     topics: offsets.valid(),
                 },
             };
-            (coordinator.commit_in_transaction(&member, pending, confirmed)).await
+            (coordinator.commit_in_transaction(&member, by_id, pending, confirmed)).await
         }
         Err(error) => Err(error),
     };
@@ -232,7 +243,7 @@ impl Offsets<'_> {
         topics.collect()
     }
 
-    /// Error codes by topic and partition. An error of the group comes before errors of its partitions.
+    /// Error codes by topic and partition. A missing partition takes precedence over an error of the group.
     fn results(
         &self,
         committed: Result<(), ResponseError>,
@@ -240,7 +251,12 @@ impl Offsets<'_> {
         self.topics.iter().map(move |(topic, partitions)| {
             let known = topic_ids::find(&self.image, topic);
             let results = partitions.iter().map(move |partition| {
-                let result = committed.and_then(|()| self.check(topic, known, partition));
+                let result = match self.check(topic, known, partition) {
+                    checked @ (Ok(()) | Err(ResponseError::OffsetMetadataTooLarge)) => {
+                        committed.and(checked)
+                    }
+                    missing => missing,
+                };
                 (partition.partition_index, code(result))
             });
             (topic, results)

@@ -329,7 +329,7 @@ fn describe_group(
     let members = members.map(|(id, member)| describe_member(id, member, &topology));
     DescribedGroup {
         group_state: StrBytes::from_static_str(description.state),
-        group_epoch: group.epoch,
+        group_epoch: description.group_epoch,
         assignment_epoch: group.epoch,
         topology: Some(topology::describe(&topology, image)),
         members: members.collect(),

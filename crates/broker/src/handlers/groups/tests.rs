@@ -2,6 +2,7 @@
 
 mod cluster;
 mod consumer;
+mod migration;
 mod transactions;
 
 use std::sync::Arc;
@@ -536,7 +537,7 @@ async fn a_commit_of_a_member_to_a_group_that_only_has_offsets_is_from_an_unknow
     let code_of = |response: OffsetCommitResponse| response.topics[0].partitions[0].error_code;
     let member = StrBytes::from_static_str("member");
     let to_nothing = call(&groups, 9, commit(&member, 3, 1)).await;
-    assert_eq!(code_of(to_nothing), ResponseError::IllegalGeneration.code());
+    assert_eq!(code_of(to_nothing), ResponseError::GroupIdNotFound.code());
     let alone = call(&groups, 9, commit(&StrBytes::default(), -1, 1)).await;
     assert_eq!(code_of(alone), 0);
     let refused = call(&groups, 9, commit(&member, 3, 1)).await;

@@ -138,14 +138,14 @@ fn describe_group(
     let members = members.map(|(id, member)| describe_member(id, member, image));
     response
         .with_group_state(StrBytes::from_static_str(description.state))
-        .with_group_epoch(group.epoch)
+        .with_group_epoch(description.group_epoch)
         .with_assignment_epoch(group.epoch)
         .with_assignor_name(StrBytes::from_static_str(description.assignor))
         .with_members(members.collect())
 }
 
 fn describe_member(id: String, member: Member, image: &Image) -> DescribedMember {
-    let topics = member.subscription.topics.into_iter();
+    let topics = member.subscription.topics.iter().cloned();
     let topics = topics.map(|name| TopicName(text(name))).collect();
     DescribedMember::default()
         .with_member_id(text(id))

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use drave_auth::authorizer::Permissions;
 use drave_config::Config;
 use drave_metadata::state::acls::Acl;
+use drave_metadata::state::feature_level::GROUP_DETAILS;
 use drave_metadata::state::group_configs::Bounds;
 use drave_metadata::state::image::{Image, Placement, Topic};
+use drave_raft::Command;
 use kafka_protocol::ResponseError;
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -20,8 +22,9 @@ use crate::assigned::{
     Accepted, AssignedGroup, Heartbeat, MemberKind, Refused, Responses, Settings,
 };
 use crate::classic::Identity;
-use crate::command::GroupCommand;
+use crate::command::{GroupCommand, TopicCommit};
 use crate::live_group::{Effect, LiveGroup, Millis, Token};
+use crate::membership::{Committer, Membership};
 use crate::streams::requests::StreamsHeartbeat;
 use crate::streams::topology::{InternalTopic, Subtopology, Topology};
 
@@ -39,7 +42,8 @@ fn settings() -> Settings {
         ..Config::default()
     };
     Settings {
-        converts: true,
+        migration_policy: any.group_consumer_migration_policy,
+        assignment_intervals: Default::default(),
         bounds: Bounds::of(&any),
         members_max: 10,
         share_members_max: 200,
@@ -80,7 +84,9 @@ fn topology() -> Arc<Topology> {
 /// A group on its coordinator's leader.
 pub(super) struct World {
     pub group: AssignedGroup,
-    stored: StoredAssignedGroup,
+    pub stored: StoredAssignedGroup,
+    /// Size of the last command.
+    pub written_bytes: usize,
     image: Arc<Image>,
     /// Changes that are being stored.
     proposed: Option<(GroupCommand, Responses)>,
@@ -105,11 +111,15 @@ impl World {
     }
 
     fn with(stored: StoredAssignedGroup, topics: &[usize]) -> World {
-        let image = Arc::new(Image::default());
+        let image = Arc::new(Image {
+            feature_level: GROUP_DETAILS,
+            ..Image::default()
+        });
         let mut world = World {
             group: AssignedGroup::restore("group", settings(), &stored, image.clone(), 0),
             stored,
             image,
+            written_bytes: 0,
             proposed: None,
             answers: BTreeMap::new(),
             token: 0,
@@ -136,6 +146,7 @@ impl World {
                     partitions: vec![placement; partitions],
                     configs: BTreeMap::new(),
                 };
+                image.topic_names.insert(resized.id, name.clone());
                 image.topics.insert(name, Arc::new(resized));
             }
         }
@@ -167,6 +178,9 @@ impl World {
                 Effect::Answer(token, answer) => drop(self.answers.insert(token, answer)),
                 Effect::Propose(command, responses) => {
                     assert!(self.proposed.is_none(), "two changes at the same time");
+                    let (tag, payload) = command.encode();
+                    self.written_bytes = payload.len();
+                    let command = GroupCommand::decode(tag, &payload).expect("a command");
                     self.proposed = Some((command, responses));
                 }
             }
@@ -223,9 +237,20 @@ impl World {
         }
     }
 
+    pub(super) fn may_commit(&self, id: &str, epoch: i32, topics: &[TopicCommit]) -> bool {
+        let identity = Identity {
+            member_id: id.to_owned(),
+            instance_id: None,
+        };
+        self.group
+            .check_commit(Committer::new(&identity, epoch), topics)
+            .is_ok()
+    }
+
     pub(super) fn change_leader(&mut self) {
         let image = self.image.clone();
-        self.group = AssignedGroup::restore("group", settings(), &self.stored, image, self.now);
+        self.group =
+            AssignedGroup::restore("group", self.group.settings, &self.stored, image, self.now);
         self.proposed = None;
         self.answers.clear();
     }
@@ -306,6 +331,7 @@ impl Client {
             classic: Some(ClassicMember {
                 session_timeout_ms: SESSION_TIMEOUT_MS as i32,
                 protocols: vec!["cooperative-sticky".to_owned()],
+                embedded_version: 3,
             }),
             ..Heartbeat::default()
         }
@@ -502,10 +528,13 @@ impl Run {
 
 proptest! {
     #[test]
-    fn no_partition_is_read_by_two_members_and_in_the_end_each_by_one(events in events()) {
+    fn no_partition_is_read_by_two_members_and_in_the_end_each_by_one(
+        events in events(), interval_ms in prop_oneof![Just(0), 1..300u64],
+    ) {
         let mut clients = ["one", "two", "three"].map(Client::new).to_vec();
         clients[2].is_classic = true;
         let mut run = Run { world: World::new(&[3, 1]), clients, crashes: 0 };
+        run.world.group.settings.assignment_intervals.consumer_ms = interval_ms;
         for event in events {
             run.happen(event);
             run.read()?;
@@ -514,6 +543,7 @@ proptest! {
             run.settle(|run| run.read().map(drop))?;
         }
         prop_assert!(run.world.proposed.is_none());
+        prop_assert_eq!(&run.world.stored.members, &run.world.group.state().members);
         let topics = run.world.image.topics.values();
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
         prop_assert_eq!(run.read()?.iter().count(), partitions);

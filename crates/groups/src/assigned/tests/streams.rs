@@ -89,11 +89,24 @@ fn an_offset_may_come_with_the_epoch_before_if_its_task_has_stayed() {
                 metadata: String::new(),
             }],
         };
-        world.group.has_kept("one", epoch, &[commit])
+        world.may_commit("one", epoch, &[commit])
     };
     assert!(may_commit(kept, one.epoch - 1));
     assert!(!may_commit(1 - kept, one.epoch - 1), "it has given it up");
     assert!(!may_commit(kept, one.epoch + 1));
+}
+
+#[test]
+fn tasks_are_sent_again_only_to_a_member_that_reports_other_tasks() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    let mut one = thread("one", "a");
+    one.beat(&mut world);
+    assert_eq!(world.send(one.heartbeat()).unwrap().assignment, None);
+    let missed = std::mem::take(&mut one.owned);
+    assert_eq!(
+        world.send(one.heartbeat()).unwrap().assignment,
+        Some(missed)
+    );
 }
 
 #[test]

@@ -18,6 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::cluster::Cluster;
 use super::consumer::member;
+use super::migration::{instance, join_static, start_static};
 use super::{GROUP, call, commit, committed, group, join_alone, orders};
 use crate::handlers::groups::offset_commit::commit_in_transaction;
 
@@ -107,7 +108,7 @@ async fn offsets_that_arrive_after_the_end_of_their_transaction_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_the_consumer_protocol_commits_in_its_epoch_unless_one_has_left() {
+async fn a_member_with_the_consumer_protocol_commits_until_it_has_left() {
     let cluster = Cluster::start(1).await;
     let mut image = Image::clone(&cluster.image.borrow());
     image.feature_level = CONSUMER_PROTOCOL;
@@ -116,13 +117,13 @@ async fn a_member_with_the_consumer_protocol_commits_in_its_epoch_unless_one_has
     for id in ["one", "two"] {
         assert_eq!(call(&groups, 1, member(id, 0)).await.error_code, 0);
     }
-    let stale = ResponseError::StaleMemberEpoch.code();
+    let stale = ResponseError::IllegalGeneration.code();
     let unknown = ResponseError::UnknownMemberId.code();
     for (id, epoch, expected) in [
-        ("one", 1, 0),
-        ("one", 2, stale),
+        ("one", 2, 0),
+        ("one", 3, stale),
         ("three", 1, unknown),
-        ("", -1, unknown),
+        ("", -1, 0),
     ] {
         let request = in_transaction(id, epoch, 20);
         assert_eq!(
@@ -131,18 +132,40 @@ async fn a_member_with_the_consumer_protocol_commits_in_its_epoch_unless_one_has
             "{id} {epoch}"
         );
     }
-    // While the transaction's coordinator answers, a member leaves: it could have been the one that commits.
-    let leaves = async {
-        assert_eq!(call(&groups, 1, member("two", -1)).await.error_code, 0);
+    // A member leaves while the transaction is verified.
+    for (leaving, expected) in [("two", 0), ("one", unknown)] {
+        let leaves = async {
+            assert_eq!(call(&groups, 1, member(leaving, -1)).await.error_code, 0);
+            Ok(None)
+        };
+        let late =
+            commit_in_transaction(&groups, in_transaction("one", 2, 30), false, leaves).await;
+        assert_eq!(late.topics[0].partitions[0].error_code, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_static_member_that_is_replaced_during_the_verification_does_not_commit() {
+    let cluster = Cluster::start(1).await;
+    let groups = cluster.nodes[&cluster.coordinator().await].groups.clone();
+    let old = start_static(&groups).await;
+    let replaced = async {
+        assert_eq!(
+            call(&groups, 9, join_static(&"".into(), false))
+                .await
+                .generation_id,
+            1
+        );
+        assert_eq!(stable(&groups).await, (-1, 0));
         Ok(None)
     };
-    let late = commit_in_transaction(&groups, in_transaction("one", 1, 30), false, leaves).await;
-    let retriable = ResponseError::CoordinatorLoadInProgress.code();
-    assert_eq!(late.topics[0].partitions[0].error_code, retriable);
+    let request = in_transaction(&old, 1, 20).with_group_instance_id(instance());
+    let late = commit_in_transaction(&groups, request, false, replaced).await;
     assert_eq!(
-        commit_pending(&groups, in_transaction("one", 1, 30)).await,
-        0
+        late.topics[0].partitions[0].error_code,
+        ResponseError::FencedInstanceId.code()
     );
+    assert_eq!(stable(&groups).await, (-1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

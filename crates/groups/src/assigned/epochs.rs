@@ -1,0 +1,108 @@
+//! The group epoch, and when a new target assignment is computed.
+//!
+//! The group epoch increases with each change of the members, their subscriptions or their topics.
+//! The next heartbeat computes the target, at most once per assignment interval (KIP-1263), and the
+//! assignment epoch then catches up. Members see only the assignment epoch, so only it is stored.
+
+use super::kind::Kind;
+use super::stored::Member;
+use super::{AssignedGroup, target};
+use crate::live_group::Millis;
+
+impl AssignedGroup {
+    pub(crate) fn group_epoch(&self) -> i32 {
+        self.group_epoch
+    }
+
+    pub(super) fn bump_epoch(&mut self) {
+        self.group_epoch = self.group_epoch.checked_add(1).unwrap_or(1);
+        self.topics_changed = false;
+        self.needs_target = true;
+    }
+
+    /// Whether a change of a member starts a group epoch. A pattern that is new to the group starts
+    /// one only if it changes the target.
+    pub(super) fn starts_epoch(&self, before: &Member, after: &Member) -> bool {
+        if let Some(client) = &after.streams {
+            let is_moved = before
+                .streams
+                .as_ref()
+                .is_none_or(|it| !client.is_placed_as(it));
+            let is_changed = before.streams != after.streams
+                || before.rebalance_timeout_ms != after.rebalance_timeout_ms;
+            return is_moved
+                || before.rack != after.rack
+                || is_changed && after.instance_id.is_none();
+        }
+        let (before, after) = (&before.subscription, &after.subscription);
+        let mut patterns = self
+            .state
+            .members
+            .values()
+            .map(|it| &it.subscription.pattern);
+        before.topics != after.topics
+            || before.pattern != after.pattern
+                && (after.pattern.is_empty() || patterns.any(|it| *it == after.pattern))
+    }
+
+    /// Computes the target assignment if it is due.
+    pub(super) fn update_target(&mut self, now: Millis) {
+        if self.state.members.is_empty() {
+            return;
+        }
+        if self.topics_changed {
+            self.bump_epoch();
+        }
+        self.streams.assigns_at.take_if(|at| *at <= now);
+        let is_due = self.streams.assigns_at.is_none() && now >= self.next_target_at;
+        // An older image may lack topics that members have.
+        if !self.needs_target || !is_due || !self.knows_topics() {
+            return;
+        }
+        self.state.metadata_index = self.image.applied_index;
+        let intervals = self.settings.assignment_intervals;
+        let partitions = || target::assign(&self.state, &self.rights, &self.image);
+        let (targets, interval_ms) = match self.state.kind {
+            Kind::Streams(_) => (self.assign_tasks(), intervals.streams_ms),
+            Kind::Consumer => (partitions(), intervals.consumer_ms),
+            Kind::Share => (partitions(), intervals.share_ms),
+        };
+        for (id, target) in targets {
+            let member = &self.state.members[&id];
+            if member.target != target {
+                let member = Member {
+                    target,
+                    ..member.clone()
+                };
+                self.put(&id, Some(member));
+                if self.group_epoch == self.state.epoch {
+                    self.bump_epoch();
+                }
+            }
+        }
+        self.needs_target = false;
+        if self.group_epoch != self.state.epoch {
+            self.state.epoch = self.group_epoch;
+            self.next_target_at = now + interval_ms;
+        }
+    }
+
+    /// Drops deleted and unsubscribed topics from a member's outdated target.
+    pub(super) fn trim_target(&mut self, id: &str) {
+        let is_outdated = self.needs_target && self.knows_topics();
+        let member = self.state.members.get(id);
+        let Some(member) = member.filter(|it| is_outdated && it.streams.is_none()) else {
+            return;
+        };
+        let wanted = &member.subscription;
+        let target = member.target.iter().filter(|(topic, _)| {
+            let topic = self.image.topic_by_id(topic);
+            topic.is_some_and(|it| !wanted.pattern.is_empty() || wanted.topics.has(&it.name))
+        });
+        let member = Member {
+            target: target.collect(),
+            ..member.clone()
+        };
+        self.put(id, Some(member));
+    }
+}
