@@ -59,7 +59,7 @@ async fn update_all(
     let is_level = |update: &&FeatureUpdateKey| update.feature.as_str() == FEATURE;
     let mut changes = Vec::new();
     for update in updates.iter().filter(|update| !is_level(update)) {
-        broker.metadata.wait_for_feature(PROTOCOL_SWITCHES).await;
+        broker.metadata.wait_for_feature(PROTOCOL_SWITCHES).await?;
         changes.extend(switch(&broker.metadata.image(), update)?);
     }
     if let Some(update) = updates.iter().find(is_level) {
