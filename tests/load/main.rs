@@ -3,6 +3,7 @@
 
 #[path = "../cluster/mod.rs"]
 mod cluster;
+mod coordinator_scale;
 
 mod consoles;
 mod full_disks;

@@ -129,6 +129,8 @@ pub struct Metadata {
     deleted: state::deletions::RecentDeletions,
     /// Locked by the controller while it changes the members of the metadata group.
     changing_members: tokio::sync::Mutex<()>,
+    /// Held from the lookup of a request with several steps until its reply is recorded.
+    in_steps: tokio::sync::Mutex<()>,
     /// The replies that the state machine has recorded.
     answered: watch::Sender<state::answered::Answered>,
     producer_ids: broker::producer_ids::Block,
@@ -166,6 +168,7 @@ impl Metadata {
             capacity: Capacity::default(),
             placing: tokio::sync::Mutex::default(),
             deleted: state::deletions::RecentDeletions::default(),
+            in_steps: tokio::sync::Mutex::new(()),
             answered: watch::Sender::default(),
             changing_members: tokio::sync::Mutex::new(()),
             producer_ids: broker::producer_ids::Block::default(),

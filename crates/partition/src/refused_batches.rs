@@ -81,7 +81,8 @@ impl RefusedBatches {
     pub fn add(&self, topic: &TopicRef, slot: Option<&PartitionSlot>, batch: Sequenced, code: i16) {
         let is_retried = ResponseError::try_from_code(code).is_some_and(|error| {
             (error.is_retriable() && error != ResponseError::CorruptMessage)
-                || error == ResponseError::ConcurrentTransactions
+                // As in Kafka, every failed verification counts.
+|| matches!(error, ResponseError::ConcurrentTransactions | ResponseError::InvalidTxnState | ResponseError::TransactionAbortable)
         });
         let replica = slot.and_then(PartitionSlot::replica);
         if !is_retried || replica.is_some_and(|it| batch.is_of_known_producer(&it)) {

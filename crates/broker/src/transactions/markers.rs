@@ -30,15 +30,14 @@ const WRITE_WAIT: Duration = Duration::from_secs(30);
 pub(super) async fn write(
     transactions: &Arc<Transactions>,
     coordinator: &Coordinator,
+    coordinator_epoch: i32,
     id: &str,
     prepared: &TransactionRecord,
 ) -> bool {
     let deadline = Instant::now() + WRITE_WAIT;
     let mut missing = prepared.participants.clone();
     let mut pause = PAUSE_MIN;
-    let Ok(coordinator_epoch) = coordinator.epoch() else {
-        return false;
-    };
+    let revision = prepared.public_revision(coordinator_epoch);
     loop {
         // Another coordinator may have ended the transaction between two terms of this one.
         if coordinator.epoch() != Ok(coordinator_epoch) {
@@ -51,7 +50,7 @@ pub(super) async fn write(
             committed: prepared.is_committed(),
         };
         missing = transactions
-            .write_markers(coordinator, marker, prepared.revision, &missing)
+            .write_markers(coordinator, marker, revision, &missing)
             .await;
         if missing.is_empty() {
             return true;

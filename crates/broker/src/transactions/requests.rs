@@ -28,6 +28,8 @@ pub(super) struct Turn {
     transactions: Arc<Transactions>,
     coordinator: Arc<Coordinator>,
     lock: IdLock,
+    /// The records of a turn are read and stored in one term.
+    epoch: i32,
 }
 
 impl Transactions {
@@ -63,7 +65,7 @@ impl Transactions {
         let turn = self.turn(&producer.transactional_id).await?;
         let step =
             |stored: Option<&_>, _, now| transactions::add(stored, producer.producer(), added, now);
-        Ok(turn.change(step).await?.revision)
+        Ok(turn.change(step).await?.public_revision(turn.epoch))
     }
 
     /// Checks that partitions and groups belong to the producer's open transaction. Returns the
@@ -75,11 +77,13 @@ impl Transactions {
     ) -> Result<u64, ResponseError> {
         let id = &producer.transactional_id;
         let coordinator = self.coordinator(id)?;
+        let epoch = coordinator.epoch()?;
         coordinator.confirm_leadership().await?;
         coordinator.read_transactions(|stored| {
+            check_epoch(&coordinator, epoch)?;
             let record = stored.get(id);
             transactions::verify(record, producer.producer(), participants)?;
-            Ok(record.map_or(0, |record| record.revision))
+            Ok(record.map_or(0, |record| record.public_revision(epoch)))
         })?
     }
 
@@ -107,7 +111,7 @@ impl Transactions {
         let wait = async {
             loop {
                 let lock = self.locks.lock(id).await;
-                let turn = Turn::new(self, &coordinator, lock);
+                let turn = Turn::new(self, &coordinator, lock)?;
                 match turn.stored()? {
                     Some(record) if record.is_prepared() => drop(turn.finish(record)),
                     _ => return Ok(turn),
@@ -120,22 +124,31 @@ impl Transactions {
     }
 }
 
+fn check_epoch(coordinator: &Coordinator, epoch: i32) -> Result<(), ResponseError> {
+    (coordinator.epoch()? == epoch)
+        .then_some(())
+        .ok_or(ResponseError::CoordinatorLoadInProgress)
+}
+
 impl Turn {
     pub(super) fn new(
         transactions: &Arc<Transactions>,
         coordinator: &Arc<Coordinator>,
         lock: IdLock,
-    ) -> Turn {
-        Turn {
+    ) -> Result<Turn, ResponseError> {
+        Ok(Turn {
             transactions: transactions.clone(),
             coordinator: coordinator.clone(),
             lock,
-        }
+            epoch: coordinator.epoch()?,
+        })
     }
 
     pub(super) fn stored(&self) -> Result<Option<TransactionRecord>, ResponseError> {
         let id = &self.lock.id;
-        (self.coordinator).read_transactions(|stored| stored.get(id).cloned())
+        let record = (self.coordinator).read_transactions(|stored| stored.get(id).cloned())?;
+        check_epoch(&self.coordinator, self.epoch)?;
+        Ok(record)
     }
 
     pub(super) async fn store(&self, record: &TransactionRecord) -> Result<(), ResponseError> {
@@ -187,7 +200,15 @@ impl Turn {
         let (written, all_written) = oneshot::channel();
         tokio::spawn(async move {
             let id = &self.lock.id;
-            if !markers::write(&self.transactions, &self.coordinator, id, &prepared).await {
+            if !markers::write(
+                &self.transactions,
+                &self.coordinator,
+                self.epoch,
+                id,
+                &prepared,
+            )
+            .await
+            {
                 return;
             }
             // Fails if nobody waits for it.

@@ -73,7 +73,9 @@ impl Transactions {
         let Some(lock) = self.locks.try_lock(id) else {
             return;
         };
-        let turn = Turn::new(self, coordinator, lock);
+        let Ok(turn) = Turn::new(self, coordinator, lock) else {
+            return;
+        };
         let Ok(Some(mut record)) = turn.stored() else {
             return;
         };

@@ -1,10 +1,10 @@
-//! Delayed and duplicated inter-broker RPCs, and the clients that are most exposed to them.
+//! A scenario in which every second inter-broker RPC is delayed or duplicated, while leaders change.
 //!
-//! Two instances of one static member fence each other while they increment a committed offset in
-//! transactions. An operator changes a topic config and reads it back.
+//! Two instances of one static member fence each other. Each transaction increments a committed
+//! offset, and writes the new value as a record. An operator changes a topic config and reads it back.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use kafka_protocol::ResponseError;
@@ -14,57 +14,112 @@ use kafka_protocol::messages::incremental_alter_configs_request::{
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
-use tokio::calls::{self, Fault};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tracing::info;
 
 use super::client::{Client, To};
-use super::cluster::{Cluster, LEDGER};
-use super::consumer::committed_offset;
+use super::cluster::{COPIES, Cluster, LEDGER};
+use super::consumer::{committed_offset, fetch};
+use super::disk::Breakage;
+use super::faults::Faults;
 use super::members::{Member, is_of_rebalance};
+use super::nodes::Shape;
+use super::producer::Outgoing;
+use super::run::{Run, SETTLED_MS_MAX, create_topics};
+use super::seeds::{number, run_until};
 use super::transactor::{Offsets, Transactor, is_of_fenced};
+use super::{call_faults, trace};
 
-/// The transactional ids of the static member's instances.
-pub(crate) const INSTANCES: [&str; 2] = ["instance one", "instance two"];
+pub(crate) const SEED_BASE: u64 = 4_000_000;
+const SEEDS: u64 = 4;
+const FAULTS_MS: u64 = 20_000;
+/// The range of transaction timeouts.
+const OPEN_MS: (u64, u64) = (4_000, 8_000);
 const GROUP: &str = "counters";
-/// Longer than the timeout of an RPC.
-const DELAY_MS_MAX: u64 = 5_000;
 const TOPIC_RESOURCE: i8 = 2;
 const CONFIG: &str = "max.message.bytes";
 
-/// Injects faults into one in six RPCs while the other faults last.
-pub(crate) fn inject(cluster: Arc<Cluster>) {
-    calls::inject(move |service| {
-        if !cluster.has_faults.load(Ordering::Relaxed) || !cluster.fails(6) {
-            return None;
+/// Runs a seed. Returns its summary and its violation.
+pub(crate) fn run(seed: u64) -> (String, Option<String>) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let shape = Shape {
+        nodes: 3,
+        sync_ms: 2,
+        think_ms: 0,
+        latency_ms: 2,
+        fault_pause_ms: 8_000,
+    };
+    let mut run = Run::with_shape(seed, shape, &mut rng);
+    let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
+    run.sim
+        .host("clients", move || run_clients(clients.clone()));
+    call_faults::inject(cluster.clone(), 2);
+    let failed = drive(&mut run, rng.random()).err();
+    (format!("seed {seed} trace {:016x}", trace::hash()), failed)
+}
+
+fn drive(run: &mut Run<'_>, seed: u64) -> Result<(), String> {
+    let cluster = run.cluster.clone();
+    let is_set = |flag: &AtomicBool| {
+        flag.load(Ordering::Relaxed)
+            .then_some(())
+            .ok_or("the clients stall".into())
+    };
+    run.poll(SETTLED_MS_MAX, || is_set(&cluster.has_faults))?;
+    let until_ms = trace::now_ms() + FAULTS_MS;
+    let mut faults = Faults::new(cluster.nodes.clone(), seed, until_ms);
+    while trace::now_ms() < until_ms {
+        faults.step(&mut run.sim, trace::now_ms());
+        run.run_for(1)?;
+    }
+    faults.mend(&mut run.sim, u64::MAX);
+    cluster.is_mended.store(true, Ordering::Relaxed);
+    cluster.writing.store(false, Ordering::Relaxed);
+    run.poll(until_ms + SETTLED_MS_MAX, || is_set(&cluster.is_settled))
+}
+
+async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
+    create_topics(&cluster).await;
+    cluster.has_faults.store(true, Ordering::Relaxed);
+    let counter = Mutex::default();
+    let ids = ["instance one", "instance two"];
+    let [one, two] = ids.map(|id| count(&cluster, id, &counter));
+    futures_util::future::join3(one, two, configure(cluster.clone())).await;
+    let mut client = Client::new(&cluster);
+    for id in ids {
+        // Returns when the id's last transaction has all its markers.
+        Transactor::start(&mut client, id, OPEN_MS).await?;
+    }
+    let value = committed_offset(&mut client, GROUP, 0).await;
+    let (mut written, mut offset) = (Vec::new(), 0);
+    loop {
+        let fetched = fetch(&mut client, COPIES, offset).await?;
+        written.extend(fetched.records.iter().map(|it| it.id as i64));
+        if std::mem::replace(&mut offset, fetched.next_offset) == fetched.next_offset {
+            break;
         }
-        let ms_max = if cluster.random(0..4) == 0 {
-            DELAY_MS_MAX
-        } else {
-            1_000
-        };
-        let after = cluster.random_ms(1, ms_max);
-        let fault = match cluster.random(0..6) {
-            0 => Fault::Delay(after),
-            1 => Fault::DelayResponse(after),
-            _ => Fault::Duplicate(after),
-        };
-        info!(target: "simulation", service, ?fault, "RPC fault");
-        Some(fault)
-    });
+    }
+    if !written.iter().copied().eq(0..=value) {
+        let what = format!("the committed records are {written:?}, but the counter is {value}");
+        cluster.oracle().violated(what);
+    }
+    cluster.is_settled.store(true, Ordering::Relaxed);
+    std::future::pending().await
 }
 
 /// The values of the committed offset that transactions have tried to commit, and have committed.
 #[derive(Default)]
-pub(crate) struct Counter {
+struct Counter {
     attempted: BTreeSet<i64>,
     committed: BTreeSet<i64>,
 }
 
 /// Runs one instance of the static member while clients write.
-pub(crate) async fn count(cluster: Arc<Cluster>, id: &'static str, counter: Arc<Mutex<Counter>>) {
+async fn count(cluster: &Arc<Cluster>, id: &'static str, counter: &Mutex<Counter>) {
     while cluster.is_writing() {
-        if let Err(error) = count_until_fenced(&cluster, id, &counter).await
+        if let Err(error) = count_until_fenced(cluster, id, counter).await
             && !(is_of_fenced(error)
                 || is_of_rebalance(error)
                 || error == ResponseError::FencedInstanceId)
@@ -83,7 +138,7 @@ async fn count_until_fenced(
     counter: &Mutex<Counter>,
 ) -> Result<(), ResponseError> {
     let mut client = Client::new(cluster);
-    let mut transactor = Transactor::start(&mut client, id, (3_000, 6_000)).await?;
+    let mut transactor = Transactor::start(&mut client, id, OPEN_MS).await?;
     let mut member = Member::new(cluster, GROUP);
     member.instance_id = Some(StrBytes::from_static_str("static"));
     let joined = member.ask_to_join().await?;
@@ -106,6 +161,16 @@ async fn count_until_fenced(
             format!("the counter is back at {value} from {acknowledged:?}"),
         );
         let next = value + 1;
+        transactor.add_partitions(&[COPIES]).await?;
+        let record = [Outgoing {
+            id: next as _,
+            key: "counter".into(),
+            value: Some(Vec::new()),
+        }];
+        let within = Some(transactor.within());
+        (transactor.producer)
+            .send(transactor.client, COPIES, &record, within)
+            .await?;
         let offsets = Offsets {
             group: GROUP,
             generation: member.generation,
@@ -132,7 +197,7 @@ async fn count_until_fenced(
 }
 
 /// Raises a config step by step. On no broker may an acknowledged value replace a later one.
-pub(crate) async fn configure(cluster: Arc<Cluster>) {
+async fn configure(cluster: Arc<Cluster>) {
     let text = StrBytes::from_static_str;
     let described = DescribeConfigsResource::default()
         .with_resource_type(TOPIC_RESOURCE)
@@ -180,16 +245,31 @@ pub(crate) async fn configure(cluster: Arc<Cluster>) {
 }
 
 #[test]
+fn late_and_repeated_rpcs_change_nothing() {
+    let count = number("SIM_SEEDS").unwrap_or(SEEDS);
+    let first = SEED_BASE + number("SIM_FIRST").unwrap_or(1);
+    if let (_, Some(failed)) = run_until(first, count, Breakage::None, |it| !it.passed) {
+        panic!(
+            "seed {}: {}\n{}",
+            failed.seed,
+            failed.violation(),
+            failed.output
+        );
+    }
+}
+
+#[test]
 #[cfg(feature = "planted-bugs")]
 fn each_reverted_fix_is_found() {
     // Each planted bug, with a part of the violation that it causes.
     for (bug, violation) in [
-        ("late-markers", ""),
-        ("late-offset-markers", ""),
+        ("late-markers", "the counter"),
+        ("late-offset-markers", "the counter"),
+        ("check-committer-early", "the counter"),
         ("repeat-requests", "max.message.bytes is back"),
     ] {
         let output = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["seeds_keep_every_promise_to_clients", "--nocapture"])
+            .args(["late_and_repeated_rpcs", "--nocapture"])
             .envs([("SIM_SEEDS", "20"), ("DRAVE_PLANTED_BUG", bug)])
             .output()
             .unwrap();

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Seeds from 1,000,001 on run the [`mirror`] scenario, those from 2,000,001 on the [`remote`] one,
-//! and those from 3,000,001 on the [`overload`] scenarios.
+//! those from 3,000,001 on the [`overload`] scenarios, and those from 4,000,001 on [`late_calls`].
 
 #![allow(clippy::unwrap_used, reason = "a test program")]
 
@@ -16,6 +16,7 @@
 extern crate drave_simulation as tokio;
 
 mod ageing;
+mod call_faults;
 mod client;
 mod cluster;
 mod consumer;
@@ -70,6 +71,9 @@ fn the_same_seed_twice_gives_the_same_trace() {
 #[test]
 fn one_seed() {
     run_here(|seed, _| {
+        if seed > late_calls::SEED_BASE {
+            return late_calls::run(seed);
+        }
         if seed > overload::SEED_BASE {
             return overload::run(seed);
         }

@@ -25,7 +25,7 @@ use super::faults::Faults;
 use super::in_sync::CatchingUp;
 use super::nodes::{Shape, name, step};
 use super::{
-    ageing, consumer, copiers, history, late_calls, members, mover, producer, replicas, sharers,
+    ageing, call_faults, consumer, copiers, history, members, mover, producer, replicas, sharers,
     trace, transactions,
 };
 
@@ -118,7 +118,7 @@ pub(crate) fn run(seed: u64) -> Outcome {
     let (cluster, clients) = (run.cluster.clone(), run.cluster.clone());
     run.sim
         .host("clients", move || run_clients(clients.clone()));
-    late_calls::inject(cluster.clone());
+    call_faults::inject(cluster.clone(), 6);
     let failed = run.drive(rng.random()).err();
     let oracle = cluster.oracle();
     Outcome {
@@ -176,15 +176,6 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     for place in PLACES.into_iter().filter(|(topic, _)| *topic == LEDGER) {
         spawn(Box::pin(consumer::run(cluster.clone(), place)));
     }
-    let counter = Arc::default();
-    for id in late_calls::INSTANCES {
-        spawn(Box::pin(late_calls::count(
-            cluster.clone(),
-            id,
-            Arc::clone(&counter),
-        )));
-    }
-    spawn(Box::pin(late_calls::configure(cluster.clone())));
     // Partitions that stay where they are see more of the other faults.
     if cluster.random(0..2) == 0 {
         spawn(Box::pin(mover::run(cluster.clone())));
@@ -194,7 +185,7 @@ async fn run_clients(cluster: Arc<Cluster>) -> turmoil::Result {
     std::future::pending().await
 }
 
-async fn create_topics(cluster: &Arc<Cluster>) {
+pub(crate) async fn create_topics(cluster: &Arc<Cluster>) {
     let text = StrBytes::from_static_str;
     let topics = TOPICS.map(|(topic, partitions, configs)| {
         let configs = configs.iter().map(|(key, value)| {

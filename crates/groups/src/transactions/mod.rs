@@ -76,7 +76,15 @@ pub fn init_producer(
             return Ok(Step::Store(fence(stored, expected, now)));
         }
         if repeats && stored.producer.is_usable() {
-            return Ok(Step::Known);
+            if stored.state == TransactionState::Empty {
+                return Ok(Step::Known);
+            }
+            return Ok(Step::Store(TransactionRecord {
+                state: TransactionState::Empty,
+                timeout_ms,
+                started_at: None,
+                ..following(stored, now)
+            }));
         }
     }
     let new_producer = new_producer_id.map(|id| Producer { id, epoch: 0 });

@@ -174,6 +174,12 @@ pub struct TransactionRecord {
 }
 
 impl TransactionRecord {
+    /// The revision as participants see it, if the record was read in `coordinator_epoch`. A recovery
+    /// from a lost majority can restore an older record. It skips 2^16 terms, so the result still grows.
+    pub fn public_revision(&self, coordinator_epoch: i32) -> u64 {
+        (u64::from(coordinator_epoch.unsigned_abs()) >> 16 << 48) + self.revision
+    }
+
     /// Whether the transaction ends: its outcome is certain, and markers may be missing.
     pub fn is_prepared(&self) -> bool {
         let state = self.state;

@@ -396,3 +396,28 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn revisions_grow_across_a_recovery_that_restores_an_older_record() {
+    let at = |revision, epoch| {
+        TransactionRecord {
+            revision,
+            ..TransactionRecord::default()
+        }
+        .public_revision(epoch)
+    };
+    assert_eq!(at(101, 3), at(101, 4));
+    assert!(at(1 << 40, 4) < at(51, 3 + (1 << 16)));
+}
+
+#[test]
+fn an_epoch_bump_that_aborts_a_transaction_leaves_the_id_empty() {
+    let mut story = Story::default();
+    let producer = story.init(None).unwrap();
+    story.add(producer, &partition("orders", 0)).unwrap();
+    let bumped = story.init(Some(producer)).unwrap();
+    assert_eq!(
+        story.end(1, bumped, false),
+        Err(ResponseError::InvalidTxnState)
+    );
+}

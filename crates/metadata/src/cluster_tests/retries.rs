@@ -53,7 +53,7 @@ async fn a_late_first_attempt_gets_the_reply_of_its_retry() {
     node.sees("itself", all_registered(1)).await;
     let attempt = async |id, is_retry, topic: &NewTopic| {
         let request = Box::new(Request::CreateTopics {
-            topics: vec![topic.clone()],
+            topics: vec![topic.clone(), super::topic("too many replicas", 1, 9)],
             validate_only: false,
         });
         let once = Request::Once {
@@ -65,7 +65,7 @@ async fn a_late_first_attempt_gets_the_reply_of_its_retry() {
             Response::Reply {
                 reply: Reply::Topics(outcomes),
                 ..
-            } => outcomes[0].is_ok(),
+            } if outcomes[1].is_err() => outcomes[0].is_ok(),
             other => panic!("{other:?}"),
         }
     };

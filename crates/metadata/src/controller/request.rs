@@ -102,15 +102,6 @@ impl Request {
                 Request::Submit(Command::AlterAcls { .. } | Command::Remote(_))
             )
     }
-
-    /// The number of results in a complete reply.
-    pub(crate) fn outcomes(&self) -> Option<usize> {
-        match self {
-            Request::CreateTopics { topics, .. } => Some(topics.len()),
-            Request::MoveReplicas(moves) => Some(moves.len()),
-            _ => None,
-        }
-    }
 }
 
 /// Sent between brokers: never reorder the variants.

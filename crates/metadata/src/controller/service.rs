@@ -19,8 +19,7 @@ use crate::controller::propose::{catch_up, propose, propose_and_wait};
 use crate::controller::request::{ATTEMPT_TIMEOUT, Request, Response};
 use crate::controller::upgrade;
 use crate::peer_calls;
-use crate::state::answered::unknown_outcome;
-use crate::state::command::{Command, Refusal, Reply, RequestId};
+use crate::state::command::{Command, Planned, Refusal, Reply, RequestId};
 use crate::state::feature_level::MOVES;
 use crate::state::machine::MetadataMachine;
 
@@ -53,23 +52,28 @@ pub(crate) async fn handle(metadata: &Metadata, request: Request, timeout: Durat
     // refuses, nor one that takes several steps, so their replies are looked up and recorded here.
     let has_steps = matches!(request, Request::Drain { .. } | Request::ChangeMembers(_));
     let recorded = id.filter(|_| is_retry || has_steps);
+    let _in_steps = if has_steps {
+        let Ok(lock) = tokio::time::timeout(timeout, metadata.in_steps.lock()).await else {
+            return Response::NotLeader;
+        };
+        Some(lock)
+    } else {
+        None
+    };
     let answered = |id| metadata.answered.borrow().reply(id);
     if let Some(id) = recorded {
         let Some(index) = catch_up(metadata, &group, timeout).await else {
             return Response::NotLeader;
         };
-        if let Some(mut reply) = answered(id) {
-            // The recorded reply lacks the topics or partitions that planning refused.
-            if !matches!(reply, Reply::Refused(_))
-                && request.outcomes().is_some_and(|it| it != reply.outcomes())
-            {
-                reply = unknown_outcome();
-            }
+        if let Some(reply) = answered(id) {
             return Response::Reply { index, reply };
         }
     }
     match Box::pin(execute(metadata, group.clone(), id, request, timeout)).await {
-        Response::Reply { reply, .. } if recorded.is_some_and(|id| answered(id).is_none()) => {
+        // If another attempt was answered meanwhile, this returns that reply.
+        Response::Reply { reply, .. }
+            if recorded.is_some_and(|id| answered(id).as_ref() != Some(&reply)) =>
+        {
             match propose(&group, once(id, Command::Answer(reply)), timeout).await {
                 Response::NotLeader => Response::Unknown,
                 response => response,
@@ -299,23 +303,29 @@ async fn create_topics(
             reply: Reply::Topics(outcomes),
         };
     }
-    let command = once(id, Command::CreateTopics(accepted));
+    let command = Command::CreateTopics(accepted);
+    propose_planned(metadata, group, id, outcomes, command, timeout).await
+}
+
+/// Proposes the items that planning has accepted, and responds with the outcomes of all items.
+async fn propose_planned(
+    metadata: &Metadata,
+    group: &Group<MetadataMachine>,
+    id: Option<RequestId>,
+    planned: Vec<Planned>,
+    command: Command,
+    timeout: Duration,
+) -> Response {
+    if id.is_some() {
+        // The recorded reply must be complete, because another attempt may be planned differently.
+        let command = once(id, Command::Planned(planned, Box::new(command)));
+        return propose_and_wait(metadata, group, command, timeout).await;
+    }
     match propose_and_wait(metadata, group, command, timeout).await {
-        Response::Reply {
+        Response::Reply { index, reply } => Response::Reply {
             index,
-            reply: Reply::Topics(created),
-        } => {
-            let mut created = created.into_iter();
-            let outcomes = outcomes.into_iter().filter_map(|outcome| match outcome {
-                Ok(Some(valid)) => Some(Ok(valid)),
-                Ok(None) => created.next(),
-                Err(refusal) => Some(Err(refusal)),
-            });
-            Response::Reply {
-                index,
-                reply: Reply::Topics(outcomes.collect()),
-            }
-        }
+            reply: reply.merge(planned),
+        },
         other => other,
     }
 }
@@ -349,19 +359,7 @@ pub(crate) async fn move_replicas(
     if accepted.is_empty() {
         return reply(0, Reply::Moves(planned));
     }
-    let command = once(id, Command::MoveReplicas(accepted));
-    match propose_and_wait(metadata, group, command, timeout).await {
-        Response::Reply {
-            index,
-            reply: Reply::Moves(outcomes),
-        } => {
-            let mut outcomes = outcomes.into_iter();
-            let all = planned.into_iter().filter_map(|it| match it {
-                Ok(()) => outcomes.next(),
-                refused => Some(refused),
-            });
-            reply(index, Reply::Moves(all.collect()))
-        }
-        other => other,
-    }
+    let planned = planned.into_iter().map(|it| it.map(|()| None)).collect();
+    let command = Command::MoveReplicas(accepted);
+    propose_planned(metadata, group, id, planned, command, timeout).await
 }

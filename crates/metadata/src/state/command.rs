@@ -164,6 +164,8 @@ pub enum Command {
         /// The command to apply.
         command: Box<Command>,
     },
+    /// Applies a command and completes its reply with [`Reply::merge`]. From feature level 11 on.
+    Planned(Vec<Planned>, Box<Command>),
 }
 
 /// Identifies all attempts of one request.
@@ -175,7 +177,32 @@ pub struct RequestId {
     pub(crate) sent_after: u64,
 }
 
+/// The outcome of planning one topic or reassignment; `Ok(None)` if the command decides it.
+pub type Planned = Result<Option<TopicCreated>, Refusal>;
+
 impl Reply {
+    /// Returns one outcome for each planned item.
+    pub(crate) fn merge(self, planned: Vec<Planned>) -> Reply {
+        fn merge<T>(
+            applied: Vec<Result<T, Refusal>>,
+            planned: Vec<Planned>,
+            convert: fn(TopicCreated) -> T,
+        ) -> Vec<Result<T, Refusal>> {
+            let mut applied = applied.into_iter();
+            let decided = planned
+                .into_iter()
+                .map(|it| it.transpose().map(|it| it.map(convert)));
+            decided
+                .filter_map(|it| it.or_else(|| applied.next()))
+                .collect()
+        }
+        match self {
+            Reply::Topics(applied) => Reply::Topics(merge(applied, planned, |it| it)),
+            Reply::Moves(applied) => Reply::Moves(merge(applied, planned, drop)),
+            other => other,
+        }
+    }
+
     /// The number of results in the reply, at least 1.
     pub(crate) fn outcomes(&self) -> usize {
         match self {

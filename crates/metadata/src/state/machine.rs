@@ -164,6 +164,9 @@ impl MetadataMachine {
                     reply
                 });
             }
+            Command::Planned(planned, command) => {
+                return self.execute(index, *command).merge(planned);
+            }
             Command::Answer(reply) => return reply,
             Command::IfConfigs {
                 resource,

@@ -86,7 +86,12 @@ impl Producers {
             {
                 recent = RecentBatches::expecting(sequence, offset - 1);
             }
-            if recent.last_offset().is_some() || self.transactions.of(id).is_open() {
+            // A marker has begun the epoch, and its duplicates must remain rejected.
+            let follows_marker = revision > 0 && required.next_sequence == Some(0);
+            if follows_marker
+                || recent.last_offset().is_some()
+                || self.transactions.of(id).is_open()
+            {
                 self.by_id.insert(
                     id,
                     ProducerState {

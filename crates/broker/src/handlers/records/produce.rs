@@ -144,7 +144,7 @@ pub(crate) fn produce(
         if let Some(producer) = producer {
             let deadline = Instant::now() + timeout;
             if adds {
-                add_refused(&*coordinator, &producer, deadline, &checked).await;
+                add_refused(&*coordinator, &producer, version, deadline, &mut checked).await;
             }
             checked = confirm(&*coordinator, &producer, version, deadline, checked).await;
         }
@@ -197,8 +197,9 @@ fn valid<T>(topics: &[TopicBatches<T>]) -> impl Iterator<Item = &T> {
 async fn add_refused(
     coordinator: &impl TransactionCoordinator,
     producer: &TransactionalProducer,
+    version: i16,
     deadline: Instant,
-    topics: &[TopicBatches<Checked>],
+    topics: &mut [TopicBatches<Checked>],
 ) {
     let batches = topics.iter().flat_map(|topic| &topic.partitions);
     let refused = batches.filter(|asked| asked.batch.is_err());
@@ -207,7 +208,22 @@ async fn add_refused(
     if !refused.is_empty() {
         // If it fails, the producer can still abort.
         let added = coordinator.verify(producer, begin_transaction::names(&refused), true);
-        timeout_at(deadline, added).await.ok();
+        if let Ok(Err(
+            error @ (ResponseError::ProducerFenced | ResponseError::InvalidProducerIdMapping),
+        )) = timeout_at(deadline, added).await
+        {
+            // A fenced producer must not take its sequence number for the cause.
+            let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
+            for asked in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                if asked
+                    .batch
+                    .as_ref()
+                    .is_err_and(|it| it.code == out_of_order)
+                {
+                    asked.batch = Err(begin_transaction::fault_of(error, version).into());
+                }
+            }
+        }
     }
 }
 

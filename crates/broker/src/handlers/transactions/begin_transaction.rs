@@ -121,7 +121,7 @@ pub(crate) async fn confirm(
 }
 
 /// Translates the coordinator's error for a producer, as Kafka does.
-fn fault_of(error: ResponseError, produce_version: i16) -> Fault {
+pub(crate) fn fault_of(error: ResponseError, produce_version: i16) -> Fault {
     use ResponseError::*;
     match error {
         InvalidTxnState => (error, "the partition was not added to the transaction"),
