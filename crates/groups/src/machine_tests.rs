@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::assigned::kind::Kind;
 use super::assigned::stored::{Changes, Member};
+use super::assigned::topic_lists::TopicList;
 use super::command::{
     ChangeMembers, CommitOffsets, CommitOptions, CommitPendingOffsets, DeleteGroup, DeleteOffsets,
     DropTopics, EndPendingOffsets, ExpireOffsets, ExpireUnsubscribed, GroupCommand, GroupRecord,
@@ -500,7 +501,30 @@ fn commands() -> impl Strategy<Value = GroupCommand> {
             }],
         }],
     };
-    (0..10_u8, 0..4_u8, 0..3_u8, 0..6_u64).prop_map(move |(kind, group, of, number)| match kind {
+    (0..13_u8, 0..4_u8, 0..3_u8, 0..6_u64).prop_map(move |(kind, group, of, number)| match kind {
+        10 | 11 => {
+            let mut member = Member::default();
+            member.subscription.topics = TopicList::new(vec![id(of)]);
+            let changes = Changes {
+                revision: number,
+                is_whole: of == 0,
+                members: [(id(number as u8 % 2), (of < 2).then_some(member))].into(),
+                kind: (group == 3).then_some(Kind::Share),
+                has_details: kind == 11,
+                ..Changes::default()
+            };
+            GroupCommand::ChangeMembers(ChangeMembers {
+                group: id(group),
+                changes,
+            })
+        }
+        12 => GroupCommand::ReplaceGroup(StoreGroup {
+            group: id(group),
+            record: GroupRecord {
+                revision: number,
+                ..GroupRecord::default()
+            },
+        }),
         9 => {
             let state = TransactionState::ALL[usize::from(of) * 3];
             transaction(number % 4, state)

@@ -43,19 +43,11 @@ pub(crate) fn upgrade(
     if classic.protocol_type() != CONSUMER {
         return Err(refused(NOT_CONSUMERS));
     }
-    // A client's assignor can name a partition twice, or one that does not exist.
+    // A client's assignor can name a partition twice.
     let mut taken = BTreeSet::new();
     let mut take = |named: &[(String, Vec<i32>)]| -> Partitions {
-        let exists = |topic, index| {
-            image
-                .topic_by_id(&topic)
-                .is_some_and(|it| it.has_partition(index))
-        };
         let partitions = identified(named, image);
-        partitions
-            .iter()
-            .filter(|it| exists(it.0, it.1) && taken.insert(*it))
-            .collect()
+        partitions.iter().filter(|it| taken.insert(*it)).collect()
     };
     let assignments = classic
         .members()
@@ -74,6 +66,14 @@ pub(crate) fn upgrade(
             .map(|(_, metadata)| metadata.clone());
         let subscription = metadata.and_then(read_subscription);
         let subscription = subscription.ok_or_else(|| refused(MALFORMED))?;
+        // A cooperative member may read what it has reported until it rejoins without it.
+        let mut revoking = take(&subscription.owned);
+        // The image may lag. Such a partition keeps its owner, but the assignor must not see it.
+        revoking.extend(assigned.iter().filter(|(topic, index)| {
+            let topic = image.topic_by_id(topic);
+            !topic.is_some_and(|it| it.has_partition(*index))
+        }));
+        let assigned = assigned.without(&revoking);
         let member = Member {
             instance_id: record.instance_id.clone(),
             rack: subscription.rack,
@@ -88,8 +88,7 @@ pub(crate) fn upgrade(
             previous_epoch: epoch,
             target: assigned.clone(),
             assigned,
-            // A cooperative member may read what it has reported until it rejoins without it.
-            revoking: take(&subscription.owned),
+            revoking,
             classic: Some(ClassicMember {
                 session_timeout_ms: record.session_timeout_ms,
                 protocols: record

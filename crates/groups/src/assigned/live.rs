@@ -21,6 +21,7 @@ impl AssignedGroup {
         let member = self.state.members.get(id)?;
         let is_known = heartbeat.is_plain()
             && !heartbeat.may_lack(&member.assigned)
+            && !self.sessions.get(id)?.lacks_tasks
             && member.classic.is_none()
             && heartbeat.epoch == member.epoch
             && (heartbeat.instance_id.is_none() || heartbeat.instance_id == member.instance_id)

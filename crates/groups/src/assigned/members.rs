@@ -17,7 +17,7 @@ use crate::membership::Membership;
 
 impl AssignedGroup {
     /// Checks a heartbeat, and adds, changes or removes its member.
-    pub(super) fn admit(&mut self, heartbeat: &Heartbeat, now: Millis) -> Result<(), Refused> {
+    pub(crate) fn admit(&mut self, heartbeat: &Heartbeat, now: Millis) -> Result<(), Refused> {
         if heartbeat.epoch < 0 {
             return self.leave(heartbeat);
         }
@@ -75,8 +75,8 @@ impl AssignedGroup {
         let starts_epoch = self.starts_epoch(&before, &after);
         let assignor = (after.assignor != before.assignor).then(|| self.assignor());
         self.needs_target |= after.subscription.pattern != before.subscription.pattern;
-        if let Some(replaced) = replaced {
-            self.put(&replaced, None);
+        if let Some(replaced) = &replaced {
+            self.put(replaced, None);
         }
         if !after.subscription.pattern.is_empty() {
             let known = self.rights.insert(id.clone(), heartbeat.rights.clone());
@@ -88,6 +88,11 @@ impl AssignedGroup {
         }
         if !self.sessions.contains_key(id) {
             self.begin_session(id, now);
+        }
+        if replaced.is_some()
+            && let Some(session) = self.sessions.get_mut(id)
+        {
+            session.replaced = replaced;
         }
         Ok(())
     }
@@ -115,6 +120,11 @@ impl AssignedGroup {
                 "The instance id is still in use by member {holder}, which has not left the group."
             );
             return Err(Refused::new(ResponseError::UnreleasedInstanceId, message));
+        }
+        let session = self.sessions.get(holder);
+        if member.epoch != AWAY && session.is_some_and(|it| it.replaced.as_ref() == Some(id)) {
+            let message = format!("Member {id} was replaced by member {holder}.");
+            return Err(Refused::new(ResponseError::FencedInstanceId, message));
         }
         Ok((Some(holder.clone()), Some(member)))
     }
@@ -206,7 +216,7 @@ impl AssignedGroup {
         }
     }
 
-    fn check_pattern(&self, id: &str, pattern: &String) -> Result<(), Refused> {
+    fn check_pattern(&self, id: &str, pattern: &str) -> Result<(), Refused> {
         let others = self.state.members.iter().filter(|(other, _)| *other != id);
         let others = others.map(|(_, member)| &member.subscription);
         if pattern.is_empty() {
@@ -220,7 +230,7 @@ impl AssignedGroup {
                 message,
             ));
         }
-        let patterns: BTreeSet<&String> = others.map(|other| &other.pattern).collect();
+        let patterns: BTreeSet<&str> = others.map(|other| other.pattern.as_str()).collect();
         if patterns.contains(pattern) || patterns.len() < GROUP_PATTERNS_MAX {
             Ok(())
         } else {
@@ -252,9 +262,11 @@ impl AssignedGroup {
         };
         let owned = heartbeat.owned.as_ref();
         let after = reconcile::step(before, self.state.epoch, owned, is_free);
-        let may_not_know = heartbeat.epoch == 0
-            || heartbeat.epoch != before.epoch
-            || heartbeat.may_lack(&after.assigned);
+        let may_lack = heartbeat.may_lack(&after.assigned)
+            || self.sessions.get(id).is_some_and(|it| it.lacks_tasks);
+        let postpones = heartbeat.streams().is_some() && self.needs_target;
+        let may_not_know =
+            heartbeat.epoch == 0 || heartbeat.epoch != before.epoch || may_lack && !postpones;
         let mut accepted = Accepted {
             member_id: id.clone(),
             epoch: after.epoch,
@@ -264,6 +276,9 @@ impl AssignedGroup {
         };
         let goes_on = after.revoking == before.revoking;
         self.put(id, Some(after));
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.lacks_tasks = may_lack && accepted.assignment.is_none();
+        }
         if !goes_on || heartbeat.classic.is_some() {
             self.watch_revocation(id, now);
         }
@@ -274,7 +289,7 @@ impl AssignedGroup {
     pub(super) fn begin_session(&mut self, id: &str, now: Millis) {
         let session = Session {
             ends_at: now + self.session_timeout_ms(id),
-            revoked_by: None,
+            ..Session::default()
         };
         self.sessions.insert(id.to_owned(), session);
     }

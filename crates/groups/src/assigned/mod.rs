@@ -100,13 +100,17 @@ pub(crate) type Answer = Result<Accepted, Refused>;
 pub(crate) type Responses = Vec<(Token, Answer)>;
 type Effect = super::live_group::Effect<Answer, Responses>;
 
-/// Deadlines of a member.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// A member's state that only the leader has.
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Session {
     /// The member is removed unless it sends a heartbeat before.
     ends_at: Millis,
     /// The member is removed unless it has given up partitions before.
     revoked_by: Option<Millis>,
+    /// Id of the static member that this member has replaced.
+    replaced: Option<String>,
+    /// The member has reported other tasks than its own. It gets them once the target is current.
+    lacks_tasks: bool,
 }
 
 /// A group on its coordinator's leader.

@@ -10,7 +10,7 @@ use super::locked::Locked;
 use crate::assigned::conversion::upgrade;
 use crate::assigned::kind::Kind;
 use crate::assigned::stored::StoredAssignedGroup;
-use crate::assigned::{Accepted, AssignedGroup, Heartbeat, Refused};
+use crate::assigned::{Accepted, AssignedGroup, Heartbeat, MemberKind, Refused};
 use crate::group::{Answer, Group};
 use crate::group_type::GroupType;
 use crate::live_group::Token;
@@ -41,7 +41,7 @@ impl Coordinator {
             let mut locked = self.lock(group)?;
             if heartbeat.epoch == 0 {
                 self.check_room(&locked, true, 0)?;
-                self.convert_classic(&mut locked, heartbeat.new_group())?;
+                self.convert_classic(&mut locked, &heartbeat)?;
             }
             let asked = heartbeat.group_type();
             let live = match locked.group() {
@@ -76,18 +76,18 @@ impl Coordinator {
         answer
     }
 
-    /// Converts a classic group, or creates a group, if the kind allows that.
+    /// Converts a classic group, or creates a group, if the type of the joining member allows that.
     fn convert_classic(
         self: &Arc<Self>,
         locked: &mut Locked<'_>,
-        kind: Kind,
+        joining: &Heartbeat,
     ) -> Result<(), Refused> {
         let (id, exists, settings) = (locked.id, locked.exists(), self.consumer_settings);
         let Group::Classic(classic) = locked.group() else {
             return Ok(());
         };
         let image = self.image.borrow().clone();
-        let state = match kind {
+        let state = match joining.new_group() {
             Kind::Share if exists => return Ok(()),
             Kind::Streams(_) if classic.has_members() => return Ok(()),
             Kind::Consumer if classic.has_members() => {
@@ -98,10 +98,15 @@ impl Coordinator {
                 ..StoredAssignedGroup::default()
             },
         };
+        let converted =
+            || AssignedGroup::replacing(id, settings, &state, image.clone(), self.now());
+        if classic.has_members() {
+            // A trial on a copy, so that a refused member does not disturb the group.
+            converted().admit(joining, self.now())?;
+        }
         classic.dissolve();
         self.flush(locked);
-        let group = AssignedGroup::replacing(id, settings, &state, image, self.now());
-        locked.entry().convert(Group::Assigned(group.into()));
+        locked.entry().convert(Group::Assigned(converted().into()));
         Ok(())
     }
 
@@ -113,7 +118,11 @@ impl Coordinator {
             if locked.exists() || locked.group().group_type() != GroupType::Classic {
                 return Err(ResponseError::GroupIdNotFound);
             }
-            self.convert_classic(&mut locked, Kind::Share)
+            let share = Heartbeat {
+                kind: MemberKind::Share,
+                ..Heartbeat::default()
+            };
+            self.convert_classic(&mut locked, &share)
                 .map_err(|why| why.error)?;
             self.request(&mut locked, AssignedGroup::store_empty)
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drave_auth::authorizer::Permissions;
 use drave_config::Config;
 use drave_metadata::state::acls::Acl;
-use drave_metadata::state::feature_level::GROUP_DETAILS;
+use drave_metadata::state::feature_level::{GROUP_DETAILS, STREAMS_GROUPS};
 use drave_metadata::state::group_configs::Bounds;
 use drave_metadata::state::image::{Image, Placement, Topic};
 use drave_raft::Command;
@@ -112,7 +112,7 @@ impl World {
 
     fn with(stored: StoredAssignedGroup, topics: &[usize]) -> World {
         let image = Arc::new(Image {
-            feature_level: GROUP_DETAILS,
+            feature_level: STREAMS_GROUPS,
             ..Image::default()
         });
         let mut world = World {
@@ -151,6 +151,13 @@ impl World {
             }
         }
         self.image = Arc::new(image);
+    }
+
+    /// Raises the feature level to that with group details.
+    pub(super) fn finalize(&mut self) {
+        let image = Arc::make_mut(&mut self.image);
+        image.applied_index += 1;
+        image.feature_level = GROUP_DETAILS;
     }
 
     /// Sets a config of the group.
@@ -408,6 +415,7 @@ pub(super) enum Event {
         is_told: bool,
     },
     ChangeLeader,
+    Finalize,
     Resize(usize, usize),
     Pass(Millis),
 }
@@ -421,6 +429,7 @@ pub(super) fn events() -> impl Strategy<Value = Vec<Event>> {
         8 => Just(Event::Store { is_stored: true, is_told: true }),
         1 => any::<bool>().prop_map(|is_stored| Event::Store { is_stored, is_told: false }),
         1 => Just(Event::ChangeLeader),
+        1 => (0..3u8).prop_map(|it| if it == 0 { Event::Finalize } else { Event::Pass(1) }),
         1 => (0..3usize, 0..5usize).prop_map(|(topic, count)| Event::Resize(topic, count)),
         1 => (0..120u64).prop_map(Event::Pass),
     ];
@@ -480,6 +489,7 @@ impl Run {
                     client.has_failed |= client.waits_for.take().is_some();
                 }
             }
+            Event::Finalize => world.finalize(),
             Event::Resize(topic, count) => world.resize(topic, count),
             Event::Pass(ms) => {
                 world.now += ms;
@@ -543,7 +553,11 @@ proptest! {
             run.settle(|run| run.read().map(drop))?;
         }
         prop_assert!(run.world.proposed.is_none());
-        prop_assert_eq!(&run.world.stored.members, &run.world.group.state().members);
+        for (id, live) in &run.world.group.state().members {
+            let stored = &run.world.stored.members[id];
+            prop_assert_eq!(&stored.subscription, &live.subscription);
+            prop_assert_eq!((stored.epoch, &stored.assigned), (live.epoch, &live.assigned));
+        }
         let topics = run.world.image.topics.values();
         let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
         prop_assert_eq!(run.read()?.iter().count(), partitions);

@@ -63,6 +63,7 @@ fn a_new_leader_computes_the_target_that_was_due() {
 #[test]
 fn a_commit_needs_an_epoch_in_which_the_member_had_the_partition() {
     let mut world = World::new(&[1]);
+    world.finalize();
     let mut one = Client::new("one");
     for count in 1..=4 {
         world.resize(0, count);
@@ -94,6 +95,7 @@ fn a_commit_needs_an_epoch_in_which_the_member_had_the_partition() {
 #[test]
 fn two_thousand_members_share_one_list_of_a_thousand_topics() {
     let mut world = World::new(&[4]);
+    world.finalize();
     let settings = &mut world.group.settings;
     (settings.members_max, settings.bytes_max) = (10_000, GROUP_BYTES_MAX);
     settings.assignment_intervals.consumer_ms = 100;

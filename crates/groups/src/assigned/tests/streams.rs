@@ -110,6 +110,21 @@ fn tasks_are_sent_again_only_to_a_member_that_reports_other_tasks() {
 }
 
 #[test]
+fn missed_tasks_are_sent_again_when_the_target_is_current() {
+    let mut world = World::of_application(&[2, 1, 2]);
+    world.group.settings.assignment_intervals.streams_ms = 100;
+    let mut one = thread("one", "a");
+    one.beat(&mut world);
+    let missed = std::mem::take(&mut one.owned);
+    world.configure("streams.num.standby.replicas", "0");
+    one.beat(&mut world);
+    assert!(one.owned.is_empty());
+    world.pass(100);
+    one.beat(&mut world);
+    assert_eq!(one.owned, missed);
+}
+
+#[test]
 fn a_new_group_waits_for_more_members() {
     let mut world = World::of_application(&[2, 1, 2]);
     world.configure("streams.initial.rebalance.delay.ms", "500");

@@ -11,7 +11,7 @@ use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{JoinGroupRequest, SyncGroupRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, topic, with_topic};
 use super::consumer::member;
 use super::{GROUP, call, commit, group, heartbeat, join};
 
@@ -187,5 +187,47 @@ async fn a_requested_retention_is_stored_once_every_broker_can_read_it() {
             let expected = (requested >= 0 && level == GROUP_DETAILS).then_some(requested);
             assert_eq!(stored.await.unwrap().unwrap().retention_ms, expected);
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replaced_consumer_does_not_fence_its_classic_successor() {
+    let (_cluster, groups) = start(GROUP_DETAILS).await;
+    let old = member("old", 0).with_instance_id(instance());
+    for joining in [member("other", 0), old.clone()] {
+        assert_eq!(call(&groups, 1, joining).await.error_code, 0);
+    }
+    let new = call(&groups, 9, join_static(&"".into(), false)).await;
+    assert_eq!(new.error_code, 0);
+    assert_eq!(
+        call(&groups, 1, old).await.error_code,
+        ResponseError::FencedInstanceId.code()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_member_does_not_convert_the_group() {
+    let (_cluster, groups) = start(GROUP_DETAILS).await;
+    let id = start_static(&groups).await;
+    let invalid = member("one", 0).with_subscribed_topic_regex(Some("(".into()));
+    assert_eq!(
+        call(&groups, 1, invalid).await.error_code,
+        ResponseError::InvalidRegularExpression.code()
+    );
+    assert_eq!(call(&groups, 4, heartbeat(&id, 1)).await.error_code, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_upgrade_keeps_the_owner_of_a_partition_that_the_coordinator_does_not_know_yet() {
+    let (cluster, groups) = start(GROUP_DETAILS).await;
+    start_static(&groups).await;
+    for count in [0, 1] {
+        let mut known = topic(1);
+        known.partitions.truncate(count);
+        cluster
+            .image
+            .send_modify(|image| *image = Arc::new(with_topic(image, known)));
+        let joined = call(&groups, 1, member("a", 0)).await;
+        assert_eq!(joined.assignment.unwrap().topic_partitions, []);
     }
 }
