@@ -83,6 +83,8 @@ pub const ENVELOPE_PIPE_BYTES: usize = 256 * KIB;
 pub const REMOTE_BLOCK_BYTES_MAX: usize = scaled!(MIB, 2 * KIB);
 /// An object in remote storage, if the memory budget allows that size.
 pub const REMOTE_OBJECT_BYTES_MAX: usize = scaled!(64 * MIB, 16 * KIB);
+/// Unused bytes of a remote object that are never worth a repack.
+pub const REMOTE_WASTE_BYTES_MAX: usize = scaled!(4 * KIB, 256);
 /// Remote blocks that are read ahead of one consumer.
 pub const REMOTE_READ_AHEAD_BYTES_MAX: usize = 64 * REMOTE_BLOCK_BYTES_MAX;
 /// Adjacent remote blocks that share a request, unless one block is larger.

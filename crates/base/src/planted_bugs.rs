@@ -53,6 +53,10 @@ pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported
 pub const EVICT_BEFORE_COMMIT: PlantedBug = PlantedBug::named("evict-before-commit");
 /// An upload that was prepared in an earlier term can be committed.
 pub const COMMIT_LATE_UPLOAD: PlantedBug = PlantedBug::named("commit-late-upload");
+/// A repacked page keeps the stamps of its original, which hides its new blocks from the collector.
+pub const REPACK_KEEPS_STAMPS: PlantedBug = PlantedBug::named("repack-keeps-stamps");
+/// The collector deletes a sparse object when it requests the repack.
+pub const DELETE_BEFORE_REPACK: PlantedBug = PlantedBug::named("delete-before-repack");
 /// A listing of the bucket alone selects the newest catalog.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
@@ -125,6 +129,8 @@ pub fn check() -> anyhow::Result<()> {
         KEEP_IMPORTED_PRODUCERS,
         EVICT_BEFORE_COMMIT,
         COMMIT_LATE_UPLOAD,
+        REPACK_KEEPS_STAMPS,
+        DELETE_BEFORE_REPACK,
         TRUST_LISTING,
     ];
     let all = [&bugs[..], &last_step::ALL].concat();

@@ -16,13 +16,15 @@ pub(crate) fn disk_stall(broker: &Broker) -> Option<String> {
     ))
 }
 
-/// Returns one sentence for an unreadable table, and one for each stuck task.
+/// Returns one sentence for an unreadable table, for lost remote objects, and for each stuck task.
 pub(crate) fn lasting(broker: &Broker) -> Vec<String> {
     let (id, image) = (broker.config.node_id, broker.metadata.image());
     let table = broker.unreadable_table.lock().unpoisoned().clone();
     let stuck = broker.raft.retries().stuck().into_iter();
+    let lost = "objects are missing from remote storage: see `drave remote status`";
     let faults = table
         .into_iter()
+        .chain(broker.remote.has_lost_objects().then(|| lost.to_owned()))
         .chain(stuck.map(|task| describe(&task, &image)));
     faults
         .map(|fault| format!("broker {id}: {fault}"))

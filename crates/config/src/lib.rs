@@ -521,9 +521,14 @@ settings! {
     /// Time that a fetch without other records waits for remote ones, if that exceeds the
     /// consumer's fetch.max.wait.ms.
     "remote.fetch.max.wait.ms" remote_fetch_max_wait_ms: u32 = 500, min 1 => alterable;
-    /// Interval of the search for unreferenced objects. An object is deleted when two consecutive
-    /// searches have found it.
+    /// Interval of the search for unreferenced, sparse and missing objects. An object is deleted or
+    /// repacked when two searches that are this far apart have found it.
     "remote.log.collector.interval.ms" remote_log_collector_interval_ms: u64 = 600_000, min 100 => alterable;
+    /// Whether objects are rewritten to reclaim space and to erase deleted records.
+    "remote.log.repack.enable" remote_log_repack_enable: bool = true => alterable;
+    /// Time after which deleted and compacted records are erased from the bucket. A compacted topic
+    /// uses twice its max.compaction.lag.ms if that is less.
+    "remote.log.erasure.lag.ms" remote_log_erasure_lag_ms: u64 = 2_419_200_000, min 1 => alterable;
     /// Whether the bucket also holds a backup of all topics, configs, ACLs, users, quotas and group
     /// offsets.
     "remote.backup.enable" remote_backup_enable: bool = true => alterable;

@@ -36,6 +36,10 @@ pub struct Memory {
     pub remote_cache: usize,
     /// Objects that are being built or uploaded; 0 without remote storage.
     pub remote_uploads: usize,
+    /// The collector's part of the listing of the bucket; 0 without remote storage.
+    pub remote_collector: usize,
+    /// The object that a repack builds; 0 without remote storage.
+    pub remote_repack: usize,
     /// All responses that are not sent yet.
     pub responses: usize,
     /// Records in flight to this broker's disk, and those in flight to its followers.
@@ -56,12 +60,16 @@ impl Memory {
         let largest = config.socket_request_max_bytes as usize;
         let remote = |parts| config.remote_url().map_or(0, |_| share(parts));
         let (remote_cache, remote_uploads) = (remote(9), remote(12));
+        let (remote_collector, remote_repack) = (remote(32), remote(96));
         Memory {
             remote_cache,
             remote_uploads,
+            remote_collector,
+            remote_repack,
             tail_cache: set(config.tail_cache_bytes).unwrap_or(share(16)),
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
-            queued: (share(4) - remote_uploads).max(PARTITION_QUEUED_BYTES_MAX),
+            queued: (share(4) - remote_uploads - remote_collector - remote_repack)
+                .max(PARTITION_QUEUED_BYTES_MAX),
             // `read_ahead` applies to the store's slabs, to its heap buffers, and to prefetching.
             fetched: (share(4) - 3 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),

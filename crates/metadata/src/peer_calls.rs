@@ -69,6 +69,10 @@ pub enum Service {
     RemoteRestore = 28,
     /// Fetches a broker's status of remote storage.
     RemoteStatus = 29,
+    /// Makes a broker move its partitions' blocks out of sparse objects.
+    RemoteRepack = 40,
+    /// Makes a broker upload the records of missing objects again.
+    RemoteRepair = 41,
     /// Queries whether a broker has an unreadable table.
     UnreadableTables = 35,
 }

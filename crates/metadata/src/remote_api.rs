@@ -109,6 +109,9 @@ pub struct BrokerStatus {
     pub problems: Vec<Problem>,
 }
 
+/// The [`Problem::activity`] with which the controller reports missing objects.
+pub const INTEGRITY: &str = "integrity";
+
 /// The last failure of an activity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("remote storage {activity} fails: {message}")]
@@ -214,6 +217,15 @@ pub struct CheckReport {
     pub orphaned_objects: usize,
     /// Their size.
     pub orphaned_bytes: u64,
+    /// The size of the objects in this bucket that are in use; 0 if the check is incomplete.
+    #[serde(default)]
+    pub stored_bytes: u64,
+    /// The part of them that nothing refers to.
+    #[serde(default)]
+    pub wasted_bytes: u64,
+    /// The objects with enough waste for a repack.
+    #[serde(default)]
+    pub sparse_objects: usize,
     /// The parts that could not be checked.
     pub warnings: Vec<String>,
 }

@@ -17,6 +17,7 @@ use drave_partition::log::ReadError;
 use drave_partition::tiers::chain::{Node, ObjectId};
 use drave_raft::blocking;
 use drave_storage::Unpoisoned;
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -190,6 +191,11 @@ impl Bucket {
         blocks
     }
 
+    /// Reads the bytes of a node.
+    pub(crate) async fn content(&self, node: &Node) -> Result<Bytes, RemoteError> {
+        self.read(node, |_, bytes| Some(bytes)).await
+    }
+
     /// Reads the children of a node.
     pub async fn page(&self, node: &Node) -> Result<Vec<Node>, RemoteError> {
         self.read(node, format::decode_page).await
@@ -217,6 +223,31 @@ impl Bucket {
             outcome => outcome,
         };
         outcome.map_err(|cause| unreadable(node, cause))
+    }
+}
+
+/// The source of the pages for a walk through whole trees.
+pub(crate) trait Pages: Sync {
+    fn children<'a>(&'a self, page: &'a Node) -> BoxFuture<'a, Result<Vec<Node>, RemoteError>>;
+}
+
+impl Pages for Bucket {
+    /// One failed call must not end a long walk, and neither must the loss of another cluster's
+    /// bucket.
+    fn children<'a>(&'a self, page: &'a Node) -> BoxFuture<'a, Result<Vec<Node>, RemoteError>> {
+        Box::pin(async move {
+            let object = page.extent.object;
+            match self.page(page).await {
+                Err(_) if self.image().remote.sources.contains_key(&object.origin) => {
+                    Err(unreadable(
+                        page,
+                        StoreError::NotFound(Key::Data(object).to_string()).into(),
+                    ))
+                }
+                Err(error) if !error.is_damage() => self.page(page).await,
+                outcome => outcome,
+            }
+        })
     }
 }
 

@@ -62,6 +62,27 @@ pub enum RemoteError {
     /// The leaders of this many partitions have not reported their manifests.
     #[error("{0} partitions have no leader that reports their uploads")]
     Unreported(usize),
+    /// Existing topics refer to objects that the bucket has lost.
+    #[error("objects are missing or corrupt, see `drave remote check`: {partition}: {cause}")]
+    Lost {
+        /// One of the affected partitions.
+        partition: String,
+        /// Its fault.
+        cause: Box<RemoteError>,
+    },
+    /// The same, before the first search of this controller.
+    #[error("the previous controller has found missing objects, see `drave remote check`")]
+    LostEarlier,
+    /// The collector has skipped objects.
+    #[error("{count} deletions have failed, the first for object {key}: {cause}")]
+    Undeletable {
+        /// Their number.
+        count: usize,
+        /// The first key.
+        key: String,
+        /// Its fault.
+        cause: StoreError,
+    },
     /// The cache has no room for another read.
     #[error("too many remote reads are waiting")]
     Busy,

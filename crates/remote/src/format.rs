@@ -21,6 +21,8 @@ pub const DATA_FOLDER: &str = "data";
 pub const CATALOG_FOLDER: &str = "catalog";
 /// The first bytes of a data object.
 pub(crate) const DATA_HEADER: &[u8] = &[b'D', b'R', b'A', b'V', b'E', b'-', b'D', VERSION];
+/// The length of the footer of a data object.
+pub(crate) const FOOTER_BYTES: u64 = 12;
 
 /// Names the cluster that may write to a bucket.
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,6 +111,23 @@ impl Block {
         batches.truncate(used);
         (parsed == length).then_some(Block { batches, aborted })
     }
+}
+
+/// The end of a data object whose blocks have this length. With it, the collector tells unused
+/// blocks from unused pages, which hold no records.
+pub(crate) fn encode_footer(block_bytes: u32) -> Vec<u8> {
+    let length = block_bytes.to_be_bytes();
+    [
+        length,
+        crc_fast::crc32_iscsi(&length).to_be_bytes(),
+        *b"DRVF",
+    ]
+    .concat()
+}
+
+/// Returns `None` for the last bytes of an object without a footer.
+pub(crate) fn decode_footer(bytes: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(*bytes.first_chunk()?)).filter(|it| encode_footer(*it) == bytes)
 }
 
 pub(crate) fn encode_page(children: &[Node]) -> Bytes {

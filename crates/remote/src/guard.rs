@@ -5,6 +5,7 @@
 //! does not respond, records are evicted only from a nearly full disk.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use drave_base::planted_bugs::EVICT_BEFORE_COMMIT;
 use drave_metadata::SUBMIT_TIMEOUT;
 use drave_object_store::StoreError;
 use drave_partition::Partition;
-use drave_partition::tiers::chain::{Node, ObjectId};
+use drave_partition::tiers::chain::{Extent, Node, ObjectId};
 use drave_storage::Unpoisoned;
 use tokio::time::{Instant, timeout};
 
@@ -46,6 +47,16 @@ impl Guard {
     pub(crate) fn check(&self) -> Result<(), RemoteError> {
         self.fault.lock().unpoisoned().clone().map_or(Ok(()), Err)
     }
+}
+
+/// Cuts a lost node down to its `evicted` offsets, which are readable again if its object returns.
+pub(crate) fn evicted_part(mut node: Node, evicted: Range<i64>) -> Option<Node> {
+    node.offsets.end = evicted.end;
+    if node.level > 0 {
+        // Retention by size must not count the rest twice.
+        node.bytes = 0;
+    }
+    (node.offsets.start.max(evicted.start) < evicted.end).then_some(node)
 }
 
 impl Remote {
@@ -123,7 +134,7 @@ impl Remote {
             end.min(manifest.stable.end(manifest.start_offset))
         };
         let mut kept = Vec::new();
-        while let Some(mut node) = stack.pop().filter(|it| it.offsets.start < end) {
+        while let Some(node) = stack.pop().filter(|it| it.offsets.start < end) {
             if node.offsets.end <= local_start {
                 kept.push(node);
                 continue;
@@ -145,15 +156,7 @@ impl Remote {
                         .problems
                         .report_partition(Activity::Read, replica, &error);
                     let end = node.offsets.start;
-                    if end.max(manifest.start_offset) < local_start {
-                        // The evicted part is readable again if the object is put back.
-                        node.offsets.end = local_start;
-                        if node.level > 0 {
-                            // Retention by size must not count the rest twice.
-                            node.bytes = 0;
-                        }
-                        kept.push(node);
-                    }
+                    kept.extend(evicted_part(node, manifest.start_offset..local_start));
                     // The next eviction repeats this if it fails.
                     drop(replica.rewind_uploads(manifest.last_object, kept).await);
                     return Ok(end);
@@ -165,8 +168,21 @@ impl Remote {
     }
 
     /// Checks that the node's object is long enough, and pushes the children of a page.
-    async fn expand(&self, node: &Node, stack: &mut Vec<Node>) -> Result<(), RemoteError> {
-        let (extent, key) = (node.extent, Key::Data(node.extent.object).to_string());
+    pub(crate) async fn expand(
+        &self,
+        node: &Node,
+        stack: &mut Vec<Node>,
+    ) -> Result<(), RemoteError> {
+        self.check_size(node.extent).await?;
+        if node.level > 0 {
+            stack.extend(self.reader.children(node).await?.iter().rev().cloned());
+        }
+        Ok(())
+    }
+
+    /// Checks that the extent's object exists and is long enough.
+    pub(crate) async fn check_size(&self, extent: Extent) -> Result<(), RemoteError> {
+        let key = Key::Data(extent.object).to_string();
         let known = self
             .guard
             .sizes
@@ -193,9 +209,6 @@ impl Remote {
             .lock()
             .unpoisoned()
             .insert(extent.object, (size, at));
-        if node.level > 0 {
-            stack.extend(self.reader.children(node).await?.iter().rev().cloned());
-        }
         Ok(())
     }
 }

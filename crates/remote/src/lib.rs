@@ -7,7 +7,8 @@
 //! - [`retention`] deletes uploaded records from the local disks, and expired ones from manifests.
 //! - [`backup`] runs on the controller. It writes all manifests and the cluster's state into a
 //!   [`catalog`], from which a [`restore`] fills a cluster or a topic.
-//! - [`collector`] runs on the controller. It is the only code that deletes objects.
+//! - [`collector`] runs on the controller. It is the only code that deletes objects. It has the
+//!   leaders repack objects with too much [`waste`], and [`repair`] missing ones.
 //!
 //! Consumers [`read`] through a cache, and never wait for the store while they hold a thread or a
 //! budget of local reads.
@@ -29,11 +30,14 @@ pub mod problems;
 mod rate;
 pub mod read;
 mod record_times;
-mod references;
+mod repair;
 mod restore;
 mod retention;
 mod status;
+#[cfg(test)]
+mod tree_tests;
 mod upload;
+mod waste;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +76,10 @@ pub struct Remote {
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
     flush: upload::FlushRequest,
+    collect_soon: collector::SearchRequest,
+    repacks: upload::repack::Requests,
+    repairs: repair::Requests,
+    rebuilds: upload::Rebuilds,
     restore: restore::Local,
     guard: guard::Guard,
     checks: check::Checks,
@@ -98,6 +106,10 @@ impl Remote {
             groups,
             partitions,
             flush: upload::FlushRequest::default(),
+            collect_soon: collector::SearchRequest::default(),
+            repacks: upload::repack::Requests::default(),
+            repairs: repair::Requests::default(),
+            rebuilds: upload::Rebuilds::default(),
             restore: restore::Local::default(),
             guard: guard::Guard::default(),
             checks: check::Checks::default(),
@@ -108,6 +120,8 @@ impl Remote {
         backup::offsets::serve(&remote);
         restore::progress::serve(&remote);
         status::serve(&remote);
+        repair::serve(&remote);
+        upload::repack::serve(&remote);
         (remote.clone(), tokio::spawn(remote.supervise()))
     }
 
@@ -131,6 +145,7 @@ impl Remote {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.clone().probe());
         tasks.spawn(upload::run(self.clone()));
+        tasks.spawn(repair::run(self.clone()));
         tasks.spawn(retention::run(self.clone()));
         tasks.spawn(restore::run(self.clone()));
         tasks.spawn(self.control());
@@ -183,7 +198,7 @@ impl Remote {
                 () = publisher.run() => {}
                 () = collector::run(&self, &publisher) => {}
             }
-            for activity in [Activity::Backup, Activity::Collection] {
+            for activity in [Activity::Backup, Activity::Collection, Activity::Integrity] {
                 self.bucket.problems.report(activity, &Ok(()));
             }
         }

@@ -37,7 +37,7 @@ pub struct Calls {
 impl Remote {
     /// Reads the current values, without I/O.
     pub fn metrics(&self) -> Metrics {
-        use Activity::{Access, Backup, Collection, Export, Read, Upload};
+        use Activity::{Access, Backup, Collection, Export, Integrity, Read, Repack, Upload};
         if !self.is_used() {
             return Metrics::default();
         }
@@ -55,7 +55,9 @@ impl Remote {
             errors: it.errors.load(Relaxed),
             bytes: it.bytes.load(Relaxed),
         });
-        let activities = [Access, Upload, Export, Read, Backup, Collection];
+        let activities = [
+            Access, Upload, Export, Read, Backup, Collection, Integrity, Repack,
+        ];
         let mut problems = BTreeMap::new();
         problems.extend(activities.map(|it| (it.name().to_owned(), false)));
         problems.extend(self.problems().into_iter().map(|it| (it.activity, true)));

@@ -28,6 +28,10 @@ pub enum Activity {
     Backup,
     /// Deleting unreferenced objects.
     Collection,
+    /// Finding all objects of the existing topics in the bucket.
+    Integrity,
+    /// Rewriting sparse objects.
+    Repack,
 }
 
 impl Activity {
@@ -40,6 +44,8 @@ impl Activity {
             Activity::Read => "read",
             Activity::Backup => "backup",
             Activity::Collection => "collection",
+            Activity::Integrity => drave_metadata::remote_api::INTEGRITY,
+            Activity::Repack => "repack",
         }
     }
 }
@@ -82,6 +88,11 @@ impl Problems {
     ) {
         let message = format!("{}-{}: {error}", replica.topic, replica.index);
         self.add(activity, message, Some(Instant::now() + PERIOD));
+    }
+
+    /// Notes the failure of an activity that may not be repeated.
+    pub(crate) fn report_once(&self, activity: Activity, error: &RemoteError) {
+        self.add(activity, error.to_string(), Some(Instant::now() + PERIOD));
     }
 
     fn add(&self, activity: Activity, message: String, expires_at: Option<Instant>) {

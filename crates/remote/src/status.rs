@@ -22,6 +22,9 @@ use crate::Remote;
 use crate::problems::Activity;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time up to which the metadata calls a backup with lost objects complete. The next controller
+/// keeps reporting the loss until it has searched the bucket itself.
+pub(crate) const LOST_AT_MS: i64 = -1;
 
 /// Since when this broker has seen backup enabled, but no backup.
 pub(crate) struct BackupWait(Mutex<Option<Instant>>);
@@ -190,7 +193,9 @@ impl Remote {
             return None;
         }
         let (settings, catalog) = (self.bucket.settings(), self.metadata.image().remote.catalog);
-        let complete_at_ms = catalog.and_then(|it| it.complete_at_ms);
+        let complete_at_ms = catalog
+            .and_then(|it| it.complete_at_ms)
+            .filter(|it| *it != LOST_AT_MS);
         let mut wait = self.backup_wait.0.lock().unpoisoned();
         let since = wait.take().unwrap_or_else(Instant::now);
         settings.remote_backup_enable.then(|| Backup {
@@ -227,6 +232,12 @@ impl Remote {
         self.metadata.image().remote.is_claimed
             && (self.bucket.settings().remote_backup_enable
                 || registry.topics().any(|it| it.settings.remote.is_enabled()))
+    }
+
+    /// Whether this broker, as the controller, knows that objects of existing topics are lost.
+    pub fn has_lost_objects(&self) -> bool {
+        let problems = self.bucket.problems.current();
+        problems.iter().any(|it| it.0 == Activity::Integrity)
     }
 
     /// The entries for the `degraded` list of `/health`. It needs no authentication, so they omit

@@ -8,7 +8,7 @@ use kafka_protocol::messages::FetchRequest;
 
 use super::DAY_MS;
 use super::bucket::Bucket;
-use super::site::{NO_BACKUP, Site};
+use super::site::{NO_BACKUP, NO_COLLECTOR, Site};
 use super::topic::{EARLIEST, EARLIEST_LOCAL, Log, Topic, log_of};
 use crate::cluster::batch::now_ms;
 use crate::cluster::damage::{cut, flip};
@@ -153,7 +153,7 @@ fn damage_among_blocks_that_share_a_request_fails_only_its_own_offsets() {
 
 #[test]
 fn retention_by_size_does_not_count_the_records_of_a_lost_index_page_twice() {
-    let site = Site::start(&[NO_BACKUP]);
+    let site = Site::start(&[NO_BACKUP, NO_COLLECTOR]);
     let topic = site.tiered("orders", &[]);
     let mut written = Vec::new();
     // Old blocks are not merged. The 80th object has the page of offsets 32 to 63.
@@ -176,7 +176,7 @@ fn retention_by_size_does_not_count_the_records_of_a_lost_index_page_twice() {
 
 #[test]
 fn an_object_that_is_deleted_while_its_records_are_local_is_uploaded_again() {
-    let site = Site::start(&[]);
+    let site = Site::start(&[NO_COLLECTOR]);
     let topic = site.tiered("orders", &[]);
     let mut written = Vec::new();
     for _ in 0..3 {

@@ -3,6 +3,7 @@
 mod bucket;
 mod faults;
 pub(crate) mod levels;
+mod maintenance;
 mod operations;
 mod reads;
 mod replicas;

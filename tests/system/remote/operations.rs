@@ -221,7 +221,8 @@ fn the_objects_below_a_lost_index_are_not_orphans() {
     topic.wait_uploaded();
     let first = site.bucket.object_with(&topic.key(0));
     topic.write_batches(55, 530_000);
-    topic.wait_uploaded();
+    // Local records would be uploaded again.
+    topic.evict();
     let report = check(&site, "", 0);
     assert_eq!(
         report.checked_bytes,

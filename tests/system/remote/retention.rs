@@ -31,6 +31,20 @@ fn retention_by_time_first_evicts_and_then_deletes() {
 }
 
 #[test]
+fn a_timestamp_in_the_future_delays_neither_the_upload_nor_the_eviction() {
+    let site = Site::start(&[NO_BACKUP]);
+    let configs = [
+        ("local.retention.ms", "500"),
+        ("remote.copy.lag.ms", "100"),
+        ("message.timestamp.after.max.ms", "864000000"),
+    ];
+    let topic = site.tiered("orders", &configs);
+    let written = [0, DAY_MS, 0].map(|ms| topic.write_with(1, 20, now_ms() + ms));
+    topic.wait_offset(EARLIEST_LOCAL, 3);
+    assert_eq!(topic.log(), written.concat());
+}
+
+#[test]
 fn retention_by_size_counts_each_offset_once() {
     let site = Site::start(&[NO_BACKUP]);
     let topic = site.tiered("orders", &[("local.retention.bytes", "25000")]);

@@ -23,6 +23,8 @@ const FLAGS: &[&str] = &[
 ];
 /// A backup uploads all records, whatever the configs of their topic.
 pub(super) const NO_BACKUP: &str = "--remote-backup-enable=false";
+/// The collector would upload the records of lost objects again.
+pub(super) const NO_COLLECTOR: &str = "--remote-log-collector-interval-ms=3600000";
 pub(super) const ACLS: &[&str] = &["--authorizer=on", "--super-users=User:ANONYMOUS"];
 pub(super) const URL_FLAG: &str = "remote-log-storage-url";
 

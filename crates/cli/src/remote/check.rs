@@ -65,6 +65,15 @@ fn print(report: &CheckReport, is_quick: bool) -> anyhow::Result<()> {
         count(report.objects, "object"),
         HumanBytes(report.checked_bytes),
     ))?;
+    if report.stored_bytes > 0 {
+        print_line(&format!(
+            "Waste: {} of {} ({}%), with {} to repack.",
+            HumanBytes(report.wasted_bytes),
+            HumanBytes(report.stored_bytes),
+            report.wasted_bytes.saturating_mul(100) / report.stored_bytes,
+            count(report.sparse_objects, "sparse object"),
+        ))?;
+    }
     if report.orphaned_objects > 0 {
         let (objects, bytes) = (
             count(report.orphaned_objects, "orphaned object"),

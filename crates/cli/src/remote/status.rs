@@ -2,7 +2,7 @@
 
 use clap::Args;
 use drave_admin::inspect::remote::faults;
-use drave_metadata::remote_api::{Backup, Query, Sizes, Status, TopicStatus};
+use drave_metadata::remote_api::{Backup, INTEGRITY, Query, Sizes, Status, TopicStatus};
 use indicatif::HumanBytes;
 
 use super::session::RemoteArgs;
@@ -37,10 +37,7 @@ pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow
         );
     }
     let url = status.url.as_deref().unwrap_or("not set on this broker");
-    print_line(&format!(
-        "Bucket:  {url}\nBackup:  {}",
-        backup(status.backup)
-    ))?;
+    print_line(&format!("Bucket:  {url}\nBackup:  {}", backup(&status)))?;
     for problem in faults(&status) {
         print_line(&format!("Problem: {problem}"))?;
     }
@@ -67,10 +64,13 @@ pub(super) async fn run(StatusArgs { partitions, remote }: StatusArgs) -> anyhow
     print_line(&format!("\n{}", table(&header, rows).trim_fmt()))
 }
 
-fn backup(backup: Option<Backup>) -> String {
+fn backup(status: &Status) -> String {
     let seconds = |ms| ms as f64 / 1000.0;
-    match backup {
+    let mut problems = status.brokers.iter().flat_map(|it| &it.problems);
+    let has_lost_objects = problems.any(|it| it.activity == INTEGRITY);
+    match status.backup {
         None => "off".to_owned(),
+        Some(_) if has_lost_objects => "incomplete: objects are missing".to_owned(),
         Some(Backup { exists: false, .. }) => "none yet".to_owned(),
         Some(it) => format!(
             "{:.1} s behind (target: {} s)",

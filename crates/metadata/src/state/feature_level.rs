@@ -21,7 +21,7 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
-//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups |
+//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,8 @@ pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 /// From this level on the controller applies a retried request once, and commands can be conditional.
 pub(crate) const REQUESTS_ONCE: FeatureLevel = FeatureLevel(11);
+/// From this level on the controller has leaders repack sparse objects and replace missing ones.
+pub const REMOTE_MAINTENANCE: FeatureLevel = FeatureLevel(11);
 /// From this level on a transaction marker names its transaction.
 pub const NAMED_MARKERS: FeatureLevel = FeatureLevel(11);
 /// Name of the level in Kafka's ApiVersions and UpdateFeatures.

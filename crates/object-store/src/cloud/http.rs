@@ -31,8 +31,10 @@ use rustix::process::{Resource, getrlimit};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::failure::Failure;
+use super::listing::mask_odd_keys;
 use crate::StoreError;
 use crate::limits::{CONNECTION_BUFFER_BYTES_MAX, PAGE_BYTES_MAX, descriptors_max};
 use crate::threads::Threads;
@@ -133,11 +135,13 @@ impl Http {
         })
     }
 
-    /// Sends a request once, without a deadline. The body is split into parts of `lengths_max`.
+    /// Sends a request once. The body is split into parts of `lengths_max`. There is no deadline,
+    /// but the request fails if the server sends nothing for `stall_max`.
     pub(super) async fn send(
         &self,
         mut request: HttpRequest,
         lengths_max: &[usize],
+        stall_max: Duration,
     ) -> Result<Response, Failure> {
         let uri = request.uri().clone();
         let host = uri.authority().map_or("", |it| it.as_str());
@@ -163,16 +167,19 @@ impl Http {
         };
         let pending = connection.sender.send_request(request);
         let mut response = pin!(async {
-            let (head, body) = pending.await?.into_parts();
+            let (head, body) = timeout(stall_max, pending)
+                .await?
+                .map_err(io::Error::other)?
+                .into_parts();
             let lengths_max = if head.status.is_success() {
                 lengths_max
             } else {
                 &[REMOTE_TEXT_BYTES_MAX]
             };
-            hyper::Result::Ok(Response {
+            io::Result::Ok(Response {
                 status: head.status,
                 headers: head.headers,
-                parts: collect(body, lengths_max).await?,
+                parts: collect(body, lengths_max, stall_max).await?,
                 host: host.to_owned(),
             })
         });
@@ -230,7 +237,7 @@ impl Http {
                 .headers_mut()
                 .insert("content-length", length.into());
         }
-        let response = self.send(request, &[PAGE_BYTES_MAX]).await?;
+        let response = self.send(request, &[PAGE_BYTES_MAX], Duration::MAX).await?;
         if !response.status.is_success() {
             return Err(response.failure());
         }
@@ -270,7 +277,7 @@ fn take_idle(origin: &str) -> Option<Connection> {
 async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut last = io::Error::other("the host has no address");
     for address in addresses {
-        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => last = error,
             Err(elapsed) => last = elapsed.into(),
@@ -280,15 +287,27 @@ async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
 }
 
 /// Fills one part after the other. Returns none as soon as the body is known to exceed them.
-async fn collect(mut body: Incoming, lengths_max: &[usize]) -> hyper::Result<Vec<Bytes>> {
+async fn collect(
+    mut body: Incoming,
+    lengths_max: &[usize],
+    stall_max: Duration,
+) -> io::Result<Vec<Bytes>> {
     let announced = body.size_hint().lower();
     if announced > lengths_max.iter().sum::<usize>() as u64 {
         return Ok(Vec::new());
     }
     let buffer = |length: &usize| Vec::with_capacity((announced as usize).min(*length));
     let mut parts: Vec<Vec<u8>> = lengths_max.iter().map(buffer).collect();
-    while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
-        let data = frame?.into_data().unwrap_or_default();
+    while let Some(frame) = timeout(
+        stall_max,
+        poll_fn(|context| Pin::new(&mut body).poll_frame(context)),
+    )
+    .await?
+    {
+        let data = frame
+            .map_err(io::Error::other)?
+            .into_data()
+            .unwrap_or_default();
         let mut rest = &data[..];
         for (part, length_max) in parts.iter_mut().zip(lengths_max) {
             let taken;
@@ -319,7 +338,7 @@ impl HttpService for Http {
     /// The library neither retries nor logs an error of the kind `Unknown`.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         match self.send_for_library(request).await {
-            Ok(body) => Ok(HttpResponse::new(body.into())),
+            Ok(body) => Ok(HttpResponse::new(mask_odd_keys(body).into())),
             Err(failure) => Err(HttpError::new(HttpErrorKind::Unknown, failure)),
         }
     }

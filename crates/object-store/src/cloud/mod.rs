@@ -6,6 +6,7 @@
 
 mod failure;
 mod http;
+mod listing;
 mod providers;
 mod session;
 mod variables;

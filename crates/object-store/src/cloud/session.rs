@@ -20,6 +20,10 @@ const ATTEMPTS_MAX: u32 = 4;
 /// The longest pause before the first retry. It triples for each further retry.
 const BACKOFF: Duration = Duration::from_millis(100);
 const KEYS_PER_PAGE: usize = 1000;
+/// The first attempts of a read are given up after a stall of these fractions of the deadline. The
+/// rest of the deadline is left for a store that is slow for all requests.
+const STALL_FRACTIONS: [u32; 2] = [16, 8];
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 pub(super) struct Session {
     account: Arc<Account>,
@@ -215,7 +219,14 @@ impl Session {
             request.map_err(|error| StoreError::Invalid(format!("object {key}: {error}")))?;
         let mut attempts = self.attempts();
         loop {
-            let outcome = match (self.attempt(key, request.clone(), lengths_max).await, range) {
+            let stall_max = match STALL_FRACTIONS.get(attempts.failed as usize) {
+                Some(fraction) if request.method().is_safe() => {
+                    (self.timeout / *fraction).max(STALL_MIN)
+                }
+                _ => Duration::MAX,
+            };
+            let attempt = self.attempt(key, request.clone(), lengths_max, stall_max);
+            let outcome = match (attempt.await, range) {
                 (Ok(response), Some(range)) => {
                     check_range(key, range, &response).map(|()| response)
                 }
@@ -233,10 +244,11 @@ impl Session {
         key: &str,
         mut request: HttpRequest,
         lengths_max: &[usize],
+        stall_max: Duration,
     ) -> Result<Response, Failure> {
         let is_upload = [Method::PUT, Method::POST].contains(request.method());
         self.account.authorize(&mut request).await?;
-        let response = self.http.send(request, lengths_max).await?;
+        let response = self.http.send(request, lengths_max, stall_max).await?;
         if response.status.is_success() {
             return Ok(response);
         }

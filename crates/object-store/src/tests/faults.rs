@@ -62,6 +62,52 @@ async fn a_stalled_response_ends_at_the_deadline() {
 }
 
 #[tokio::test]
+async fn a_stalled_read_is_repeated_before_the_deadline() {
+    let good = &partial("2-5/10", "cdef");
+    join_all(
+        [String::new(), good.replace("cdef", "cd")].map(async |stalled| {
+            let mock = Mock::scripted(&[stalled, good.clone()]).await;
+            assert_eq!(mock.s3().get_range("k", 2..6).await.unwrap(), "cdef");
+        }),
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_listing_skips_keys_that_are_not_normalized_paths() {
+    let names = [
+        "a", "/x", "../x", ".", "a/", "x&#x1;", "x&#9;y", "x\ty", "b&#39;",
+    ];
+    let s3 = names.map(|it| {
+        format!(
+            "<Contents><Key>p/data/{it}</Key><Size>1</Size>\
+             <LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+        )
+    });
+    let azure = names.map(|it| {
+        format!(
+            "<Blob><Name>p/data/{it}</Name><Properties><Content-Length>1</Content-Length>\
+             <Last-Modified>Thu, 01 Jan 2026 00:00:00 GMT</Last-Modified>\
+             <Content-Type>a/b</Content-Type></Properties></Blob>"
+        )
+    });
+    let s3 = format!("<ListBucketResult>{}</ListBucketResult>", s3.concat());
+    let azure = format!(
+        "<EnumerationResults><Blobs>{}</Blobs></EnumerationResults>",
+        azure.concat()
+    );
+    for (scheme, credentials, body) in [
+        ("s3", S3_KEYS, &s3),
+        ("gs", GOOGLE_KEY, &s3),
+        ("az", AZURE_SAS, &azure),
+    ] {
+        let mock = Mock::scripted(&[response(200, "", body)]).await;
+        let store = mock.open(scheme, credentials).unwrap();
+        assert_eq!(keys(&store, "data").await.unwrap(), ["data/a", "data/b'"]);
+    }
+}
+
+#[tokio::test]
 async fn a_range_past_the_end_has_the_wrong_size() {
     for short in [
         error(416, "InvalidRange"),

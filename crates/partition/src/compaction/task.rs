@@ -283,7 +283,8 @@ async fn order(
     let due = partitions.run_blocking(move || next_order(&log, &circumstances));
     let (dirt, due) = due.await?;
     replica.compaction.set_dirt(dirt);
-    if let Some(due) = due {
+    let manifest = replica.view.read().current_manifest();
+    if let Some(due) = due.filter(|it| circumstances.is_space_low || !manifest.delays(it)) {
         let Fit::Fits(due) = check_fit(partitions, replica, due, has_turn).await? else {
             wants_dry_run.store(true, Ordering::Relaxed);
             return Ok(());

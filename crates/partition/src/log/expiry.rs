@@ -6,6 +6,9 @@
 //! scans batch by batch. The index alone is not sufficient: its points are far apart in time on a
 //! low-volume topic, it ignores batches without timestamps, and its timestamps include those of
 //! deleted records.
+//!
+//! Moving records between the tiers deletes nothing. For that, a timestamp counts only up to the
+//! append time, so that one timestamp in the future does not keep all later records local.
 
 use std::ops::ControlFlow;
 use std::sync::Mutex;
@@ -38,8 +41,17 @@ pub(super) struct Searches {
     compaction_lag: Mutex<Option<Search>>,
 }
 
+/// The time of a batch that has timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Age {
+    Timestamp,
+    /// The append time, if that is earlier.
+    Capped,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Search {
+    age: Age,
     /// Round of the compacted prefix that was searched.
     round: u64,
     /// Batches with an earlier time are expired.
@@ -60,6 +72,7 @@ impl Search {
         }
         let time = match logged.batch.timestamp_max() {
             ..0 => appended_at,
+            timestamp if self.age == Age::Capped => timestamp.min(appended_at),
             timestamp => timestamp,
         };
         if time >= self.cutoff {
@@ -105,6 +118,7 @@ impl<R: RaftLog> PartitionLog<R> {
             &self.searches.retention,
             start,
             cutoff,
+            Age::Timestamp,
             EXPIRY_SCAN_BYTES_MAX,
         )?;
         Ok(Expired {
@@ -125,7 +139,10 @@ impl<R: RaftLog> PartitionLog<R> {
 
     fn end_of_older(&self, last: &Mutex<Option<Search>>, cutoff: i64) -> Result<i64, ReadError> {
         let start = Offset(self.view.local_start_offset());
-        Ok(self.search(last, start, cutoff, usize::MAX)?.end.0)
+        Ok(self
+            .search(last, start, cutoff, Age::Capped, usize::MAX)?
+            .end
+            .0)
     }
 
     /// Returns the end of the records after the compacted prefix that are older than `cutoff`.
@@ -134,7 +151,10 @@ impl<R: RaftLog> PartitionLog<R> {
         let start = Offset(self.view.local_start_offset());
         let start = start.max(self.prefix.load().end.base_offset);
         let last = &self.searches.compaction_lag;
-        Ok(self.search(last, start, cutoff, usize::MAX)?.end.0)
+        Ok(self
+            .search(last, start, cutoff, Age::Timestamp, usize::MAX)?
+            .end
+            .0)
     }
 
     fn search(
@@ -142,10 +162,12 @@ impl<R: RaftLog> PartitionLog<R> {
         last: &Mutex<Option<Search>>,
         start: Offset,
         cutoff: i64,
+        age: Age,
         bytes_max: usize,
     ) -> Result<Search, ReadError> {
         let prefix = self.prefix();
         let mut search = Search {
+            age,
             round: prefix.round,
             cutoff,
             end: start,
@@ -165,7 +187,7 @@ impl<R: RaftLog> PartitionLog<R> {
         }
         if self.search_prefix(&prefix, &mut search)?.is_continue() {
             let end = self.view.read().log.end();
-            let from = self.skip_expired(&prefix, search.end, cutoff)?;
+            let from = self.skip_expired(&prefix, search.end, cutoff, age)?;
             search.end = search.end.max(from.base_offset);
             let bytes = LOG_READ_BYTES_MIN;
             self.scan_entries(from, end.index, Reach::Disk, bytes, |entry, batch| {
@@ -205,6 +227,7 @@ impl<R: RaftLog> PartitionLog<R> {
         prefix: &Prefix,
         offset: Offset,
         cutoff: i64,
+        age: Age,
     ) -> Result<Position, ReadError> {
         let (latest, end, timestamps_from) = {
             let log = &self.view.read().log;
@@ -220,11 +243,15 @@ impl<R: RaftLog> PartitionLog<R> {
             self.position_by_time(prefix, cutoff)?.min(end)
         };
         if offset >= timestamps_from {
-            return Ok(found.max(by_timestamp));
+            found = found.max(by_timestamp);
         }
         // Batches without timestamps may precede `by_timestamp`, so skip only entries that were
         // also appended before `cutoff`. Usually that is all of them: probe the last one first.
-        let (mut low, mut high) = (offset, by_timestamp.base_offset);
+        let (mut low, mut high) = match age {
+            Age::Timestamp if offset >= timestamps_from => return Ok(found),
+            Age::Timestamp => (offset, by_timestamp.base_offset),
+            Age::Capped => (offset.max(found.base_offset), end.base_offset),
+        };
         let mut probe = Offset(high.0 - 1);
         while low < high {
             let position = self.position_after(prefix, probe)?;

@@ -103,6 +103,16 @@ impl Chain {
         self.nodes.iter().map(share).sum()
     }
 
+    /// Whether the compaction `round`, which ends at offset `end`, or an earlier one may remove a
+    /// tombstone or marker that the chain has not reached. That takes two rounds and `retention_ms`,
+    /// half of which is left as a margin.
+    pub fn may_miss_tombstones(&self, round: Synced, end: i64, retention_ms: i64) -> bool {
+        self.nodes.last().is_some_and(|it| it.offsets.end < end)
+            && round.round >= self.synced.round + 2
+            && (retention_ms == 0
+                || round.at_ms >= self.synced.at_ms.saturating_add(retention_ms / 2))
+    }
+
     /// Adds a node in place of those that it covers. Returns `false` if the chain would not be
     /// consecutive from `start` on.
     pub(super) fn put(&mut self, node: &Node, start: i64) -> bool {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use drave_metadata::state::topic_configs::Tiering;
 use drave_raft::ProposeError;
 
-use super::chain::{Node, ObjectId};
-use super::manifest::{TierChange, Upload};
+use super::chain::{Node, ObjectId, Synced};
+use super::manifest::{Manifest, TierChange, Upload};
 use crate::command::Command;
+use crate::compaction::round::Order;
 use crate::log::ReadError;
 use crate::machine::Reply;
 use crate::{Partition, Partitions};
@@ -15,6 +16,8 @@ use crate::{Partition, Partitions};
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The local log may exceed a limit on bytes by this fraction.
 const EXCESS_FRACTION: u64 = 32;
+/// Compaction does not wait for a copy that has made no progress for this long.
+const COPY_STALL_SECONDS: u64 = drave_base::scaled!(3_600, 10);
 
 /// Why a change had no effect, or may have had none. The caller continues from the manifest.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +28,24 @@ pub enum TierError {
     /// The state machine has refused the change.
     #[error("the manifest has changed")]
     Outdated,
+}
+
+impl Manifest {
+    /// Whether a round of compaction must wait, because the copy in progress would begin again.
+    pub(crate) fn delays(&self, order: &Order) -> bool {
+        let round = Synced {
+            round: order.round,
+            at_ms: order.now_ms,
+        };
+        let ms = order.delete_horizon.saturating_sub(order.now_ms);
+        let retention_ms = ms.min(self.tombstone_ms_min.unwrap_or(ms));
+        let is_recent =
+            |it: &Node| (order.now_ms / 1_000).abs_diff(it.stamps.1.into()) < COPY_STALL_SECONDS;
+        self.rebuilt.nodes.last().is_some_and(is_recent)
+            && self
+                .rebuilt
+                .may_miss_tombstones(round, order.end.base_offset.0, retention_ms)
+    }
 }
 
 impl Partition {

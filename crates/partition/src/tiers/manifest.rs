@@ -52,6 +52,13 @@ pub enum Edit {
     Replace,
 }
 
+impl Edit {
+    /// Sets [`Manifest::copy_begun`].
+    pub fn copy_begun(at: Synced) -> Edit {
+        Edit::Sync(ChainKind::Unstable, at)
+    }
+}
+
 /// The part of an uploaded object that belongs to one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upload {
@@ -94,6 +101,12 @@ impl Manifest {
             start_offset,
             ..Manifest::default()
         }
+    }
+
+    /// When the log was last copied from its start. The unstable chain never reaches into the
+    /// compacted part of the log, so its [`Chain::synced`] holds this instead.
+    pub fn copy_begun(&self) -> Synced {
+        self.unstable.synced
     }
 
     /// One of the chains.

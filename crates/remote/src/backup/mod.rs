@@ -40,6 +40,7 @@ use crate::catalog::{Catalog, PartitionBackup, TopicBackup};
 use crate::error::RemoteError;
 use crate::format::{Key, LATEST_KEY, origin_of};
 use crate::problems::Activity;
+use crate::status::LOST_AT_MS;
 use crate::{Remote, TICK};
 
 /// The previous catalog is given up after it was missing or corrupt in this many rounds.
@@ -147,6 +148,10 @@ impl Publisher {
         let image = remote.metadata.image();
         let previous_id = image.remote.catalog_id();
         let sequence = previous_id.map_or(0, |it| it.sequence);
+        if latest != previous_id {
+            // The bucket may have been replaced by an older copy.
+            remote.collect_soon.set();
+        }
         // A failed round can have left a catalog with the next sequence number.
         let latest = latest.or(listed.filter(|it| it.sequence > sequence + 1));
         if let Some(latest) =
@@ -199,6 +204,7 @@ impl Publisher {
             .put(&Key::Catalog(id).to_string(), vec![bytes])
             .await?;
         let complete_at_ms = has_backup.then(|| catalog.complete_at_ms());
+        let complete_at_ms = (remote.has_lost_objects().then_some(LOST_AT_MS)).or(complete_at_ms);
         remote
             .change(RemoteChange::Publish(
                 previous_id,

@@ -95,9 +95,9 @@ fn remedy(fault: Fault, offsets: &Range<i64>, tiers: Option<&Tiers>) -> String {
         Some(it) if offsets.end <= it.start_offset => {
             "none is needed: the records are deleted, and the next catalog omits them".to_owned()
         }
-        Some(it) if offsets.start >= it.local_start_offset && fault == Fault::Missing => format!(
-            "{RECOVER}. The records are still local: a tiered topic uploads them again before they leave the disk"
-        ),
+        Some(it) if offsets.start >= it.local_start_offset && fault == Fault::Missing => {
+            "wait for the collector's next search: the records are still local, and will be uploaded again".to_owned()
+        }
         Some(it) if offsets.start >= it.local_start_offset => format!(
             "{RECOVER}. The records are still local: on a tiered topic, raise the local retention until then"
         ),

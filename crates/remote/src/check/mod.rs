@@ -25,6 +25,7 @@ use self::snapshot::{Snapshot, retry};
 use self::walk::Walk;
 use crate::error::RemoteError;
 use crate::format::{DATA_FOLDER, Key};
+use crate::waste::{is_sparse, wasted_bytes};
 use crate::{Remote, TICK};
 
 /// Checks that run on a broker.
@@ -155,7 +156,14 @@ async fn check(
         );
         return Ok(());
     }
-    for object in walk.used.iter().chain(snapshot.prepared()) {
+    for (object, used) in &walk.used {
+        if let Some(bytes) = unused.remove(&Key::Data(*object)) {
+            report.stored_bytes += bytes;
+            report.wasted_bytes += wasted_bytes(bytes, *used);
+            report.sparse_objects += usize::from(is_sparse(bytes, *used));
+        }
+    }
+    for object in snapshot.prepared() {
         unused.remove(&Key::Data(*object));
     }
     report.orphaned = unused

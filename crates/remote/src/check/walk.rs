@@ -86,8 +86,8 @@ pub(super) struct Walk<'a> {
     suspects: Vec<(Visit, Fault)>,
     /// The nodes that are referenced and unreadable.
     pub confirmed: Vec<(Visit, Fault)>,
-    /// The objects of all visited nodes.
-    pub used: BTreeSet<ObjectId>,
+    /// The objects of all visited nodes, with the length of those nodes.
+    pub used: BTreeMap<ObjectId, u64>,
 }
 
 impl<'a> Walk<'a> {
@@ -100,7 +100,7 @@ impl<'a> Walk<'a> {
             sizes: BTreeMap::new(),
             suspects: Vec::new(),
             confirmed: Vec::new(),
-            used: BTreeSet::new(),
+            used: BTreeMap::new(),
         }
     }
 
@@ -158,7 +158,7 @@ impl<'a> Walk<'a> {
     async fn step(&mut self, stack: &mut Vec<Visit>) -> Result<(), RemoteError> {
         let visits = stack.split_off(stack.len().saturating_sub(REQUESTS_MAX));
         for Visit { node, .. } in &visits {
-            self.used.insert(node.extent.object);
+            *self.used.entry(node.extent.object).or_default() += u64::from(node.extent.length);
             if self.is_quick {
                 self.sizes.entry(node.extent.object).or_default();
             }

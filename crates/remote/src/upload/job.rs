@@ -6,17 +6,19 @@
 use std::sync::Arc;
 
 use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_config::Config;
 use drave_partition::Partition;
 use drave_partition::isolation::Isolation;
 use drave_partition::log::ReadError;
 use drave_partition::registry::TopicHandle;
-use drave_partition::tiers::chain::Synced;
+use drave_partition::tiers::chain::{Node, Synced};
 use drave_partition::tiers::manifest::ChainKind::{self, Rebuilt, Stable, Unstable};
 use drave_partition::tiers::manifest::{Edit, Manifest, Upload};
 
 use super::lifetime::Lifetime;
 use super::object::Object;
 use super::shape;
+use crate::waste::erasure_step_ms;
 
 /// Merged blocks span about this fraction of `retention.ms`, because a block expires as a whole.
 const MERGE_RETENTION_FRACTION: i64 = 32;
@@ -43,10 +45,20 @@ pub(super) enum Turn {
     Outdated,
 }
 
+/// A request to copy a log again after the intact beginning of its stable chain.
+pub(crate) struct Rebuild {
+    /// The request is void unless the chain still begins with these.
+    pub roots: Vec<Node>,
+    /// The intact nodes among and below them.
+    pub kept: Vec<Node>,
+}
+
 pub(super) struct Job {
     pub replica: Arc<Partition>,
     pub topic: Arc<TopicHandle>,
     pub lifetime: Lifetime,
+    /// See [`erasure_step_ms`]. Jobs with different values share no object.
+    pub erasure_ms: u64,
     pub has_begun: bool,
     scope: Scope,
     manifest: Manifest,
@@ -54,6 +66,8 @@ pub(super) struct Job {
     high_watermark: i64,
     now_ms: i64,
     edits: Vec<Edit>,
+    /// The nodes with which a requested rebuild is still to begin.
+    intact: Option<Vec<Node>>,
 }
 
 impl Job {
@@ -63,24 +77,28 @@ impl Job {
         replica: &Arc<Partition>,
         scope: Scope,
         now_ms: i64,
+        config: &Config,
+        rebuild: Option<Rebuild>,
     ) -> Option<Job> {
         let (manifest, offsets) = (
             replica.view.read().current_manifest(),
             replica.view.offsets(),
         );
-        let has_work = manifest.end(Stable) < offsets.last_stable_offset
+        let intact = rebuild
+            .filter(|it| {
+                manifest.rebuilt.nodes.is_empty() && manifest.stable.nodes.starts_with(&it.roots)
+            })
+            .map(|it| it.kept);
+        let has_work = intact.is_some()
+            || manifest.end(Stable) < offsets.last_stable_offset
             || (scope == Scope::All && manifest.end(Unstable) < offsets.high_watermark)
             || manifest.stable.first_round != replica.log.prefix().round
             || !manifest.rebuilt.nodes.is_empty();
         has_work.then(|| Job {
             replica: replica.clone(),
             topic: topic.clone(),
-            lifetime: Lifetime::of(
-                topic.settings.retention_bytes,
-                topic.settings.retention_ms,
-                topic.settings.compaction.is_some(),
-                offsets.log_start_offset..offsets.high_watermark,
-            ),
+            lifetime: Lifetime::of_partition(topic, replica),
+            erasure_ms: erasure_step_ms(config, topic.settings.compaction),
             has_begun: false,
             scope,
             manifest: Arc::unwrap_or_clone(manifest),
@@ -88,6 +106,7 @@ impl Job {
             high_watermark: offsets.high_watermark,
             now_ms,
             edits: Vec::new(),
+            intact,
         })
     }
 
@@ -96,7 +115,7 @@ impl Job {
     pub(super) fn fill(&mut self, object: &mut Object, bytes: usize) -> Result<Turn, ReadError> {
         let turn = self.add_blocks(object, object.bytes.len() + bytes);
         let edits = std::mem::take(&mut self.edits);
-        if edits.iter().any(|edit| !matches!(edit, Edit::Begin(..))) {
+        if edits.iter().any(|edit| matches!(edit, Edit::Put(..))) {
             let after = self.manifest.last_object.replace(object.id);
             let new = || {
                 (
@@ -123,11 +142,13 @@ impl Job {
     }
 
     fn add_blocks(&mut self, object: &mut Object, position_max: usize) -> Result<Turn, ReadError> {
-        if !std::mem::replace(&mut self.has_begun, true)
-            && let (Scope::Lagged, Some(tiering)) =
+        if !std::mem::replace(&mut self.has_begun, true) {
+            if let (Scope::Lagged, Some(tiering)) =
                 (self.scope, self.topic.settings.remote.tiering())
-        {
-            self.stable_end = self.stable_end.min(self.replica.end_of_copy_lag(tiering)?);
+            {
+                self.stable_end = self.stable_end.min(self.replica.end_of_copy_lag(tiering)?);
+            }
+            self.catch_up(object);
         }
         loop {
             self.manifest.trim(self.replica.view.log_start_offset());
@@ -138,42 +159,76 @@ impl Job {
             if object.is_full() || object.bytes.len() >= position_max {
                 return Ok(Turn::More);
             }
-            if kind == Rebuilt
+            if let Some(intact) = self.intact.take() {
+                // The tombstones of compacted values may be in the lost part only.
+                let compacted_end = self.replica.log.prefix().end.base_offset.0;
+                if intact
+                    .last()
+                    .is_some_and(|it| it.offsets.end >= compacted_end)
+                {
+                    self.fork(intact);
+                }
+            } else if kind == Rebuilt
                 && self.manifest.end(Stable) < self.consistent_from()
                 && self.manifest.rebuilt.nodes.is_empty()
                 && !self.may_miss_tombstones(Stable)
                 && !self.is_superseded(round)?
             {
-                self.fork();
+                self.fork(self.manifest.stable.nodes.clone());
             }
-            if self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind) {
-                let begin = Edit::Begin(
-                    kind,
-                    Synced {
-                        round,
-                        at_ms: self.now_ms,
-                    },
-                );
-                if !self.edit(begin) {
+            if kind != Unstable
+                && (self.manifest.chain(kind).nodes.is_empty() || self.may_miss_tombstones(kind))
+            {
+                let now = Synced {
+                    round,
+                    at_ms: self.now_ms,
+                };
+                if !(self.edit(Edit::Begin(kind, now)) && self.edit(Edit::copy_begun(now))) {
                     return Ok(Turn::Outdated);
                 }
             }
-            let position = object.bytes.len();
+            let mark = object.mark();
             let added = self.add_block(object, kind, end, round);
             if !matches!(added, Ok(true)) {
-                object.bytes.truncate(position);
+                object.rewind(mark);
                 return added.map(|_| Turn::Outdated);
             }
-            object.seal();
-            while let Some(children) = shape::next_page(&self.manifest.chain(kind).nodes) {
-                let page = Edit::Put(kind, object.add_page(children));
-                assert!(self.edit(page), "a page covers exactly its children");
-            }
+            self.fold(object, kind);
             if kind == Rebuilt && self.manifest.end(Rebuilt) >= self.consistent_from() {
                 // Has no effect until the chain is long enough.
                 self.edit(Edit::Replace);
             }
         }
+    }
+
+    /// Keeps the blocks so far, and folds the chain's old nodes into pages.
+    fn fold(&mut self, object: &mut Object, kind: ChainKind) {
+        object.seal();
+        while let Some(children) = shape::next_page(&self.manifest.chain(kind).nodes) {
+            let page = Edit::Put(kind, object.add_page(children));
+            assert!(self.edit(page), "a page covers exactly its children");
+        }
+    }
+
+    /// Extends a stable chain that compaction has overtaken during a rebuild, so that the backup
+    /// does not wait for the rebuild. It must pass the compacted prefix within one commit.
+    fn catch_up(&mut self, object: &mut Object) {
+        let (round, end) = (self.replica.log.prefix().round, self.consistent_from());
+        if self.manifest.rebuilt.nodes.is_empty()
+            || !(self.manifest.end(Rebuilt)..end).contains(&self.manifest.end(Stable))
+            || self.may_miss_tombstones(Stable)
+        {
+            return;
+        }
+        let (manifest, edits, mark) = (self.manifest.clone(), self.edits.len(), object.mark());
+        while self.manifest.end(Stable) < end {
+            if object.is_full() || !matches!(self.add_block(object, Stable, end, round), Ok(true)) {
+                self.manifest = manifest;
+                self.edits.truncate(edits);
+                return object.rewind(mark);
+            }
+        }
+        self.fold(object, Stable);
     }
 
     /// A copy that ends within the compacted prefix lacks the keys that were overwritten after its
@@ -183,8 +238,8 @@ impl Job {
         compaction.map_or(0, |_| self.replica.log.prefix().end.base_offset.0)
     }
 
-    /// Begins the rebuilt chain with the nodes of the stable chain.
-    fn fork(&mut self) {
+    /// Begins the rebuilt chain with nodes of the stable chain.
+    fn fork(&mut self, nodes: Vec<Node>) {
         let stable = self.manifest.stable.clone();
         self.edit(Edit::Begin(
             Rebuilt,
@@ -193,7 +248,7 @@ impl Job {
                 ..stable.synced
             },
         ));
-        for node in stable.nodes {
+        for node in nodes {
             self.edit(Edit::Put(Rebuilt, node));
         }
         self.edit(Edit::Sync(Rebuilt, stable.synced));
@@ -205,13 +260,19 @@ impl Job {
         let end = manifest.end(Stable).max(self.consistent_from());
         let rebuild = Some((Rebuilt, end));
         Ok(
-            if manifest.end(Stable) < end || self.may_miss_tombstones(Stable) {
+            if self.intact.is_some()
+                || manifest.end(Stable) < end
+                || self.may_miss_tombstones(Stable)
+            {
                 rebuild
             } else if manifest.end(Stable) < self.stable_end {
                 Some((Stable, self.stable_end))
             } else if self.scope == Scope::All && manifest.end(Unstable) < self.high_watermark {
                 Some((Unstable, self.high_watermark))
-            } else if !manifest.rebuilt.nodes.is_empty() || self.is_superseded(round)? {
+            } else if !manifest.rebuilt.nodes.is_empty()
+                || self.is_erasure_due(round)
+                || self.is_superseded(round)?
+            {
                 rebuild
             } else {
                 None
@@ -220,16 +281,27 @@ impl Job {
     }
 
     /// Whether compaction may have removed a tombstone or marker that the chain has not reached.
-    /// That takes two rounds and `delete.retention.ms`, half of which is left as a margin.
     fn may_miss_tombstones(&self, kind: ChainKind) -> bool {
         let (chain, prefix) = (self.manifest.chain(kind), self.replica.log.prefix());
         let current = self.replica.view.read().current_manifest();
-        let retention_ms = current.tombstone_ms_min.unwrap_or(0);
-        !chain.nodes.is_empty()
-            && self.manifest.end(kind) < prefix.end.base_offset.0
-            && prefix.round >= chain.synced.round + 2
-            && (retention_ms == 0
-                || prefix.ordered_at >= chain.synced.at_ms.saturating_add(retention_ms / 2))
+        let round = Synced {
+            round: prefix.round,
+            at_ms: prefix.ordered_at,
+        };
+        chain.may_miss_tombstones(
+            round,
+            prefix.end.base_offset.0,
+            current.tombstone_ms_min.unwrap_or(0),
+        )
+    }
+
+    /// Whether the stable chain may have kept compacted records for as long as it is allowed to.
+    fn is_erasure_due(&self, round: u64) -> bool {
+        let (stable, begun) = (&self.manifest.stable, self.manifest.copy_begun());
+        let is_abandoned = begun.round != stable.first_round;
+        !stable.nodes.is_empty()
+            && stable.first_round < round
+            && (is_abandoned || self.now_ms.abs_diff(begun.at_ms) >= self.erasure_ms)
     }
 
     /// Whether compaction has made a new copy worthwhile. A tiered topic needs an exact one.
@@ -284,6 +356,7 @@ impl Job {
             at_ms: self.now_ms,
         };
         if round > 0
+            && kind != Unstable
             && exported.end_offset >= compacted_end
             && self.manifest.chain(kind).synced != synced
         {

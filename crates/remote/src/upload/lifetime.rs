@@ -1,9 +1,11 @@
-//! Estimates how long a partition's blocks stay in use. An object is deleted with its last block,
-//! so a few long-lived blocks must not keep a large object of short-lived ones.
+//! Estimates how long a partition's blocks stay in use. An object whose blocks expire together
+//! needs no repack.
 
 use std::ops::Range;
 
 use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
+use drave_partition::Partition;
+use drave_partition::registry::TopicHandle;
 
 /// Jobs fill objects in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,7 +21,17 @@ pub(super) enum Lifetime {
 }
 
 impl Lifetime {
-    pub(super) fn of(
+    pub(super) fn of_partition(topic: &TopicHandle, replica: &Partition) -> Lifetime {
+        let (settings, offsets) = (&topic.settings, replica.view.offsets());
+        Lifetime::of(
+            settings.retention_bytes,
+            settings.retention_ms,
+            settings.compaction.is_some(),
+            offsets.log_start_offset..offsets.high_watermark,
+        )
+    }
+
+    fn of(
         retention_bytes: Option<i64>,
         retention_ms: Option<i64>,
         is_compacted: bool,

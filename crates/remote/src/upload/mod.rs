@@ -6,8 +6,10 @@
 
 mod job;
 mod lifetime;
+mod moves;
 mod object;
 mod pass;
+pub(crate) mod repack;
 pub(crate) mod shape;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +21,12 @@ use drave_base::limits::REMOTE_BLOCK_BYTES_MAX;
 use drave_config::Config;
 use drave_partition::registry::Led;
 use drave_raft::{GroupId, Selection};
-use futures_util::future::join_all;
+use drave_storage::Unpoisoned;
+use futures_util::future::{join, join_all};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::job::Rebuild;
 use self::job::{Job, Scope};
 use self::pass::Pipeline;
 use crate::problems::Activity;
@@ -44,6 +49,9 @@ impl FlushRequest {
     }
 }
 
+/// Added by repairs, and taken by the uploader.
+pub(crate) type Rebuilds = std::sync::Mutex<BTreeMap<GroupId, Rebuild>>;
+
 struct Schedule {
     remote: Arc<Remote>,
     flushed_at: Instant,
@@ -56,7 +64,12 @@ struct Schedule {
 }
 
 pub(crate) async fn run(remote: Arc<Remote>) {
-    let mut pipeline = Pipeline::new(remote.clone());
+    // Only the holder of this lock has uploads in flight.
+    let pipeline = Mutex::new(Pipeline::new(remote.clone()));
+    join(upload(&remote, &pipeline), repack::run(&remote, &pipeline)).await;
+}
+
+async fn upload(remote: &Arc<Remote>, pipeline: &Mutex<Pipeline>) {
     let mut schedule = Schedule {
         remote: remote.clone(),
         flushed_at: Instant::now(),
@@ -70,6 +83,7 @@ pub(crate) async fn run(remote: Arc<Remote>) {
         if !remote.metadata.image().remote.is_claimed {
             continue;
         }
+        let mut pipeline = pipeline.lock().await;
         let jobs = schedule.next_jobs(pipeline.bytes_full as u64).await;
         let groups = jobs.iter().map(|job| job.replica.group()).collect();
         let outcome = if jobs.is_empty() {
@@ -106,6 +120,8 @@ impl Schedule {
         } else {
             remote.raft.active_groups()
         };
+        let mut rebuilds = std::mem::take(&mut *remote.rebuilds.lock().unpoisoned());
+        self.due.extend(rebuilds.keys());
         groups.add(self.due.iter().copied());
         let mut led = remote.partitions.registry().led(&groups);
         if is_flush {
@@ -132,7 +148,8 @@ impl Schedule {
                 };
                 self.counted
                     .insert(group, replica.view.read().appended_bytes);
-                jobs.extend(Job::new(topic, replica, scope, now_ms));
+                let rebuild = rebuilds.remove(&group);
+                jobs.extend(Job::new(topic, replica, scope, now_ms, &settings, rebuild));
             }
         }
         jobs

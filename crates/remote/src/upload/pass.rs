@@ -13,7 +13,7 @@ use drave_object_store::{Store, StoreError};
 use drave_partition::log::ReadError;
 use drave_partition::tiers::chain::ObjectId;
 use drave_partition::tiers::leader::TierError;
-use drave_partition::tiers::manifest::PREPARED_MAX;
+use drave_partition::tiers::manifest::{Manifest, PREPARED_MAX, Upload};
 use drave_raft::{GroupId, ProposeError};
 use futures_util::{StreamExt, stream};
 use tokio::task::JoinSet;
@@ -116,6 +116,7 @@ impl Pipeline {
         }
         jobs.sort_by_key(|job| {
             (
+                job.erasure_ms,
                 job.lifetime,
                 job.replica.group() <= self.last_group,
                 job.replica.group(),
@@ -146,7 +147,39 @@ impl Pipeline {
         Ok(&self.unfinished | &self.failed)
     }
 
-    fn new_id(&self) -> ObjectId {
+    /// Uploads an object that was built between passes. `rebase` adapts each partition's upload to
+    /// the manifest in which it is prepared. Returns the partitions whose commit has failed.
+    pub(super) async fn run_one(
+        &mut self,
+        mut object: Object,
+        rebase: impl Fn(GroupId, &Manifest, &mut Upload),
+    ) -> Result<BTreeSet<GroupId>, RemoteError> {
+        self.stalled.retain(|_, at| at.elapsed() < STALL_PAUSE);
+        self.failed = self.stalled.keys().copied().collect();
+        object
+            .uploads
+            .retain(|group, _| !self.failed.contains(group));
+        self.remote.guard.check()?;
+        let store = self.remote.bucket.owned().await?;
+        if let Some(mut object) = self.begin(&store, object).await {
+            for (group, (replica, upload)) in &mut object.uploads {
+                rebase(*group, &replica.view.read().current_manifest(), upload);
+            }
+            let (last_group, buffers) = (self.last_group, self.buffers.len());
+            self.commit(object).await?;
+            self.last_group = last_group;
+            self.buffers.truncate(buffers);
+        }
+        Ok(std::mem::take(&mut self.failed))
+    }
+
+    /// The size of the next object. Under a rate limit, an object is a burst of at most a second.
+    pub(super) fn next_bytes(&self) -> usize {
+        self.bytes_per_second()
+            .clamp(REMOTE_BLOCK_BYTES_MAX as u64, self.bytes_max as u64) as usize
+    }
+
+    pub(super) fn new_id(&self) -> ObjectId {
         ObjectId::random(
             origin_of(self.remote.metadata.image().cluster_id),
             self.remote.partitions.now_ms(),
@@ -161,14 +194,9 @@ impl Pipeline {
     }
 
     async fn build(&mut self, jobs: &mut VecDeque<Job>) -> Result<Object, RemoteError> {
-        let id = self.new_id();
-        // Under a rate limit, an object is a burst of at most a second.
-        let bytes_max = self
-            .bytes_per_second()
-            .clamp(REMOTE_BLOCK_BYTES_MAX as u64, self.bytes_max as u64);
         let mut object = Object::new(
-            id,
-            bytes_max as usize,
+            self.new_id(),
+            self.next_bytes(),
             self.buffers.pop().unwrap_or_default(),
         );
         let (mut taken, bucket) = (std::mem::take(jobs), self.remote.bucket.clone());
@@ -182,7 +210,7 @@ impl Pipeline {
     }
 
     async fn begin(&mut self, store: &Store, mut object: Object) -> Option<InFlight> {
-        let crc = Some(object.seal());
+        let crc = Some(object.finish());
         let Object {
             id,
             bytes,
@@ -267,7 +295,7 @@ impl Pipeline {
 fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<GroupId> {
     let mut outdated = Vec::new();
     while let Some(mut job) = jobs.pop_front() {
-        let (topic, lifetime) = (job.topic.topic.id, job.lifetime);
+        let (topic, lifetime, erasure_ms) = (job.topic.topic.id, job.lifetime, job.erasure_ms);
         // Short turns if many jobs wait, so that all have had one soon.
         let bytes = (2 * REMOTE_OBJECT_BYTES_MAX / (jobs.len() + 1)).max(REMOTE_BLOCK_BYTES_MAX);
         match job.fill(object, bytes) {
@@ -283,6 +311,7 @@ fn fill(bucket: &Bucket, object: &mut Object, jobs: &mut VecDeque<Job>) -> Vec<G
         let is_last = jobs
             .front()
             .is_some_and(|next| match next.lifetime.cmp(&lifetime) {
+                _ if next.erasure_ms != erasure_ms => !object.uploads.is_empty(),
                 Ordering::Less => !object.uploads.is_empty(),
                 Ordering::Greater => !next.lifetime.may_keep(object.bytes.len()),
                 Ordering::Equal => next.topic.topic.id != topic && object.is_half_full(),

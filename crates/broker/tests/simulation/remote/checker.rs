@@ -37,7 +37,7 @@ fn read(store: &State, node: &Node) -> Result<Bytes> {
 }
 
 /// Visits the blocks and pages that end after `start`. Fails if one is missing.
-fn walk(
+pub(super) fn walk(
     store: &State,
     nodes: &[Node],
     start: i64,
@@ -125,11 +125,21 @@ fn note_events(model: &mut Model, before: &Manifest, after: &Manifest) {
     let (end, nodes) = (before.end(Stable), &after.stable.nodes);
     let is_rebuilt = before.stable.first_round < after.stable.first_round;
     let is_merged = |it: &Node| it.level == 0 && it.offsets.start < end && end < it.offsets.end;
+    let is_repacked = |new: &Node| {
+        let is_original = |it: &Node| {
+            (it.level, &it.offsets) == (new.level, &new.offsets) && it.extent != new.extent
+        };
+        new.level > 0 && before.stable.nodes.iter().any(is_original)
+    };
     let has_blocks = !before.stable.nodes.is_empty();
     let events = [
         (
             "merge",
             has_blocks && !is_rebuilt && nodes.iter().any(is_merged),
+        ),
+        (
+            "repacked-page",
+            !is_rebuilt && nodes.iter().any(is_repacked),
         ),
         ("rebuilt-chain", has_blocks && is_rebuilt),
         ("unstable-chain", !after.unstable.nodes.is_empty()),

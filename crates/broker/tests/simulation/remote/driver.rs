@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::model::Scenario;
 use super::store::{FAULTS, Health, STEP_MS};
-use super::{checker, clients, operator};
+use super::{checker, clients, operator, waste};
 use crate::faults::Faults;
 use crate::run::Run;
 use crate::trace::now_ms;
@@ -243,6 +243,7 @@ impl<'a> Driver<'a> {
                 "the cluster is not idle: {seen:?}"
             );
             checker::check_settled(scenario)?;
+            waste::check_repacked(scenario)?;
             Ok((scenario.store().calls - calls_before) * IDLE_MS / (now_ms() - since_ms))
         })?;
         ensure!(

@@ -11,6 +11,7 @@ mod operator;
 mod restore;
 mod store;
 mod tests;
+mod waste;
 
 use anyhow::{Context, Error, Result, bail, ensure};
 use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, LATEST_KEY};
@@ -19,10 +20,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use self::driver::Driver;
-use self::model::{PLACES, Scenario, TEMPORARY, TOGGLED};
+use self::model::{COLLECTOR_MS, COMPACTED, PLACES, Scenario, TEMPORARY, TOGGLED};
 use self::store::Method::{Delete, List, Put, Verify};
 use self::store::Moment::{AfterResponse, BeforeEffect, BeforeResponse};
 use self::store::{FAULTS, Health, Hold, Step};
+use crate::cluster::Place;
 use crate::run::Run;
 use crate::trace::{self, now_ms};
 
@@ -117,19 +119,44 @@ fn drive(driver: &mut Driver<'_>, seed: u64) -> Result<()> {
     restore::recover_from_disaster(driver, adopt, scenario.choose(&[false, true]))
 }
 
-/// Deletes objects whose records are still local. The leader must upload them again before it
-/// evicts the records.
+/// Deletes objects whose records are still local. The leader must upload them again: at the request
+/// of the collector, and without one before it evicts the records.
 fn lose_objects(driver: &mut Driver<'_>) -> Result<()> {
     let scenario = driver.scenario.clone();
-    driver.stage("writes", clients::fill(scenario.clone(), TOGGLED))?;
+    lose_objects_of(driver, TOGGLED, false)?;
+    lose_objects_of(driver, COMPACTED, false)?;
+    driver.stage(
+        "collector off",
+        operator::set_collector_interval(scenario.clone(), 3_600_000),
+    )?;
+    lose_objects_of(driver, TOGGLED, true)?;
+    driver.stage(
+        "collector on",
+        operator::set_collector_interval(scenario, COLLECTOR_MS),
+    )
+}
+
+fn lose_objects_of(driver: &mut Driver<'_>, place: Place, evicts: bool) -> Result<()> {
+    let scenario = driver.scenario.clone();
+    driver.stage("writes", clients::fill(scenario.clone(), place))?;
     driver.run_for(2_000)?;
-    let objects = Vec::from_iter(checker::check_references(&scenario)?);
+    let (state, mut objects) = (scenario.model().log(place).newest.clone(), Vec::new());
+    let manifest = state.context("no replica has a manifest")?.manifest;
+    checker::walk(
+        &scenario.store(),
+        &manifest.stable.nodes,
+        0,
+        &mut |node, _| objects.push(node.extent.object),
+    )?;
+    ensure!(!objects.is_empty(), "{place:?} is not uploaded");
     scenario.model().has_lost_objects = true;
     for _ in 0..2 {
         scenario.store().lose(scenario.choose(&objects));
     }
-    driver.stage("writes", clients::fill(scenario.clone(), TOGGLED))?;
-    driver.stage("tiering", operator::enable_tiering(scenario.clone()))?;
+    driver.stage("writes", clients::fill(scenario.clone(), place))?;
+    if evicts {
+        driver.stage("tiering", operator::enable_tiering(scenario.clone()))?;
+    }
     driver.until("replacement of lost objects", checker::check_references)?;
     scenario.model().has_lost_objects = false;
     Ok(())

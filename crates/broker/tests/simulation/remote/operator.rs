@@ -110,6 +110,11 @@ pub(super) async fn enable_tiering(scenario: Arc<Scenario>) -> Result<()> {
     .await
 }
 
+pub(super) async fn set_collector_interval(scenario: Arc<Scenario>, ms: u64) -> Result<()> {
+    let configs = format!("remote.log.collector.interval.ms={ms}");
+    alter(&mut Client::new(&scenario.cluster), ALL_BROKERS, &configs).await
+}
+
 /// Deletes by id, so that a delayed request cannot delete a restored topic.
 pub(super) async fn delete_topic(client: &mut Client, id: Uuid) -> Result<()> {
     let topic = DeleteTopicState::default()

@@ -7,10 +7,11 @@ use uuid::Uuid;
 
 use super::replica::{Replica, idempotent};
 use crate::command::Command;
+use crate::compaction::round::Order;
 use crate::machine::Reply;
 use crate::tiers::chain::{Extent, Node, ObjectId, Synced};
 use crate::tiers::manifest::ChainKind::{Rebuilt, Stable};
-use crate::tiers::manifest::{Edit, TierChange, Upload};
+use crate::tiers::manifest::{Edit, Manifest, TierChange, Upload};
 
 const END: i64 = 8;
 
@@ -202,5 +203,26 @@ fn an_eviction_discards_an_unfinished_copy() {
             (manifest.end(Stable), manifest.rebuilt.nodes.len()),
             (6, nodes)
         );
+    }
+}
+
+#[test]
+fn compaction_waits_only_for_a_progressing_copy_that_would_miss_a_tombstone() {
+    let mut manifest = Manifest::default();
+    let delays = |manifest: &Manifest, round, end, now_ms| {
+        let mut order = Order {
+            round,
+            now_ms,
+            delete_horizon: now_ms + 2_000,
+            ..Order::default()
+        };
+        order.end.base_offset.0 = end;
+        manifest.delays(&order)
+    };
+    assert!(!delays(&manifest, 2, 5, 1_000));
+    assert!(manifest.edit(&Edit::Put(Rebuilt, node(0..4))));
+    assert!(delays(&manifest, 2, 5, 1_000) && delays(&manifest, 9, 5, 3_600_999));
+    for (round, end, now_ms) in [(1, 5, 1_000), (2, 4, 1_000), (2, 5, 999), (2, 5, 3_601_000)] {
+        assert!(!delays(&manifest, round, end, now_ms));
     }
 }

@@ -1,0 +1,41 @@
+//! Keeps the objects of other programs from failing a listing.
+//!
+//! The library refuses a whole page for one key that is not a normalized path, such as `a//b`, and
+//! it lists `a/` as `a`. drave writes no such keys.
+
+use bytes::Bytes;
+use object_store::path::Path;
+
+/// The root element of each listing format, and the tag before a key.
+const FORMATS: [(&str, &str); 2] = [
+    ("<ListBucketResult", "<Key>"),
+    ("<EnumerationResults", "<Name>"),
+];
+/// A key that is in no folder.
+const MASK: &str = "-";
+
+/// Replaces the odd keys of a listing. Returns other responses unchanged.
+pub(super) fn mask_odd_keys(body: Bytes) -> Bytes {
+    let text = String::from_utf8_lossy(&body);
+    let Some((_, tag)) = FORMATS.into_iter().find(|(root, _)| text.contains(root)) else {
+        return body;
+    };
+    let mut parts = text.split(tag);
+    let mut masked = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (key, rest) = part.split_at(part.find('<').unwrap_or(0));
+        masked.extend([tag, if is_odd(key) { MASK } else { key }, rest]);
+    }
+    masked.into()
+}
+
+fn is_odd(key: &str) -> bool {
+    let character = |reference: &str| {
+        let (number, _) = reference.split_once(';')?;
+        let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |it| (it, 16));
+        char::from_u32(u32::from_str_radix(digits, radix).ok()?)
+    };
+    let mut escaped = key.split("&#").skip(1).map(character);
+    escaped.any(|it| it.is_none_or(|it| it.is_ascii_control()))
+        || !Path::parse(key.trim()).is_ok_and(|path| path.as_ref() == key)
+}

@@ -1,0 +1,79 @@
+//! Confirms that the objects which a listing lacks are lost. A listing can be stale, and it lacks
+//! the uploads that have followed it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::ledger::Ledger;
+use super::references::Owner;
+use super::walk::Visit;
+use crate::Remote;
+use crate::error::RemoteError;
+
+/// After this many lost nodes, the listing is believed. The leaders check again.
+const CONFIRMATIONS_MAX: usize = 64;
+/// With more suspect stamps, the next search examines all objects.
+const STAMPS_MAX: usize = 4_096;
+
+/// The losses that one search has found.
+#[derive(Default)]
+pub(super) struct Losses {
+    /// Describes the first one.
+    pub error: Option<RemoteError>,
+    /// The offsets among which objects are lost, by group.
+    pub offsets: BTreeMap<u64, Range<i64>>,
+    count: usize,
+    stamps: BTreeSet<u32>,
+}
+
+impl Losses {
+    pub(super) async fn examine(
+        &mut self,
+        remote: &Remote,
+        owner: &Owner,
+        visit: Visit,
+    ) -> Result<(), RemoteError> {
+        let (object, offsets) = (visit.node.extent.object, visit.node.offsets.clone());
+        if remote
+            .metadata
+            .image()
+            .remote
+            .sources
+            .contains_key(&object.origin)
+        {
+            return Ok(());
+        } else if self.stamps.len() < STAMPS_MAX {
+            self.stamps.insert(object.stamp());
+        }
+        if self.count < CONFIRMATIONS_MAX {
+            let cause = match visit.damage {
+                Some(error) => error,
+                None => match remote.check_size(visit.node.extent).await {
+                    Err(error) if error.is_damage() => RemoteError::Unreadable {
+                        offsets: offsets.clone(),
+                        cause: Box::new(error),
+                    },
+                    outcome => return outcome,
+                },
+            };
+            self.error.get_or_insert(RemoteError::Lost {
+                partition: owner.name.clone(),
+                cause: Box::new(cause),
+            });
+        }
+        self.count += 1;
+        let known = self.offsets.entry(owner.group).or_insert(offsets.clone());
+        *known = known.start.min(offsets.start)..known.end.max(offsets.end);
+        Ok(())
+    }
+
+    /// Has the next search examine the suspects again.
+    pub(super) fn touch(&self, ledger: &mut Ledger) {
+        if self.stamps.len() == STAMPS_MAX {
+            ledger.touch_stamps((0, u32::MAX));
+        }
+        for stamp in &self.stamps {
+            ledger.touch_stamps((*stamp, *stamp));
+        }
+    }
+}
