@@ -1,6 +1,7 @@
 //! Searches the record timestamps within a batch, for offset lookups by timestamp.
 
 use std::io::{self, BufRead};
+use std::ops::ControlFlow;
 
 use super::batch_layout::HEADER_BYTES;
 use super::record_batch::BatchHeader;
@@ -17,35 +18,59 @@ pub fn first_at(batch: &[u8], timestamp: i64, delta_min: i64) -> Option<(i64, i6
     if header.is_log_append_time() {
         return as_a_whole;
     }
-    search(&header, &batch[HEADER_BYTES..], timestamp, delta_min).unwrap_or(as_a_whole)
+    let found = visit(&header, &batch[HEADER_BYTES..], |delta, time| {
+        if time >= timestamp && delta >= delta_min {
+            return ControlFlow::Break((delta, time));
+        }
+        ControlFlow::Continue(())
+    });
+    found.unwrap_or(as_a_whole)
 }
 
-fn search(
+/// The greatest timestamp of the records at `delta_min` or later in the batch, or -1. Only a
+/// positive `delta_min` requires decompression.
+pub fn max_from(batch: &[u8], delta_min: i64) -> i64 {
+    let Some(header) = BatchHeader::parse(batch) else {
+        return -1;
+    };
+    if delta_min <= 0 || header.is_log_append_time() {
+        return header.max_timestamp;
+    }
+    let mut max = -1;
+    let visited = visit::<()>(&header, &batch[HEADER_BYTES..], |delta, time| {
+        if delta >= delta_min {
+            max = time.max(max);
+        }
+        ControlFlow::Continue(())
+    });
+    visited.map_or(header.max_timestamp, |_| max)
+}
+
+/// Passes the offset delta and timestamp of each record to `visitor`, until it breaks.
+fn visit<T>(
     header: &BatchHeader,
     mut body: &[u8],
-    timestamp: i64,
-    delta_min: i64,
-) -> io::Result<Option<(i64, i64)>> {
+    visitor: impl FnMut(i64, i64) -> ControlFlow<T>,
+) -> io::Result<Option<T>> {
     match header.compression() {
-        0 => walk(&mut body, header, timestamp, delta_min),
+        0 => walk(&mut body, header, visitor),
         compression => {
             let mut unpacked = unpack::records(compression, body, unpack::bytes_max(body.len()))?;
-            walk(&mut unpacked, header, timestamp, delta_min)
+            walk(&mut unpacked, header, visitor)
         }
     }
 }
 
-fn walk(
+fn walk<T>(
     from: &mut impl BufRead,
     header: &BatchHeader,
-    timestamp: i64,
-    delta_min: i64,
-) -> io::Result<Option<(i64, i64)>> {
+    mut visitor: impl FnMut(i64, i64) -> ControlFlow<T>,
+) -> io::Result<Option<T>> {
     for _ in 0..header.record_count {
         let record = records::next(from)?;
         let time = header.base_timestamp.saturating_add(record.timestamp_delta);
-        if time >= timestamp && record.offset_delta >= delta_min {
-            return Ok(Some((record.offset_delta, time)));
+        if let ControlFlow::Break(found) = visitor(record.offset_delta, time) {
+            return Ok(Some(found));
         }
     }
     Ok(None)

@@ -228,6 +228,25 @@ fn share_groups_deliver_remote_records_and_copy_them_to_dead_letter_queues() {
 }
 
 #[test]
+fn the_max_timestamp_ignores_the_deleted_part_of_a_batch() {
+    let site = Site::start(&[]);
+    let (tiered, plain) = (site.tiered("orders", &[]), site.create("plain", &[]));
+    let mut records = Batch::of(&[("k", "v"); 3]).encode();
+    // The timestamp deltas become 9, 1 and 2.
+    records[batch::HEADER_BYTES + 2] = 2 * 9;
+    batch::seal(&mut records);
+    for topic in [&tiered, &plain] {
+        append(&site.kafka, topic.name, records.clone());
+    }
+    tiered.evict();
+    for topic in [tiered, plain] {
+        assert_eq!(topic.offset(MAX_TIMESTAMP), 0);
+        assert_eq!(site.kafka.delete_before(topic.name, 1), (code::NONE, 1));
+        assert_eq!(topic.offset(MAX_TIMESTAMP), 2, "{}", topic.name);
+    }
+}
+
+#[test]
 fn list_offsets_and_delete_records_cover_both_tiers() {
     let site = Site::start(&[]);
     let (topic, plain) = (site.tiered("orders", &[]), site.create("plain", &[]));

@@ -97,7 +97,9 @@ impl<R: RaftLog> PartitionLog<R> {
         let mut timestamp_max = if is_whole { prefix.timestamp_max } else { -1 };
         let mut visitor = |batch: LogBatch<'_>| {
             if batch.end_offset() > start_offset && batch.batch.record_count() > 0 {
-                timestamp_max = timestamp_max.max(batch.batch.timestamp_max());
+                let retained =
+                    record_times::max_from(batch.batch.bytes, start_offset - batch.base_offset);
+                timestamp_max = timestamp_max.max(retained);
             }
             ControlFlow::Continue(())
         };

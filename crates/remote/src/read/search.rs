@@ -72,8 +72,13 @@ impl Reader {
         let timestamp = match timestamp {
             Some(timestamp) => timestamp,
             None => {
-                self.greatest(manifest, &offsets, local.map_or(0, |it| it.timestamp))
-                    .await?
+                self.greatest(
+                    partitions,
+                    manifest,
+                    &offsets,
+                    local.map_or(0, |it| it.timestamp),
+                )
+                .await?
             }
         };
         let mut stack: Vec<Node> = manifest.stable.nodes.iter().rev().cloned().collect();
@@ -94,9 +99,10 @@ impl Reader {
         Ok(None)
     }
 
-    /// The greatest timestamp of the retained batches, and at least `greatest`.
+    /// The greatest timestamp of the retained records, and at least `greatest`.
     async fn greatest(
         self: &Arc<Self>,
+        partitions: &Partitions,
         manifest: &Manifest,
         offsets: &Range<i64>,
         mut greatest: i64,
@@ -111,11 +117,14 @@ impl Reader {
                 stack.extend_from_slice(&self.children(&node).await?);
             } else {
                 let block = self.block_entry(manifest, &node)?.take().await?;
-                let retained =
-                    Batches::of(&block.batches).filter(|it| has_records_from(it, offsets.start));
-                greatest = retained
-                    .map(|it| it.timestamp_max())
-                    .fold(greatest, i64::max);
+                let start = offsets.start;
+                let retained = partitions.run_cpu_bound(move || {
+                    Batches::of(&block.batches)
+                        .filter(|it| has_records_from(it, start))
+                        .map(|it| record_times::max_from(it.bytes, start - it.base_offset()))
+                        .fold(greatest, i64::max)
+                });
+                greatest = retained.await.ok_or(ReadError::Stopping)?;
             }
         }
         Ok(greatest)

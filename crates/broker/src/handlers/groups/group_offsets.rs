@@ -242,7 +242,10 @@ fn find(
         let offsets = partitions.map(|partition| (partition, offset(partition)));
         (topic.clone(), offsets.collect())
     };
-    partitions.iter().map(with_offsets).collect()
+    let mut found: Found = partitions.iter().map(with_offsets).collect();
+    // Kafka lists unknown topic ids last.
+    found.sort_by_key(|(topic, _)| wanted.by_id && topic_ids::find(image, topic).is_none());
+    found
 }
 
 fn nothing_found(wanted: Partitions) -> Found {
@@ -392,6 +395,17 @@ mod tests {
         };
         let found = find(&image("orders", 2), Some(&state), &by_id);
         assert_eq!(found[0].1[0].1, Err(ResponseError::UnknownTopicId));
+    }
+
+    #[test]
+    fn unknown_topic_ids_are_listed_last() {
+        let [unknown, known] = [1, 2].map(|id| TopicRef::Id(Uuid::from_u128(id)));
+        let wanted = Wanted {
+            partitions: Some(vec![(unknown, vec![0]), (known.clone(), vec![0])]),
+            by_id: true,
+            stable: false,
+        };
+        assert_eq!(find(&image("orders", 2), None, &wanted)[0].0, known);
     }
 
     #[test]

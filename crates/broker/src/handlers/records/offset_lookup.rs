@@ -1,6 +1,7 @@
 //! ListOffsets and OffsetForLeaderEpoch: a partition's offsets by timestamp and by leader epoch.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drave_partition::Partitions;
 use drave_partition::isolation::Isolation;
@@ -23,7 +24,7 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::record_reads::code_of_remote;
 use crate::handlers::context::Context;
@@ -57,6 +58,9 @@ pub(crate) async fn list_offsets(
 ) -> ListOffsetsResponse {
     let registry = partitions.registry();
     let deadline = Instant::now() + SEARCH_TIMEOUT;
+    // As in Kafka, the client's timeout applies only to tiered topics. Versions before 10 have none.
+    let timeout_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+    let client_deadline = timeout_ms.map(|ms| Instant::now() + Duration::from_millis(ms));
     let isolation = Isolation::of(request.isolation_level == READ_COMMITTED);
     let duplicates = duplicates(request.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
@@ -88,6 +92,9 @@ pub(crate) async fn list_offsets(
                 searches.push(async move {
                     let found = if is_duplicate {
                         Err(ResponseError::InvalidRequest)
+                    } else if is_tiered && let Some(deadline) = client_deadline {
+                        let found = timeout_at(deadline, search).await;
+                        found.unwrap_or(Err(ResponseError::RequestTimedOut))
                     } else {
                         search.await
                     };
