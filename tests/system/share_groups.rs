@@ -3,6 +3,7 @@
 
 mod caller;
 pub(crate) mod dead_letters;
+mod delivery;
 pub(crate) mod java;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -381,6 +382,15 @@ fn three_java_consumers_share_records_until_each_is_settled() {
     members.tell("start two max.poll.records=7");
     members.tell("start three max.poll.records=3");
     let mut written = Vec::new();
+    // Members that join within one assignment interval get partitions with their next heartbeat.
+    eventually("a record for each member", || {
+        for partition in 0..2 {
+            let value = format!("plain-early-{}", written.len());
+            write(&kafka, &topic, partition, std::slice::from_ref(&value));
+            written.push(value);
+        }
+        (members.seen().busy.len() == 3).then_some(())
+    });
     for round in 0..40 {
         let kinds = ["plain", "retry", "reject", "never"];
         let batch = kinds.map(|kind| format!("{kind}-{round}"));
@@ -404,7 +414,6 @@ fn three_java_consumers_share_records_until_each_is_settled() {
         };
         assert_eq!(*deliveries, (1..=count).collect::<Vec<u16>>(), "{value}");
     }
-    assert_eq!(seen.busy.len(), 3, "{:?}", seen.busy);
     if cluster::shared().is_given() {
         return;
     }

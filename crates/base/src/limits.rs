@@ -319,8 +319,6 @@ pub const DEAD_LETTERS_AT_ONCE_MAX: usize = 500;
 pub const DEAD_LETTERS_BYTES_MAX: usize = MIB;
 /// Share groups and partitions whose dead letters are written at the same time.
 pub const DEAD_LETTER_WRITERS_MAX: usize = 16;
-/// Share sessions, as Kafka's `group.share.max.share.sessions`.
-pub const SHARE_SESSIONS_MAX: usize = 2_000;
 /// Partitions of all share sessions.
 pub const SHARE_SESSION_PARTITIONS_MAX: usize = 1_000_000;
 /// Threads that read from the store. Their memory and disk I/O are limited separately.

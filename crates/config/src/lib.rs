@@ -430,6 +430,8 @@ settings! {
     "group.share.max.heartbeat.interval.ms" group_share_max_heartbeat_interval_ms: u32 = 15_000;
     /// Maximum number of members of a share group.
     "group.share.max.size" group_share_max_size: u32 = 200, min 1;
+    /// Maximum number of share sessions on a broker.
+    "group.share.max.share.sessions" group_share_max_share_sessions: u32 = 2_000, min 1;
     /// Time for which a member of a share group holds the lock on an acquired record.
     "group.share.record.lock.duration.ms" group_share_record_lock_duration_ms: u32 = 30_000, min 1;
     /// Minimum of the group config `share.record.lock.duration.ms`.

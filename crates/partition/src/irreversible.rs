@@ -38,6 +38,8 @@ pub struct ShareStart {
     pub group: String,
     /// The group's new start offset.
     pub start_offset: i64,
+    /// The topic's partition count, if this partition records it.
+    pub partitions: Option<u32>,
 }
 
 impl Partitions {
@@ -98,8 +100,15 @@ impl Partition {
         let ShareStart {
             group,
             start_offset,
+            partitions,
         } = start.into_action();
-        let begin = ShareChange::Begin { start_offset };
+        let begin = match partitions {
+            Some(partitions) => ShareChange::BeginTopic {
+                start_offset,
+                partitions,
+            },
+            None => ShareChange::Begin { start_offset },
+        };
         self.shares.change(&group, begin).await
     }
 }

@@ -327,12 +327,12 @@ impl Partitions {
         let cleaning = Pace::new(cleaning_rate, Arc::clone(&disk));
         let partitions = Arc::new(Partitions {
             cleaning: Arc::new(cleaning),
+            share_sessions: ShareSessions::new(config.group_share_max_share_sessions as usize),
             config,
             clock: raft.clock(),
             disk,
             peers: raft.watch_peers(),
             fetch_sessions: FetchSessions::default(),
-            share_sessions: ShareSessions::default(),
             refused_batches: Default::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),

@@ -18,6 +18,7 @@ use super::import::apply::Origin;
 use super::log::keys::{self, Keys};
 use super::log::state::{LogCheckpoint, LogState};
 use super::producers::{BatchRefusal, Producers, Verdict};
+use super::share::stored::SharePartitions;
 use super::view::{PartitionView, Shared};
 use super::waiters::NewBytes;
 use super::withheld::HighWatermarkHold;
@@ -42,6 +43,8 @@ mod version {
     pub(super) const MANIFEST: u8 = 8;
     /// The transaction revisions of producers.
     pub(super) const REVISIONS: u8 = 9;
+    /// The initial partition counts of share groups.
+    pub(super) const SHARE_TOPICS: u8 = 10;
 }
 /// Bound on producers where the log has set none.
 const NO_BOUND: i64 = -1;
@@ -265,6 +268,10 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     let bound = producers.bound.map_or(NO_BOUND, i64::from);
     let revisions = producers.revisions();
     let used = [
+        (
+            version::SHARE_TOPICS,
+            !shared.shares.initial_partitions.is_empty(),
+        ),
         (version::REVISIONS, !revisions.is_empty()),
         (version::MANIFEST, shared.manifest.is_some()),
         (version::IMPORT, shared.import.is_some()),
@@ -293,12 +300,13 @@ pub(crate) fn encode(shared: &Shared) -> Bytes {
     fields
         .field(version::MANIFEST, &shared.manifest)
         .field(version::REVISIONS, &revisions)
+        .field(version::SHARE_TOPICS, &shared.shares.initial_partitions)
         .finish()
 }
 
 /// Decodes a checkpoint of any version.
 pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Shared, FormatError> {
-    let mut fields = FieldsReader::fixed(version::FIRST..=version::REVISIONS, bytes)?;
+    let mut fields = FieldsReader::fixed(version::FIRST..=version::SHARE_TOPICS, bytes)?;
     let (clock, mut log, mut producers): (i64, LogCheckpoint, Producers) = fields.first()?;
     let bound = fields.field(version::BOUND)?.unwrap_or(NO_BOUND);
     if bound != NO_BOUND {
@@ -307,7 +315,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     }
     (producers.transactions, log.aborted_end) =
         fields.field(version::TRANSACTIONS)?.unwrap_or_default();
-    let (rounds, shares) = (
+    let (rounds, mut shares): (_, SharePartitions) = (
         fields.field(version::ROUNDS)?.unwrap_or_default(),
         fields.field(version::SHARES)?.unwrap_or_default(),
     );
@@ -317,6 +325,7 @@ pub(crate) fn decode(index: u64, bytes: &[u8], found: &mut Keys) -> Result<Share
     };
     let manifest = fields.field(version::MANIFEST)?.flatten();
     producers.restore_revisions(fields.field(version::REVISIONS)?.unwrap_or_default());
+    shares.initial_partitions = fields.field(version::SHARE_TOPICS)?.unwrap_or_default();
     fields.finish()?;
     found.clear();
     Ok(Shared {

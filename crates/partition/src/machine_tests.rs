@@ -207,6 +207,23 @@ fn checkpoints_are_written_as_they_were_first_defined() {
     assert_eq!(hex(replica.machine.checkpoint()), bound);
 }
 
+#[test]
+fn a_checkpoint_keeps_the_initial_partition_count_of_a_share_group() {
+    use crate::share::stored::{ShareChange, ShareUpdate};
+    let change = ShareChange::BeginTopic {
+        start_offset: 0,
+        partitions: 2,
+    };
+    let group = "g".to_owned();
+    let mut replica = Replica::new();
+    replica.push(Command::Share(vec![ShareUpdate { group, change }]).encode());
+    let checkpoint = replica.machine.checkpoint();
+    assert!(checkpoint.ends_with(b"g\0\0\0\x02"));
+    let mut restored = PartitionMachine::new(Arc::default());
+    restored.restore(100, &checkpoint).expect("our own");
+    assert_eq!(restored.checkpoint(), checkpoint);
+}
+
 const GOLDEN: &str = "\
     00000000000003e800000000000000070000000000000000000000000000000500000000000000000000000000000001\
     0000000000000000000000020000000100000000000000000000000400000000000000060100000000000001a4000000\

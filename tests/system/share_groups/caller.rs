@@ -15,7 +15,7 @@ use crate::cluster::wire::Wire;
 /// First and last offset, and what happened to the records.
 pub(crate) type Acknowledgement<'a> = (i64, i64, &'a [i8]);
 
-/// A member with a connection to the leader of a topic's first partition.
+/// A member with a connection to the leader of a partition.
 pub(crate) struct Caller {
     pub group: String,
     pub member: String,
@@ -28,6 +28,16 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(kafka: &Kafka, group: &str, member: &str, topic: &str) -> Caller {
+        Caller::at(kafka, group, member, topic, 0)
+    }
+
+    pub(super) fn at(
+        kafka: &Kafka,
+        group: &str,
+        member: &str,
+        topic: &str,
+        partition: i32,
+    ) -> Caller {
         Caller {
             group: group.to_owned(),
             member: member.to_owned(),
@@ -35,20 +45,29 @@ impl Caller {
                 let found = kafka.metadata(&[topic]).ok()?.topics.remove(0);
                 (found.error_code == code::NONE).then_some(found.topic_id)
             }),
-            partition: 0,
+            partition,
             epoch: 0,
             records_max: 500,
-            wire: eventually("a leader", || kafka.leader(topic, 0).ok()),
+            wire: eventually("a leader", || kafka.leader(topic, partition).ok()),
         }
     }
 
     /// Sends a ShareFetch in the next epoch of the session, which names the partition if it is the first one. Returns the
     /// request's error, or the partition.
     pub(crate) fn fetch(&mut self, wait_ms: i32) -> Result<PartitionData, i16> {
-        let partition = FetchPartition::default().with_partition_index(self.partition);
+        let partitions = self.fetch_from(&[self.partition], wait_ms)?;
+        Ok(partitions.into_iter().next().unwrap_or_default())
+    }
+
+    pub(super) fn fetch_from(
+        &mut self,
+        partitions: &[i32],
+        wait_ms: i32,
+    ) -> Result<Vec<PartitionData>, i16> {
+        let partition = |index: &i32| FetchPartition::default().with_partition_index(*index);
         let topic = FetchTopic::default()
             .with_topic_id(self.topic)
-            .with_partitions(vec![partition]);
+            .with_partitions(partitions.iter().map(partition).collect());
         let request = ShareFetchRequest::default()
             .with_group_id(Some(GroupId(text(&self.group))))
             .with_member_id(Some(text(&self.member)))
@@ -68,8 +87,8 @@ impl Caller {
             return Err(answer.error_code);
         }
         self.epoch += 1;
-        let mut partitions = answer.responses.into_iter().flat_map(|it| it.partitions);
-        Ok(partitions.next().unwrap_or_default())
+        let partitions = answer.responses.into_iter().flat_map(|it| it.partitions);
+        Ok(partitions.collect())
     }
 
     /// Offsets and delivery counts of the records that a fetch gets.

@@ -40,6 +40,7 @@ impl Coordinator {
         let answer = {
             let mut locked = self.lock(group)?;
             if heartbeat.epoch == 0 {
+                self.check_join_pause(group)?;
                 self.check_room(&locked, true, 0)?;
                 self.convert_classic(&mut locked, &heartbeat)?;
             }

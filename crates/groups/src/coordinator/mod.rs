@@ -15,6 +15,7 @@
 mod admin;
 mod assigned;
 mod classic;
+mod join_pause;
 mod lead;
 mod locked;
 mod offset_cleanup;
@@ -24,6 +25,7 @@ mod term;
 mod transactions;
 mod writes;
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, RwLockReadGuard};
 use std::time::Duration;
 
@@ -38,6 +40,7 @@ use tracing::warn;
 
 pub use self::admin::Description;
 pub use self::assigned::AssignedDescription;
+pub use self::join_pause::JoinPause;
 use self::pending_offsets::Confirmations;
 use self::term::Term;
 use super::assigned::Settings;
@@ -66,6 +69,8 @@ pub struct Coordinator {
     rescheduled: Notify,
     /// Notified when the term has queued commands.
     queued: Notify,
+    /// The number of [`JoinPause`]s of each share group.
+    join_pauses: Mutex<HashMap<String, usize>>,
     /// Zero of [`Millis`].
     epoch: Instant,
 }
@@ -91,6 +96,7 @@ impl Coordinator {
             serves: watch::Sender::new(false),
             rescheduled: Notify::new(),
             queued: Notify::new(),
+            join_pauses: Mutex::default(),
             epoch: Instant::now(),
         })
     }

@@ -21,7 +21,7 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
-//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects |
+//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,12 @@ pub const LISTENERS: FeatureLevel = FeatureLevel(7);
 pub const SHARE_GROUPS: FeatureLevel = FeatureLevel(5);
 /// From this level on share groups have dead-letter queues.
 pub const DEAD_LETTERS: FeatureLevel = FeatureLevel(6);
+/// From this level on a share group reads an added partition from its beginning.
+pub const SHARE_ADDED_PARTITIONS: FeatureLevel = FeatureLevel(11);
+/// From this level on a change to a share group's offsets needs a ticket from the partition leader.
+pub const SHARE_TICKETS: FeatureLevel = FeatureLevel(11);
+/// From this level on a share group can disable the renewal of locks.
+pub(crate) const SHARE_RENEWAL_SWITCH: FeatureLevel = FeatureLevel(11);
 /// From this level on there are streams groups.
 pub const STREAMS_GROUPS: FeatureLevel = FeatureLevel(5);
 /// From this level on a round of compaction may rewrite less of the log than it reads.

@@ -12,7 +12,7 @@ use kafka_protocol::ResponseError;
 pub use self::bounds::Bounds;
 pub use self::offset_reset::OffsetReset;
 use crate::state::command::Refusal;
-use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel, RECOVERY_LAG};
+use crate::state::feature_level::{DEAD_LETTERS, FeatureLevel, RECOVERY_LAG, SHARE_RENEWAL_SWITCH};
 use crate::state::image::Image;
 
 /// `consumer.session.timeout.ms`
@@ -37,6 +37,8 @@ pub const SHARE_LOCKS_MAX: &str = "share.partition.max.record.locks";
 pub const SHARE_OFFSET_RESET: &str = "share.auto.offset.reset";
 /// `share.isolation.level`
 pub const SHARE_ISOLATION_LEVEL: &str = "share.isolation.level";
+/// `share.renew.acknowledge.enable`
+pub const SHARE_RENEWAL: &str = "share.renew.acknowledge.enable";
 /// `streams.session.timeout.ms`
 pub const STREAMS_SESSION_TIMEOUT_MS: &str = "streams.session.timeout.ms";
 /// `streams.heartbeat.interval.ms`
@@ -140,6 +142,11 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
         doc: "Duration of a share group member's acquisition lock on a record.",
     },
     GroupConfig {
+        name: SHARE_RENEWAL,
+        default: GroupDefault::Switch(true),
+        doc: "Whether members of the share group can renew their acquisition locks.",
+    },
+    GroupConfig {
         name: SHARE_SESSION_TIMEOUT_MS,
         default: GroupDefault::Setting("group.share.session.timeout.ms"),
         doc: "Session timeout: a member of the share group that sends no heartbeat for this long \
@@ -220,6 +227,7 @@ pub fn check_level(name: &str, level: FeatureLevel) -> Result<(), Refusal> {
     let needed = match name {
         DEAD_LETTER_TOPIC | DEAD_LETTER_COPIES => DEAD_LETTERS,
         STREAMS_RECOVERY_LAG => RECOVERY_LAG,
+        SHARE_RENEWAL => SHARE_RENEWAL_SWITCH,
         _ => return Ok(()),
     };
     if level < needed {
@@ -268,7 +276,7 @@ pub fn check(name: &str, value: &str) -> Result<(), Refusal> {
             !value.starts_with("__"),
             "the topic name must not start with __",
         ),
-        DEAD_LETTER_COPIES => (
+        DEAD_LETTER_COPIES | SHARE_RENEWAL => (
             ["true", "false"].contains(&value.to_ascii_lowercase().as_str()),
             "must be true or false",
         ),

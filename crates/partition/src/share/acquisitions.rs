@@ -91,6 +91,8 @@ pub struct Wanted {
     pub acquired_max: i64,
     /// How often a record is delivered at most.
     pub deliveries_max: u16,
+    /// Whether the response has no records of other partitions.
+    pub is_response_empty: bool,
 }
 
 /// Consecutive acquired records with the same delivery count.
@@ -100,6 +102,13 @@ pub struct AcquiredRange {
     pub span: Span,
     /// Delivery count, including this delivery.
     pub deliveries: u16,
+}
+
+impl AcquiredRange {
+    /// Whether the records have failed so often that the response must contain no others.
+    pub fn is_isolated(&self, deliveries_max: u16) -> bool {
+        isolated_count(1, self.deliveries - 1, deliveries_max).is_some()
+    }
 }
 
 impl Acquisitions {
@@ -186,6 +195,8 @@ impl Acquisitions {
         let (mut acquired, mut count) = (Vec::<AcquiredRange>::new(), 0);
         let mut unreadable = Ranges::default();
         let mut next = from;
+        // Set once the response consists of isolated records.
+        let mut isolated_end: Option<i64> = None;
         'batches: for batch in batches {
             if count >= wanted.records_max || room <= 0 {
                 break;
@@ -206,16 +217,23 @@ impl Acquisitions {
                 continue;
             }
             for (mut span, deliveries) in self.available(stored, batch.span) {
-                let at_once = at_once(span.len(), deliveries, wanted.deliveries_max);
-                let is_last = at_once < span.len();
+                if isolated_end.is_none()
+                    && let Some(end) = end_of_isolated(stored, span.start, wanted.deliveries_max)
+                {
+                    if count > 0 || !wanted.is_response_empty {
+                        break 'batches;
+                    }
+                    isolated_end = Some(end);
+                }
+                span.end = span.end.min(isolated_end.unwrap_or(i64::MAX));
                 let wanted_here = if wanted.is_strict {
                     wanted.records_max - count
                 } else {
                     i64::MAX
                 };
-                span.end = span.start + at_once.min(room).min(wanted_here);
-                if span.len() == 0 {
-                    break;
+                span.end = span.start + span.len().min(room).min(wanted_here);
+                if span.len() <= 0 {
+                    break 'batches;
                 }
                 room -= span.len();
                 count += span.len();
@@ -233,9 +251,6 @@ impl Acquisitions {
                 }) {
                     Some(last) => last.span.end = span.end,
                     None => acquired.push(AcquiredRange { span, deliveries }),
-                }
-                if is_last {
-                    break 'batches;
                 }
             }
         }
@@ -389,13 +404,23 @@ impl Acquisitions {
     }
 }
 
-/// How many of some records come at once that were delivered `before` this often. There are fewer with each delivery from
-/// the middle on, and one at the last: a record that no consumer survives must not take its neighbours with it.
-fn at_once(records: i64, before: u16, deliveries_max: u16) -> i64 {
-    let careful_from = deliveries_max.div_ceil(2).max(2);
-    match before.checked_sub(careful_from) {
-        None => records,
-        Some(_) if before + 1 >= deliveries_max => 1,
-        Some(steps) => (records >> (steps + 1).min(62)).max(1),
+/// If the available record at `start` must be isolated, the end of the records that may accompany it.
+fn end_of_isolated(stored: &SharePartition, start: i64, deliveries_max: u16) -> Option<i64> {
+    match stored.records.at_or_after(start)? {
+        (run, RecordState::Available { deliveries }) if run.start <= start => {
+            Some(start + isolated_count(run.end - start, *deliveries, deliveries_max)?)
+        }
+        _ => None,
     }
+}
+
+/// How many of some consecutive records with `failures` deliveries one response may contain; `None`
+/// if they need no isolation. The count shrinks from half the delivery limit, and is 1 for the last
+/// attempt. A record that crashes its consumer therefore never gets another record archived.
+fn isolated_count(records: i64, failures: u16, deliveries_max: u16) -> Option<i64> {
+    if failures > 0 && failures.saturating_add(1) >= deliveries_max {
+        return Some(1);
+    }
+    let steps = failures.checked_sub(deliveries_max.div_ceil(2).max(2))?;
+    Some((records >> (steps + 1).min(62)).max(1))
 }

@@ -14,6 +14,7 @@ use drave_storage::Unpoisoned;
 use tokio::sync::oneshot;
 
 use super::stored::{ShareChange, ShareUpdate};
+use super::tickets::{Ticket, Tickets};
 use super::{ShareError, Sharing};
 use crate::command::Command;
 use crate::machine::{PartitionMachine, Reply};
@@ -21,10 +22,30 @@ use crate::machine::{PartitionMachine, Reply};
 /// Time-out of one proposal, and of whoever waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The state on which an update was decided.
+pub(super) enum Basis {
+    /// None that the state machine does not check.
+    Stored,
+    /// The acquisitions of one leader epoch.
+    Acquisitions(Arc<Sharing>),
+    /// The group has not used the partition since this ticket was issued.
+    Ticket(Ticket),
+}
+
+impl Basis {
+    fn holds_in(&self, term: u64) -> bool {
+        let leader_epoch = i32::try_from(term).unwrap_or(i32::MAX);
+        match self {
+            Basis::Stored => true,
+            Basis::Acquisitions(sharing) => sharing.leader_epoch == leader_epoch,
+            Basis::Ticket(ticket) => ticket.leader_epoch == leader_epoch,
+        }
+    }
+}
+
 struct Queued {
     update: ShareUpdate,
-    /// Whose acquisitions the update changes.
-    sharing: Option<Arc<Sharing>>,
+    basis: Basis,
     reply: oneshot::Sender<Result<(), ShareError>>,
 }
 
@@ -32,6 +53,23 @@ struct Queued {
 struct Queue {
     updates: VecDeque<Queued>,
     is_running: bool,
+    /// Checked under the queue's lock, so no update can come between the check and the change.
+    tickets: Tickets,
+}
+
+impl Queue {
+    fn push(&mut self, queued: Queued) {
+        let ShareUpdate { group, change } = &queued.update;
+        if let Basis::Ticket(ticket) = queued.basis
+            && !self.tickets.is_valid(group, ticket)
+        {
+            return queued.fail(ShareError::Outdated);
+        }
+        if !matches!(change, ShareChange::Store { records, .. } if records.is_empty()) {
+            self.tickets.revoke(group);
+        }
+        self.updates.push_back(queued);
+    }
 }
 
 /// The changes of one partition that wait for their commit.
@@ -68,17 +106,17 @@ impl Commits {
         })
     }
 
+    pub(super) fn with_tickets<T>(&self, call: impl FnOnce(&mut Tickets) -> T) -> T {
+        call(&mut self.queue.lock().unpoisoned().tickets)
+    }
+
     /// Queues a change. It is committed whether or not anybody awaits the result.
-    pub(super) fn submit(
-        self: &Arc<Self>,
-        update: ShareUpdate,
-        sharing: Option<Arc<Sharing>>,
-    ) -> Pending {
+    pub(super) fn submit(self: &Arc<Self>, update: ShareUpdate, basis: Basis) -> Pending {
         let (reply, outcome) = oneshot::channel();
         let mut queue = self.queue.lock().unpoisoned();
-        queue.updates.push_back(Queued {
+        queue.push(Queued {
             update,
-            sharing,
+            basis,
             reply,
         });
         if !std::mem::replace(&mut queue.is_running, true) {
@@ -88,19 +126,22 @@ impl Commits {
     }
 
     async fn run(self: Arc<Self>) {
-        while let Some(batch) = self.next() {
+        while let Some(mut batch) = self.next() {
+            let term = self.group.ready_term();
+            let is_stale = |queued: &mut Queued| !term.is_some_and(|it| queued.basis.holds_in(it));
+            for queued in batch.extract_if(.., is_stale) {
+                queued.fail(ShareError::NotLeader);
+            }
+            let Some(term) = term.filter(|_| !batch.is_empty()) else {
+                continue;
+            };
             let updates = batch.iter().map(|queued| queued.update.clone()).collect();
-            let outcomes = self.commit(updates).await;
+            let outcomes = self.commit(term, updates).await;
             for (place, queued) in batch.into_iter().enumerate() {
-                let outcome = match &outcomes {
+                match &outcomes {
                     Ok(outcomes) => queued.committed(outcomes.get(place) == Some(&true)),
-                    Err(error) => {
-                        queued.sharing.iter().for_each(|sharing| sharing.end());
-                        Err(*error)
-                    }
-                };
-                // The client may have disconnected.
-                queued.reply.send(outcome).ok();
+                    Err(error) => queued.fail(*error),
+                }
             }
         }
     }
@@ -113,8 +154,7 @@ impl Commits {
         (count > 0).then(|| queue.updates.drain(..count).collect())
     }
 
-    async fn commit(&self, updates: Vec<ShareUpdate>) -> Result<Vec<bool>, ShareError> {
-        let term = self.group.ready_term().ok_or(ShareError::NotLeader)?;
+    async fn commit(&self, term: u64, updates: Vec<ShareUpdate>) -> Result<Vec<bool>, ShareError> {
         loop {
             let command = Command::Share(updates.clone());
             match self.group.propose(command, TIMEOUT).await {
@@ -130,16 +170,25 @@ impl Commits {
 }
 
 impl Queued {
-    fn committed(&self, is_applied: bool) -> Result<(), ShareError> {
-        if let (Some(sharing), ShareChange::Store { revision, records }) =
-            (&self.sharing, &self.update.change)
+    fn committed(self, is_applied: bool) {
+        if let (Basis::Acquisitions(sharing), ShareChange::Store { revision, records }) =
+            (&self.basis, &self.update.change)
         {
             sharing.committed(*revision, records);
         }
-        match (&self.update.change, is_applied) {
+        let outcome = match (&self.update.change, is_applied) {
             (_, true) => Ok(()),
             (ShareChange::Store { .. }, false) => Err(ShareError::Outdated),
             (_, false) => Err(ShareError::TooManyGroups),
+        };
+        // The client may have disconnected.
+        self.reply.send(outcome).ok();
+    }
+
+    fn fail(self, error: ShareError) {
+        if let Basis::Acquisitions(sharing) = &self.basis {
+            sharing.end();
         }
+        self.reply.send(Err(error)).ok();
     }
 }

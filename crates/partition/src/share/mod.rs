@@ -12,7 +12,10 @@
 //! (acknowledged or archived) records.
 //!
 //! The group coordinator is not involved in delivery. It queries the partition leaders for the
-//! group's offsets ([`peers`]).
+//! group's offsets ([`peers`]), and changes them with [`tickets`].
+//!
+//! Partition 0 records how many partitions the topic had when a group began to read it. The group
+//! reads a partition that is added later from its beginning, whatever `share.auto.offset.reset` is.
 
 pub mod acquisitions;
 mod commits;
@@ -23,6 +26,7 @@ pub mod settings;
 pub mod stored;
 #[cfg(test)]
 mod tests;
+pub mod tickets;
 pub mod undeliverable;
 
 use std::collections::HashMap;
@@ -30,6 +34,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use drave_base::limits::PARTITION_SHARE_GROUPS_MAX;
 use drave_base::planted_bugs;
 use drave_raft::Group;
 use drave_storage::Unpoisoned;
@@ -39,11 +44,12 @@ use tokio::time::Instant;
 use self::acquisitions::{
     AcknowledgeError, Acknowledgement, AcquiredRange, Acquisitions, FetchedBatch, Millis, Wanted,
 };
-use self::commits::Commits;
 pub use self::commits::Pending;
+use self::commits::{Basis, Commits};
 use self::ranges::Ranges;
 use self::settings::ShareSettings;
 use self::stored::{RecordState, ShareChange, SharePartition, ShareUpdate};
+use self::tickets::Ticket;
 use self::undeliverable::{DeadLetter, DeliveryRules};
 use super::isolation::Isolation;
 use super::machine::PartitionMachine;
@@ -87,6 +93,8 @@ impl From<AcknowledgeError> for ShareError {
 pub struct Sharing {
     /// Id of the share group.
     pub group: String,
+    /// The only leader epoch in which the acquisitions are valid.
+    pub leader_epoch: i32,
     acquisitions: Mutex<Acquisitions>,
     /// Held by the fetch that reads: a second one would read the same records.
     pub reading: AsyncMutex<()>,
@@ -101,9 +109,10 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    fn new(group: &str) -> Sharing {
+    fn new(group: &str, leader_epoch: i32) -> Sharing {
         Sharing {
             group: group.to_owned(),
+            leader_epoch,
             acquisitions: Mutex::default(),
             reading: AsyncMutex::default(),
             waiters: Waiters::default(),
@@ -152,6 +161,8 @@ impl Sharing {
 struct Led {
     leader_epoch: i32,
     groups: HashMap<String, Arc<Sharing>>,
+    /// The high watermark at the first fetch of each group whose start is not stored yet.
+    first_fetches: HashMap<String, i64>,
 }
 
 /// The share groups of a partition that this replica leads.
@@ -190,9 +201,11 @@ impl Shares {
     pub fn get(&self, group: &str, leader_epoch: i32) -> Option<Arc<Sharing>> {
         let mut led = self.led.lock().unpoisoned();
         if led.leader_epoch < leader_epoch {
+            // A fetch that waits for a read still has a reference.
+            led.groups.values().for_each(|it| it.end());
             *led = Led {
                 leader_epoch,
-                groups: HashMap::new(),
+                ..Led::default()
             };
         }
         let has_begun = self.view.read().shares.get(group).is_some();
@@ -202,37 +215,63 @@ impl Shares {
             _ => led.groups.remove(group),
         };
         has_begun.then(|| {
-            let sharing = Arc::new(Sharing::new(group));
+            let sharing = Arc::new(Sharing::new(group, led.leader_epoch));
             led.groups.insert(group.to_owned(), Arc::clone(&sharing));
             sharing
         })
     }
 
+    /// Where a group starts with `latest`. The offset does not advance while the start is retried.
+    pub fn latest_start(&self, group: &str) -> i64 {
+        let latest = self.view.high_watermark();
+        let first_fetches = &mut self.led.lock().unpoisoned().first_fetches;
+        if first_fetches.len() < PARTITION_SHARE_GROUPS_MAX {
+            first_fetches.entry(group.to_owned()).or_insert(latest);
+        }
+        first_fetches.get(group).copied().unwrap_or(latest)
+    }
+
     /// Stores a change of a group, and waits until it is committed.
     pub async fn change(&self, group: &str, change: ShareChange) -> Result<(), ShareError> {
-        let update = ShareUpdate {
-            group: group.to_owned(),
-            change,
-        };
-        self.commits.submit(update, None).wait().await?;
-        let led = self.led.lock().unpoisoned();
+        self.change_with(group, change, None).await
+    }
+
+    /// Fails with [`ShareError::Outdated`] if the ticket is no longer valid.
+    async fn change_with(
+        &self,
+        group: &str,
+        change: ShareChange,
+        ticket: Option<Ticket>,
+    ) -> Result<(), ShareError> {
+        let basis = ticket.map_or(Basis::Stored, Basis::Ticket);
+        self.submit(group, change, basis).wait().await?;
+        let mut led = self.led.lock().unpoisoned();
+        led.first_fetches.remove(group);
         led.groups.get(group).iter().for_each(|it| it.wake());
         Ok(())
     }
 
-    /// Waits until everything is committed that was submitted before.
-    pub(crate) async fn settle(&self, group: &str) -> Result<(), ShareError> {
+    fn submit(&self, group: &str, change: ShareChange, basis: Basis) -> Pending {
+        let group = group.to_owned();
+        self.commits.submit(ShareUpdate { group, change }, basis)
+    }
+
+    /// Issues a ticket, and waits until the group's earlier changes are committed.
+    async fn ticket(&self, group: &str, leader_epoch: i32) -> Result<Ticket, ShareError> {
+        let ticket = self
+            .commits
+            .with_tickets(|it| it.issue(group, leader_epoch));
         let revision = self.view.read().shares.get(group).map(|it| it.revision);
         let Some(revision) = revision else {
-            return Ok(());
+            return Ok(ticket);
         };
         let nothing = ShareChange::Store {
             revision,
             records: Ranges::default(),
         };
-        match self.change(group, nothing).await {
-            Err(ShareError::Outdated) => Ok(()),
-            settled => settled,
+        match self.submit(group, nothing, Basis::Stored).wait().await {
+            Ok(()) | Err(ShareError::Outdated) => Ok(ticket),
+            Err(error) => Err(error),
         }
     }
 
@@ -264,11 +303,12 @@ impl Shares {
         if records.is_empty() {
             return Pending::done();
         }
-        let update = ShareUpdate {
-            group: sharing.group.clone(),
-            change: ShareChange::Store { revision, records },
-        };
-        self.commits.submit(update, Some(Arc::clone(sharing)))
+        let basis = Basis::Acquisitions(Arc::clone(sharing));
+        self.submit(
+            &sharing.group,
+            ShareChange::Store { revision, records },
+            basis,
+        )
     }
 
     /// Ends the locks whose time has come, and waits until that is committed.
@@ -295,6 +335,7 @@ impl Shares {
         sharing: &Sharing,
         acquired_max: i64,
     ) -> Result<Option<i64>, ShareError> {
+        self.commits.with_tickets(|it| it.revoke(&sharing.group));
         self.with(sharing, |acquisitions, stored| {
             let is_full = acquisitions.unfinished_count(stored) >= acquired_max;
             if is_full {

@@ -1,11 +1,14 @@
 //! The inter-broker service with which a group coordinator reads and alters a share group's
 //! offsets. The offsets are stored in the partitions, not in the coordinator.
+//!
+//! Partition leaders also use the service to ask partition 0 where a group has to start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::SHARE_TICKETS;
 use drave_raft::FormatError;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
@@ -15,10 +18,13 @@ use tokio::time::{Instant, sleep};
 use super::ShareError;
 use super::sessions::TopicPartition;
 use super::stored::ShareChange;
+use super::tickets::Ticket;
 use crate::{Partition, Partitions};
 
 /// Longer than a partition waits for a commit.
 const TIMEOUT: Duration = Duration::from_secs(12);
+/// How long a ShareFetch waits for the leader of partition 0.
+const IS_ADDED_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for a dead-letter queue to take what waits for it.
 const DEAD_LETTERS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two looks at what waits.
@@ -26,6 +32,8 @@ const DEAD_LETTERS_PAUSE: Duration = Duration::from_millis(50);
 
 /// What the leaders of partitions have answered.
 pub type Outcomes = BTreeMap<TopicPartition, Result<(), ResponseError>>;
+/// The ticket of each partition. There are none below [`SHARE_TICKETS`].
+pub type Prepared = BTreeMap<TopicPartition, Result<Option<Ticket>, ResponseError>>;
 
 /// Sent between brokers: never reorder the variants.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +50,21 @@ enum Request {
         group: String,
         partitions: Vec<TopicPartition>,
     },
+    /// Replaces `Clear` from level 11 on, and returns tickets.
+    Prepare {
+        group: String,
+        partitions: Vec<TopicPartition>,
+    },
+    /// Replaces `Change` from level 11 on.
+    Redeem {
+        group: String,
+        changes: Vec<(TopicPartition, (ShareChange, Option<Ticket>))>,
+    },
+    /// Asks the leader of partition 0 about another partition. Sent from level 11 on.
+    IsAdded {
+        group: String,
+        partition: TopicPartition,
+    },
 }
 
 /// Sent between brokers: never reorder the variants.
@@ -50,6 +73,10 @@ enum Response {
     Described(Vec<(TopicPartition, SharedOffset)>),
     /// Kafka's error code for each change or partition, 0 for those that are made or clear.
     Changed(Vec<i16>),
+    /// A ticket or Kafka's error code for each partition.
+    Prepared(Vec<Result<Ticket, i16>>),
+    /// `None` if the broker does not lead partition 0.
+    IsAdded(Option<bool>),
 }
 
 /// A share group's progress in a partition.
@@ -94,21 +121,40 @@ async fn answer(partitions: &Arc<Partitions>, request: Request) -> Response {
         Request::Describe { group } => Response::Described(partitions.describe_shared(&group)),
         Request::Change { group, changes } => {
             let changes = changes.into_iter();
+            let made =
+                changes.map(|(at, change)| partitions.change_shared(&group, at, (change, None)));
+            codes(join_all(made).await)
+        }
+        Request::Redeem { group, changes } => {
+            let changes = changes.into_iter();
             let made = changes.map(|(at, change)| partitions.change_shared(&group, at, change));
-            let outcomes = join_all(made).await.into_iter();
-            let codes = outcomes.map(|outcome| outcome.map_or_else(|error| error.code(), |()| 0));
-            Response::Changed(codes.collect())
+            codes(join_all(made).await)
         }
         Request::Clear {
             group,
             partitions: wanted,
+        } => codes(join_all(wanted.into_iter().map(|at| partitions.prepare(&group, at))).await),
+        Request::Prepare {
+            group,
+            partitions: wanted,
         } => {
-            let cleared = wanted.into_iter().map(|at| partitions.clear(&group, at));
-            let outcomes = join_all(cleared).await.into_iter();
-            let codes = outcomes.map(|outcome| outcome.map_or_else(|error| error.code(), |()| 0));
-            Response::Changed(codes.collect())
+            let tickets = wanted.into_iter().map(|at| partitions.prepare(&group, at));
+            let tickets = join_all(tickets).await.into_iter();
+            Response::Prepared(tickets.map(|it| it.map_err(|error| error.code())).collect())
+        }
+        Request::IsAdded { group, partition } => {
+            Response::IsAdded(partitions.read_is_added(&group, partition).await)
         }
     }
+}
+
+fn codes<T>(outcomes: Vec<Result<T, ResponseError>>) -> Response {
+    let errors = outcomes.into_iter().map(Result::err);
+    Response::Changed(
+        errors
+            .map(|it| it.map_or(0, |error| error.code()))
+            .collect(),
+    )
 }
 
 impl From<ShareError> for ResponseError {
@@ -174,26 +220,55 @@ impl Partitions {
         &self,
         group: &str,
         at: TopicPartition,
-        change: ShareChange,
+        (change, ticket): (ShareChange, Option<Ticket>),
     ) -> Result<(), ResponseError> {
-        Ok(self.replica(at)?.shares.change(group, change).await?)
+        let replica = self.replica(at)?;
+        Ok(replica.shares.change_with(group, change, ticket).await?)
     }
 
-    /// Waits until no record of the group waits for its dead-letter queue.
-    async fn clear(&self, group: &str, at: TopicPartition) -> Result<(), ResponseError> {
+    /// Issues a ticket once no record of the group waits for its dead-letter queue.
+    async fn prepare(&self, group: &str, at: TopicPartition) -> Result<Ticket, ResponseError> {
         let replica = self.replica(at)?;
-        replica.shares.settle(group).await?;
         let deadline = Instant::now() + DEAD_LETTERS_TIMEOUT;
         // Without a queue they are dropped in any case.
-        while self.share_settings(group).rules.has_dead_letters
-            && !replica.shares.dead_letters(group, 1).1.is_empty()
-        {
+        let has_dead_letters = || {
+            self.share_settings(group).rules.has_dead_letters
+                && !replica.shares.dead_letters(group, 1).1.is_empty()
+        };
+        loop {
+            let epoch = replica.serving_epoch().ok_or(ShareError::NotLeader)?;
+            if !has_dead_letters() {
+                let ticket = replica.shares.ticket(group, epoch).await?;
+                if !has_dead_letters() {
+                    return Ok(ticket);
+                }
+            }
             if Instant::now() >= deadline {
                 return Err(ResponseError::NonEmptyGroup);
             }
             sleep(DEAD_LETTERS_PAUSE).await;
         }
-        Ok(())
+    }
+
+    async fn read_is_added(&self, group: &str, (topic, index): TopicPartition) -> Option<bool> {
+        let first = self.replica((topic, 0)).ok()?;
+        first.confirm_leadership(IS_ADDED_TIMEOUT).await.ok()?;
+        Some(first.view.read().shares.is_added(group, index))
+    }
+
+    /// Whether a partition was added after a share group began to read its topic. `None` while
+    /// partition 0 is unavailable.
+    pub async fn is_added_for(&self, group: &str, partition: TopicPartition) -> Option<bool> {
+        let first = self.registry().by_id(&partition.0)?.partition(0)?.group;
+        let leader = self.leadership(first)?.leader.broker;
+        let request = Request::IsAdded {
+            group: group.to_owned(),
+            partition,
+        };
+        match peer_calls::call(&self.raft, leader, &request, IS_ADDED_TIMEOUT).await {
+            Ok(Response::IsAdded(is_added)) => is_added,
+            _ => None,
+        }
     }
 
     /// Asks all brokers where a share group is.
@@ -240,41 +315,57 @@ impl Partitions {
         }
     }
 
-    /// Has the leaders of partitions change a share group.
+    /// The first step of a change to a share group's offsets. A partition gets
+    /// [`ResponseError::NonEmptyGroup`] if its records do not reach the dead-letter queue in time.
+    pub async fn prepare_share_change(
+        &self,
+        group: &str,
+        partitions: Vec<TopicPartition>,
+    ) -> Prepared {
+        let has_tickets = self.image().feature_level >= SHARE_TICKETS;
+        let request = |partitions: Vec<(TopicPartition, ())>| {
+            let group = group.to_owned();
+            let partitions = partitions.into_iter().map(|(at, ())| at).collect();
+            if has_tickets {
+                Request::Prepare { group, partitions }
+            } else {
+                Request::Clear { group, partitions }
+            }
+        };
+        self.ask_leaders(partitions.into_iter().map(|at| (at, ())), request)
+            .await
+    }
+
+    /// The second step. A partition gets [`ResponseError::FencedStateEpoch`] if its ticket is no
+    /// longer valid.
     pub async fn change_share_group(
         &self,
         group: &str,
-        changes: BTreeMap<TopicPartition, ShareChange>,
+        changes: BTreeMap<TopicPartition, (ShareChange, Option<Ticket>)>,
     ) -> Outcomes {
-        let request = |changes| Request::Change {
-            group: group.to_owned(),
-            changes,
+        let has_tickets = changes.values().any(|(_, ticket)| ticket.is_some());
+        let request = |changes: Vec<_>| {
+            let group = group.to_owned();
+            if has_tickets {
+                return Request::Redeem { group, changes };
+            }
+            let changes = changes.into_iter().map(|(at, (change, _))| (at, change));
+            Request::Change {
+                group,
+                changes: changes.collect(),
+            }
         };
-        self.ask_leaders(changes, request).await
-    }
-
-    /// Has the leaders of partitions write what a share group has for its dead-letter queue. Partitions get
-    /// [`ResponseError::NonEmptyGroup`] where the queue does not take it in time.
-    pub async fn clear_dead_letters(
-        &self,
-        group: &str,
-        partitions: impl Iterator<Item = TopicPartition>,
-    ) -> Outcomes {
-        let request = |partitions: Vec<(TopicPartition, ())>| Request::Clear {
-            group: group.to_owned(),
-            partitions: partitions.into_iter().map(|(at, ())| at).collect(),
-        };
-        self.ask_leaders(partitions.map(|at| (at, ())), request)
-            .await
+        let outcomes = self.ask_leaders(changes, request).await.into_iter();
+        outcomes.map(|(at, it)| (at, it.map(drop))).collect()
     }
 
     async fn ask_leaders<T>(
         &self,
         wanted: impl IntoIterator<Item = (TopicPartition, T)>,
         request: impl Fn(Vec<(TopicPartition, T)>) -> Request,
-    ) -> Outcomes {
+    ) -> Prepared {
         let registry = self.registry();
-        let mut outcomes = Outcomes::new();
+        let mut outcomes = Prepared::new();
         let mut by_leader: BTreeMap<u32, Vec<(TopicPartition, T)>> = BTreeMap::new();
         for (at, wanted) in wanted {
             let topic = registry.by_id(&at.0);
@@ -300,19 +391,22 @@ impl Partitions {
             }
         });
         for (partitions, answer) in join_all(asked).await {
-            let codes = match answer {
-                Ok(Response::Changed(codes)) => codes,
+            let results = match answer {
+                Ok(Response::Changed(codes)) => {
+                    let result = |code| if code == 0 { Ok(None) } else { Err(code) };
+                    codes.into_iter().map(result).collect()
+                }
+                Ok(Response::Prepared(tickets)) => {
+                    tickets.into_iter().map(|it| it.map(Some)).collect()
+                }
                 _ => Vec::new(),
             };
-            let timed_out = ResponseError::RequestTimedOut.code();
-            let codes = codes.into_iter().chain(std::iter::repeat(timed_out));
-            outcomes.extend(partitions.into_iter().zip(codes.map(|code| match code {
-                0 => Ok(()),
-                _ => {
-                    let error = ResponseError::try_from_code(code);
-                    Err(error.unwrap_or(ResponseError::UnknownServerError))
-                }
-            })));
+            let error = |code| {
+                ResponseError::try_from_code(code).unwrap_or(ResponseError::UnknownServerError)
+            };
+            let results = results.into_iter().map(|it| it.map_err(error));
+            let timed_out = std::iter::repeat(Err(ResponseError::RequestTimedOut));
+            outcomes.extend(partitions.into_iter().zip(results.chain(timed_out)));
         }
         outcomes
     }

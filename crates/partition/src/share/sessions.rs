@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};
 
-use drave_base::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSIONS_MAX};
+use drave_base::limits::SHARE_SESSION_PARTITIONS_MAX;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
@@ -30,6 +30,8 @@ struct Session {
     /// Identifies the connection of the member.
     connection: u64,
     partitions: BTreeSet<TopicPartition>,
+    /// The number of ShareFetch requests so far. The epoch also counts ShareAcknowledge.
+    fetches: usize,
 }
 
 /// What a request adds to its session, and removes from it.
@@ -42,15 +44,26 @@ pub struct SessionChange {
 }
 
 /// The sessions of all members that fetch from this broker.
-#[derive(Debug, Default)]
-pub struct ShareSessions(Mutex<HashMap<SessionKey, Session>>);
+#[derive(Debug)]
+pub struct ShareSessions {
+    sessions: Mutex<HashMap<SessionKey, Session>>,
+    sessions_max: usize,
+}
 
 impl ShareSessions {
+    pub(crate) fn new(sessions_max: usize) -> ShareSessions {
+        ShareSessions {
+            sessions: Mutex::default(),
+            sessions_max,
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<SessionKey, Session>> {
-        self.0.lock().unpoisoned()
+        self.sessions.lock().unpoisoned()
     }
 
     /// Begins a session in place of the member's last one, or goes on with it. Returns its partitions.
+    /// They take turns at the first place, so that none starves.
     pub fn fetch(
         &self,
         key: &SessionKey,
@@ -67,13 +80,14 @@ impl ShareSessions {
         let is_known = sessions.contains_key(key);
         if epoch == INITIAL {
             sessions.remove(key);
-            if sessions.len() >= SHARE_SESSIONS_MAX {
+            if sessions.len() >= self.sessions_max {
                 return Err(ResponseError::ShareSessionLimitReached);
             }
             let session = Session {
                 epoch: INITIAL,
                 connection,
                 partitions: BTreeSet::new(),
+                fetches: 0,
             };
             sessions.insert(key.clone(), session);
         } else if !is_known {
@@ -91,7 +105,10 @@ impl ShareSessions {
         for gone in &change.forgotten {
             session.partitions.remove(gone);
         }
-        Ok(session.partitions.iter().copied().collect())
+        let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
+        partitions.rotate_left(session.fetches % session.partitions.len().max(1));
+        session.fetches += 1;
+        Ok(partitions)
     }
 
     /// Goes on with a session in a request that only acknowledges.
@@ -136,6 +153,8 @@ fn advance(
 mod tests {
     use super::*;
 
+    const SHARE_SESSIONS_MAX: usize = 10;
+
     fn key(member: &str) -> SessionKey {
         ("group".to_owned(), member.to_owned())
     }
@@ -150,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_member_names_its_partitions_once_and_then_what_changes() {
-        let sessions = ShareSessions::default();
+        let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         let fetch = |epoch, change| {
             let partitions = sessions.fetch(&key("a"), epoch, 7, &change)?;
             Ok(partitions.into_iter().map(|(_, at)| at).collect::<Vec<_>>())
@@ -158,7 +177,7 @@ mod tests {
         let unknown = Err(ResponseError::ShareSessionNotFound);
         assert_eq!(fetch(1, change(&[0], &[])), unknown);
         assert_eq!(fetch(0, change(&[0, 1], &[])), Ok(vec![0, 1]));
-        assert_eq!(fetch(1, change(&[], &[])), Ok(vec![0, 1]));
+        assert_eq!(fetch(1, change(&[], &[])), Ok(vec![1, 0]));
         assert_eq!(sessions.acknowledge(&key("a"), 2), Ok(()));
         let outdated = Err(ResponseError::InvalidShareSessionEpoch);
         assert_eq!(fetch(2, change(&[], &[])), outdated);
@@ -172,8 +191,19 @@ mod tests {
     }
 
     #[test]
+    fn partitions_take_turns_when_fetches_and_acknowledgements_alternate() {
+        let sessions = ShareSessions::new(1);
+        let firsts = [0, 2, 4].map(|epoch| {
+            let partitions = sessions.fetch(&key("a"), epoch, 7, &change(&[0, 1], &[]));
+            sessions.acknowledge(&key("a"), epoch + 1).unwrap();
+            partitions.unwrap()[0].1
+        });
+        assert_eq!(firsts, [0, 1, 0]);
+    }
+
+    #[test]
     fn sessions_end_with_their_connection_and_are_bounded() {
-        let sessions = ShareSessions::default();
+        let sessions = ShareSessions::new(SHARE_SESSIONS_MAX);
         for number in 0..SHARE_SESSIONS_MAX {
             let connection = number as u64 % 2;
             let opened =

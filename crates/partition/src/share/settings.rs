@@ -6,7 +6,7 @@ use drave_config::Config;
 use drave_metadata::state::feature_level::DEAD_LETTERS;
 use drave_metadata::state::group_configs::{
     self, Bounds, DEAD_LETTER_TOPIC, OffsetReset, READ_COMMITTED, SHARE_DELIVERIES_MAX,
-    SHARE_ISOLATION_LEVEL, SHARE_LOCK_MS, SHARE_LOCKS_MAX, SHARE_OFFSET_RESET,
+    SHARE_ISOLATION_LEVEL, SHARE_LOCK_MS, SHARE_LOCKS_MAX, SHARE_OFFSET_RESET, SHARE_RENEWAL,
 };
 use drave_metadata::state::image::Image;
 
@@ -22,6 +22,8 @@ pub struct ShareSettings {
     pub rules: DeliveryRules,
     /// `share.partition.max.record.locks`
     pub acquired_max: i64,
+    /// `share.renew.acknowledge.enable`
+    pub allows_renewal: bool,
     /// `share.isolation.level`
     pub isolation: Isolation,
     /// `share.auto.offset.reset`
@@ -49,6 +51,8 @@ impl ShareSettings {
                         .is_some_and(|topic| !topic.is_empty()),
             },
             acquired_max: number(SHARE_LOCKS_MAX).into(),
+            allows_renewal: group_configs::text(image, group, SHARE_RENEWAL)
+                .is_none_or(|value| value.eq_ignore_ascii_case("true")),
             isolation: Isolation::of(isolation == Some(READ_COMMITTED)),
             reset: reset
                 .and_then(OffsetReset::parse)

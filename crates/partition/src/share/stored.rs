@@ -46,6 +46,9 @@ pub struct SharePartition {
 pub struct SharePartitions {
     last_revision: u64,
     by_group: BTreeMap<String, SharePartition>,
+    /// By group, the count of [`ShareChange::BeginTopic`]. A separate field of the checkpoint.
+    #[serde(skip)]
+    pub(crate) initial_partitions: BTreeMap<String, u32>,
 }
 
 /// A change for one group. Persisted.
@@ -77,12 +80,26 @@ pub enum ShareChange {
     },
     /// Forgets the group.
     Delete,
+    /// [`ShareChange::Begin`] in partition 0. Written from level 11 on.
+    BeginTopic {
+        /// The first offset to deliver.
+        start_offset: i64,
+        /// The topic's partition count. The group reads later partitions from their beginning.
+        partitions: u32,
+    },
 }
 
 impl SharePartitions {
     /// Returns a group's state, or `None` if the group has none in this partition.
     pub fn get(&self, group: &str) -> Option<&SharePartition> {
         self.by_group.get(group)
+    }
+
+    /// In partition 0: whether partition `index` was added to a topic that the group already read.
+    /// As in Kafka, that includes the other partitions after an operator has set the first offsets.
+    pub(crate) fn is_added(&self, group: &str, index: i32) -> bool {
+        let initial = self.initial_partitions.get(group).copied().unwrap_or(0);
+        self.by_group.contains_key(group) && i64::from(index) >= i64::from(initial)
     }
 
     /// All groups, with their states.
@@ -98,11 +115,19 @@ impl SharePartitions {
     /// Applies a change; false if it came too late, or there are too many groups.
     pub(crate) fn apply(&mut self, update: ShareUpdate, log_start_offset: i64) -> bool {
         let ShareUpdate { group, change } = update;
-        let start_offset = match change {
-            ShareChange::Begin { .. } if self.by_group.contains_key(&group) => return true,
-            ShareChange::Begin { start_offset } | ShareChange::Reset { start_offset } => {
-                start_offset
+        let (start_offset, partitions) = match change {
+            ShareChange::Begin { .. } | ShareChange::BeginTopic { .. }
+                if self.by_group.contains_key(&group) =>
+            {
+                return true;
             }
+            ShareChange::Begin { start_offset } | ShareChange::Reset { start_offset } => {
+                (start_offset, None)
+            }
+            ShareChange::BeginTopic {
+                start_offset,
+                partitions,
+            } => (start_offset, Some(partitions)),
             ShareChange::Store { revision, records } => {
                 let known = self.by_group.get_mut(&group);
                 let Some(known) = known.filter(|known| known.revision == revision) else {
@@ -114,12 +139,16 @@ impl SharePartitions {
             }
             ShareChange::Delete => {
                 self.by_group.remove(&group);
+                self.initial_partitions.remove(&group);
                 return true;
             }
         };
         let is_new = !self.by_group.contains_key(&group);
         if is_new && self.by_group.len() >= PARTITION_SHARE_GROUPS_MAX {
             return false;
+        }
+        if let Some(partitions) = partitions {
+            self.initial_partitions.insert(group.clone(), partitions);
         }
         self.last_revision += 1;
         let begun = SharePartition {

@@ -152,6 +152,7 @@ impl Simulation {
         let batches: Vec<FetchedBatch> = batches.copied().collect();
         let wanted = Wanted {
             is_strict,
+            deliveries_max: self.rules.deliveries_max,
             ..wanted(records_max)
         };
         let until = self.now + LOCK_MS;
@@ -160,7 +161,7 @@ impl Simulation {
             (self.leader).acquire(group, &member, from, &batches, until, wanted);
         self.submit(unreadable, Deed::Release, Vec::new());
         for AcquiredRange { span, deliveries } in &acquired {
-            prop_assert!((1..=DELIVERIES_MAX).contains(deliveries));
+            prop_assert!((1..=self.rules.deliveries_max).contains(deliveries));
             for offset in span.start..span.end {
                 prop_assert!(
                     !self.settled.contains(&offset),
@@ -190,6 +191,8 @@ impl Simulation {
         prop_assert!(self.leader.count() <= ACQUIRED_MAX + END);
         let count: i64 = acquired.iter().map(|range| range.span.len()).sum();
         prop_assert!(count <= records_max || !is_strict);
+        let is_last_attempt = |range: &AcquiredRange| range.deliveries == self.rules.deliveries_max;
+        prop_assert!(count == 1 || !acquired.iter().any(is_last_attempt));
         Ok(())
     }
 
@@ -320,7 +323,32 @@ fn wanted(records_max: i64) -> Wanted {
         range_records: 3,
         acquired_max: ACQUIRED_MAX,
         deliveries_max: DELIVERIES_MAX,
+        is_response_empty: true,
     }
+}
+
+#[test]
+fn partition_0_knows_which_partitions_were_added_until_the_group_is_deleted() {
+    let mut stored = SharePartitions::default();
+    let mut added_after = |change| {
+        let group = GROUP.to_owned();
+        assert!(stored.apply(ShareUpdate { group, change }, 0));
+        [1, 2].map(|index| stored.is_added(GROUP, index))
+    };
+    let start_offset = 5;
+    let begin = |partitions| ShareChange::BeginTopic {
+        start_offset,
+        partitions,
+    };
+    assert_eq!(added_after(begin(2)), [false, true]);
+    assert_eq!(added_after(begin(3)), [false, true], "a late duplicate");
+    assert_eq!(
+        added_after(ShareChange::Reset { start_offset }),
+        [false, true]
+    );
+    assert_eq!(added_after(ShareChange::Delete), [false, false]);
+    let before_level_11 = ShareChange::Begin { start_offset };
+    assert_eq!(added_after(before_level_11), [true, true]);
 }
 
 #[test]
@@ -363,6 +391,30 @@ fn steps() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
+    #[test]
+    fn a_poison_record_gets_no_other_record_archived(
+        sizes in prop::collection::vec((1..7_i64, Just(9)), 1..4),
+        poison in prop::collection::btree_set(0..END, 1..4),
+        deliveries_max in 2..=10_u16,
+        records_max in 1..END,
+        is_strict: bool,
+    ) {
+        let mut simulation = Simulation::new(&sizes, false);
+        simulation.rules.deliveries_max = deliveries_max;
+        while simulation.group().start_offset < END {
+            simulation.fetch("0", records_max, is_strict)?;
+            prop_assert!(!simulation.locks.is_empty(), "the group is stalled");
+            if simulation.locks.keys().any(|offset| poison.contains(offset)) {
+                simulation.step(Step::Leave { member: 0 })?;
+            } else {
+                simulation.acknowledge("0", END, Deed::Accept)?;
+            }
+            simulation.commit(false);
+        }
+        let lost = (0..END).filter(|offset| !simulation.accepted.contains(offset));
+        prop_assert_eq!(lost.collect::<BTreeSet<_>>(), poison);
+    }
+
     #[test]
     fn each_record_is_delivered_until_it_is_accepted_or_out_of_deliveries(
         sizes in prop::collection::vec((1..7_i64, 0..9_u8), 1..9),

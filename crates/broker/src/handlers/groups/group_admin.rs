@@ -41,7 +41,6 @@ const NO_TRANSACTIONS: &str =
     "transactions need feature level 3 of the cluster: run `drave cluster upgrade finalize`";
 /// First version of DeleteGroups that says why.
 const ERROR_MESSAGES: i16 = 3;
-pub(crate) const NOT_EMPTY: &str = "The group has members, or offsets in an open transaction.";
 
 /// Versions from 4 on ask for several keys.
 pub(crate) async fn find_coordinator(
@@ -236,23 +235,23 @@ pub(crate) async fn delete_groups(
             Ok(coordinator) => coordinator.delete(&id).await,
             Err(error) => Err(error),
         };
-        results.push(deleted_group(id, deleted, NOT_EMPTY, context.version));
+        results.push(deleted_group(id, deleted, None, context.version));
     }
     DeleteGroupsResponse::default().with_results(results)
 }
 
-/// Result for one group. `why` says what is in a group that is not empty.
+/// Result for one group. `why` explains an error that Kafka would not return.
 pub(crate) fn deleted_group(
     id: GroupId,
     deleted: Result<(), ResponseError>,
-    why: &str,
+    why: Option<&str>,
     version: i16,
 ) -> DeletableGroupResult {
     let result = DeletableGroupResult::default()
         .with_group_id(id)
         .with_error_code(code(deleted));
-    match deleted {
-        Err(ResponseError::NonEmptyGroup) if version >= ERROR_MESSAGES => with_message(result, why),
+    match why {
+        Some(why) if version >= ERROR_MESSAGES => with_message(result, why),
         _ => result,
     }
 }

@@ -5,3 +5,5 @@ pub(crate) mod share_fetch;
 pub(crate) mod share_groups;
 pub(crate) mod share_offsets;
 pub(crate) mod share_reads;
+#[cfg(test)]
+mod tests;

@@ -193,25 +193,33 @@ pub(crate) fn read_batches<'a>(
     read.collect()
 }
 
-/// Acknowledges the records of a member. All partitions commit at the same time.
-pub(crate) async fn acknowledge(
+/// Acknowledges the records of a member. All partitions commit at the same time. The commits begin
+/// before the result is awaited.
+pub(crate) fn acknowledge(
     partitions: &Partitions,
     (group, member): &SessionKey,
     settings: &ShareSettings,
     acknowledgements: Acknowledgements,
-) -> Acknowledged {
+) -> impl Future<Output = Acknowledged> + use<> {
     let registry = partitions.registry();
     let begun = acknowledgements.into_iter().map(|(at, batches)| {
         let begin = || -> Result<Pending, ResponseError> {
             let (replica, epoch) = find(&registry, at)?.leader()?;
             let sharing = replica.shares.get(group, epoch);
             let sharing = sharing.ok_or(ResponseError::UnknownTopicOrPartition)?;
-            let shares = &replica.shares;
-            Ok(shares.acknowledge(&sharing, member, &batches?, settings)?)
+            let (shares, batches) = (&replica.shares, batches?);
+            let renews = |batch: &Acknowledgement| batch.verdicts.contains(&Verdict::Renew);
+            if !settings.allows_renewal && batches.iter().any(renews) {
+                return Err(ResponseError::InvalidRecordState);
+            }
+            Ok(shares.acknowledge(&sharing, member, &batches, settings)?)
         };
         (at, begin())
     });
-    let begun: Vec<_> = begun.collect();
+    committed(begun.collect())
+}
+
+async fn committed(begun: Vec<(TopicPartition, Result<Pending, ResponseError>)>) -> Acknowledged {
     let mut acknowledged = Acknowledged::new();
     for (at, pending) in begun {
         let outcome = match pending {
@@ -231,9 +239,10 @@ pub(crate) async fn end_session(
     acknowledgements: Acknowledgements,
 ) -> Result<Acknowledged, ResponseError> {
     let held = partitions.share_sessions.end(key)?;
-    let acknowledged = acknowledge(partitions, key, settings, acknowledgements).await;
+    let acknowledged = acknowledge(partitions, key, settings, acknowledgements);
+    // After the await, the member may hold the records of a new session.
     partitions.abandon_shared(key, &held);
-    Ok(acknowledged)
+    Ok(acknowledged.await)
 }
 
 pub(crate) fn find(

@@ -103,20 +103,18 @@ async fn answer(
         records_max: request.max_records.into(),
         is_strict: has_record_limit(&request),
         range_records: request.batch_size.into(),
+        is_start_blocked: false.into(),
     };
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes)
         .unwrap_or(0)
         .min(FETCH_BYTES_MAX);
-    // Each request begins with another partition, so that none starves.
-    let first = usize::try_from(epoch).unwrap_or(0) % wanted.len().max(1);
-    let order = [&wanted[first..], &wanted[..first]].concat();
     let mut fetched = if request.max_records > 0 {
         fetch(
             partitions,
             &broker.remote.reader,
             &member,
-            &order,
+            &wanted,
             bytes_max,
             Instant::now() + wait,
         )
@@ -134,7 +132,7 @@ async fn answer(
     });
     // The first response of a session has all partitions, later ones those with news.
     let named = match epoch {
-        INITIAL => &order[..],
+        INITIAL => &wanted[..],
         _ => &[],
     };
     let response = respond(partitions, context, response, acknowledged, fetched, named);
@@ -207,6 +205,14 @@ async fn fetch(
                     records_left -= delivered.count();
                     bytes_left = bytes_left.saturating_sub(delivered.records.len());
                     is_urgent = true;
+                    let deliveries_max = member.settings.rules.deliveries_max;
+                    if delivered
+                        .acquired
+                        .iter()
+                        .any(|it| it.is_isolated(deliveries_max))
+                    {
+                        records_left = 0;
+                    }
                     fetched.insert(*at, Ok(delivered));
                 }
                 Ok(Delivery::Nothing(seen)) => {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_groups::coordinator::JoinPause;
 use drave_groups::group_type::GroupType;
 use drave_metadata::state::image::Image;
 use drave_partition::share::peers::Outcomes;
@@ -31,7 +32,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::broker::Broker;
 use crate::handlers::context::Context;
-use crate::handlers::groups::group_admin::{self, NOT_EMPTY, deleted_group};
+use crate::handlers::groups::group_admin::{self, deleted_group};
 use crate::handlers::groups::group_members::{code, text};
 use crate::handlers::outcome::nullable_text;
 
@@ -45,12 +46,33 @@ fn check_group(broker: &Broker, group: &str) -> Result<(), ResponseError> {
     }
 }
 
+/// As [`check_group`], and keeps members from joining until the result is dropped.
+fn keep_empty(broker: &Broker, group: &str) -> Result<JoinPause, ResponseError> {
+    // Other groups are not paused, not even briefly.
+    check_group(broker, group)?;
+    let pause = broker.groups.coordinator(group)?.pause_share_joins(group);
+    check_group(broker, group).map(|()| pause)
+}
+
+/// As [`check_group`], but also fails if another broker has become the coordinator.
+async fn confirm_empty(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+    broker
+        .groups
+        .coordinator(group)?
+        .confirm_leadership()
+        .await?;
+    check_group(broker, group)
+}
+
 /// Why offsets can't be altered or deleted where [`change`] leaves them.
 const DEAD_LETTERS_WAIT: &str = "Records are pending for the group's dead-letter queue, which is \
      not accepting them. To drop them, delete errors.deadletterqueue.topic.name from the group's \
      configs.";
 /// How long the deletion of a share group or its offsets waits for partitions without a leader.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
+
+/// How often a change is tried while clients that have left the group still use its partitions.
+const CHANGE_ATTEMPTS: usize = 5;
 
 const NOTHING_TO_DELETE: &str = "There is no offset information to delete.";
 
@@ -156,7 +178,14 @@ pub(crate) async fn alter(
             changes.insert(at, ShareChange::Reset { start_offset });
         }
     }
-    let changed = change(&broker, &request.group_id, changes).await;
+    let changed = match change(&broker, &request.group_id, changes, Scope::Available).await {
+        Ok(changed) => changed,
+        Err(error) => {
+            return response
+                .with_error_code(error.code())
+                .with_error_message(None);
+        }
+    };
     let topics = request.topics.into_iter().map(|topic| {
         let found = image.topics.get(topic.topic_name.as_str());
         let id = found.map(|found| found.id).unwrap_or_default();
@@ -176,30 +205,55 @@ pub(crate) async fn alter(
     response.with_responses(topics.collect())
 }
 
-/// Changes the group in these partitions, but for those with records that still have to go to its dead-letter queue: the
-/// partition's state is all that knows of them.
+/// The partitions that [`change`] changes if some of them are not ready.
+#[derive(Clone, Copy, PartialEq)]
+enum Scope {
+    Available,
+    AllOrNone,
+}
+
+/// Changes the offsets of an empty group; see [`drave_partition::share::tickets`]. A partition is
+/// not ready while records wait for the dead-letter queue, because only its state lists them. An
+/// error means that no partition has changed.
 async fn change(
     broker: &Broker,
     group: &str,
     mut changes: BTreeMap<TopicPartition, ShareChange>,
-) -> Outcomes {
-    let partitions = &broker.partitions;
-    let at = changes.keys().copied();
-    let mut outcomes = partitions.clear_dead_letters(group, at).await;
-    outcomes.retain(|_, outcome| outcome.is_err());
-    changes.retain(|at, _| !outcomes.contains_key(at));
-    outcomes.extend(partitions.change_share_group(group, changes).await);
-    outcomes
+    scope: Scope,
+) -> Result<Outcomes, ResponseError> {
+    let (partitions, mut outcomes) = (&broker.partitions, Outcomes::new());
+    let _pause = keep_empty(broker, group)?;
+    for attempt in 0..CHANGE_ATTEMPTS {
+        let wanted = changes.keys().copied().collect();
+        let prepared = partitions.prepare_share_change(group, wanted).await;
+        match confirm_empty(broker, group).await {
+            Ok(()) => {}
+            Err(error) if attempt == 0 => return Err(error),
+            Err(_) => break,
+        }
+        let mut ready = BTreeMap::new();
+        for (at, ticket) in prepared {
+            match ticket {
+                Ok(ticket) => drop(ready.insert(at, (changes[&at].clone(), ticket))),
+                Err(error) => drop(outcomes.insert(at, Err(error))),
+            }
+        }
+        if scope == Scope::AllOrNone && ready.len() < changes.len() {
+            break;
+        }
+        outcomes.extend(partitions.change_share_group(group, ready).await);
+        changes.retain(|at, _| outcomes.get(at) == Some(&Err(ResponseError::FencedStateEpoch)));
+        if changes.is_empty() {
+            break;
+        }
+    }
+    Ok(outcomes)
 }
 
-/// Has the group forget what was delivered in these partitions.
-async fn forget(
-    broker: &Broker,
-    group: &str,
+fn deletions(
     partitions: impl Iterator<Item = TopicPartition>,
-) -> Outcomes {
-    let changes = partitions.map(|at| (at, ShareChange::Delete)).collect();
-    change(broker, group, changes).await
+) -> BTreeMap<TopicPartition, ShareChange> {
+    partitions.map(|at| (at, ShareChange::Delete)).collect()
 }
 
 /// Text for an error of a partition or topic, where clients have none of their own for its code.
@@ -233,7 +287,14 @@ pub(crate) async fn delete(
         .by_partition
         .into_keys()
         .filter(|(topic, _)| ids.contains(topic));
-    let deleted = forget(&broker, &request.group_id, due).await;
+    let deleted = match change(&broker, &request.group_id, deletions(due), Scope::Available).await {
+        Ok(deleted) => deleted,
+        Err(error) => {
+            return response
+                .with_error_code(error.code())
+                .with_error_message(None);
+        }
+    };
     let topics = request.topics.into_iter().map(|topic| {
         let id = id_of(&image, &topic.topic_name).unwrap_or_default();
         let mut outcomes = deleted.iter().filter(|((of, _), _)| *of == id).peekable();
@@ -267,21 +328,29 @@ pub(crate) async fn delete_groups(
     context: Context,
     mut request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut refused = Vec::new();
+    let (mut refused, mut pauses) = (Vec::new(), Vec::new());
     let names = std::mem::take(&mut request.groups_names);
     for group in names {
-        let (forgotten, why) = match check_group(&broker, &group) {
-            Ok(()) => (forget_everywhere(&broker, &group).await, DEAD_LETTERS_WAIT),
-            // Groups of other types are looked at below.
-            Err(ResponseError::GroupIdNotFound) => (Ok(()), NOT_EMPTY),
-            Err(error) => (Err(error), NOT_EMPTY),
+        let forgotten = async {
+            pauses.push(keep_empty(&broker, &group)?);
+            forget_everywhere(&broker, &group).await
         };
-        match forgotten {
-            Ok(()) => request.groups_names.push(group),
-            Err(_) => refused.push(deleted_group(group, forgotten, why, context.version)),
-        }
+        let (error, why) = match forgotten.await {
+            Ok(errors) if errors.contains(&ResponseError::NonEmptyGroup) => {
+                (ResponseError::NonEmptyGroup, Some(DEAD_LETTERS_WAIT))
+            }
+            Ok(errors) if !errors.is_empty() => (ResponseError::CoordinatorNotAvailable, None),
+            // Groups of other types are looked at below.
+            Ok(_) | Err(ResponseError::GroupIdNotFound) => {
+                request.groups_names.push(group);
+                continue;
+            }
+            Err(error) => (error, None),
+        };
+        refused.push(deleted_group(group, Err(error), why, context.version));
     }
     let mut response = group_admin::delete_groups(broker.groups.clone(), context, request).await;
+    drop(pauses);
     response.results.extend(refused);
     response
 }
@@ -310,28 +379,17 @@ async fn wait_for_leaders(broker: &Broker) {
     }
 }
 
-async fn forget_everywhere(broker: &Broker, group: &str) -> Result<(), ResponseError> {
+/// Deletes a share group's state in all partitions. Returns the errors of the partitions.
+async fn forget_everywhere(
+    broker: &Broker,
+    group: &str,
+) -> Result<Vec<ResponseError>, ResponseError> {
     wait_for_leaders(broker).await;
     let known = broker.partitions.shared_offsets(group).await;
     if !known.are_complete {
         return Err(ResponseError::CoordinatorNotAvailable);
     }
-    // All or none: a group that stays keeps what it knows.
-    let at = known.by_partition.keys().copied();
-    let cleared = broker.partitions.clear_dead_letters(group, at).await;
-    if cleared
-        .values()
-        .any(|it| *it == Err(ResponseError::NonEmptyGroup))
-    {
-        return Err(ResponseError::NonEmptyGroup);
-    }
-    if cleared.values().any(Result::is_err) {
-        return Err(ResponseError::CoordinatorNotAvailable);
-    }
-    let forgotten = forget(broker, group, known.by_partition.into_keys()).await;
-    if forgotten.values().all(Result::is_ok) {
-        Ok(())
-    } else {
-        Err(ResponseError::CoordinatorNotAvailable)
-    }
+    let changes = deletions(known.by_partition.into_keys());
+    let outcomes = change(broker, group, changes, Scope::AllOrNone).await?;
+    Ok(outcomes.into_values().filter_map(Result::err).collect())
 }

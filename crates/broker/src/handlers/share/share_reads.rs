@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::limits::SHARE_READ_BYTES_MAX;
 use drave_metadata::broker::confirmation::Premise;
+use drave_metadata::state::feature_level::SHARE_ADDED_PARTITIONS;
 use drave_metadata::state::group_configs::OffsetReset;
+use drave_metadata::state::image::Image;
 use drave_partition::fetch_budget::BudgetPermit;
 use drave_partition::irreversible::ShareStart;
 use drave_partition::log::read::ReadRange;
@@ -44,6 +47,8 @@ pub(crate) struct Member {
     pub is_strict: bool,
     /// Records of one range in the response.
     pub range_records: i64,
+    /// Set once a partition 0 was unavailable, so that one request waits for that only once.
+    pub is_start_blocked: AtomicBool,
 }
 
 /// Records that a member has acquired.
@@ -61,7 +66,11 @@ impl Delivered {
     /// have replaced meanwhile does not know what is settled.
     pub(crate) async fn confirm(&self) -> Result<(), ResponseError> {
         let confirmed = self.replica.confirm_leadership(CONFIRMATION_WAIT).await;
-        confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)
+        if confirmed.is_ok() && self.replica.serving_epoch() == Some(self.sharing.leader_epoch) {
+            Ok(())
+        } else {
+            Err(ResponseError::NotLeaderOrFollower)
+        }
     }
 
     /// Takes the records back from the member, which is told an error in their place.
@@ -108,7 +117,7 @@ pub(crate) async fn deliver(
 ) -> Result<Delivery, ResponseError> {
     let registry = partitions.registry();
     let (replica, epoch) = find(&registry, at)?.leader()?;
-    let sharing = sharing(partitions, remote.reader, &replica, epoch, member).await?;
+    let sharing = sharing(partitions, remote.reader, at, &replica, epoch, member).await?;
     let (shares, settings) = (&replica.shares, &member.settings);
     let reading = sharing.reading.lock().await;
     let releases = sharing.releases();
@@ -136,6 +145,7 @@ pub(crate) async fn deliver(
             range_records: member.range_records,
             acquired_max: settings.acquired_max,
             deliveries_max: settings.rules.deliveries_max,
+            is_response_empty: has_none,
         };
         let acquired = shares.acquire(
             &sharing,
@@ -171,10 +181,11 @@ pub(crate) async fn deliver(
 }
 
 /// Returns the state of the member's group in a partition. A new group starts at the offset that
-/// its `share.auto.offset.reset` selects.
+/// its `share.auto.offset.reset` selects, but reads an added partition from its beginning.
 async fn sharing(
     partitions: &Arc<Partitions>,
     remote: &Arc<Reader>,
+    at: TopicPartition,
     replica: &Arc<Partition>,
     epoch: i32,
     member: &Member,
@@ -183,9 +194,9 @@ async fn sharing(
         return Ok(sharing);
     }
     let (image, mut time) = (partitions.image(), None);
-    let start_offset = match partitions.share_settings_in(&image, &member.group).reset {
+    let mut start_offset = match partitions.share_settings_in(&image, &member.group).reset {
         OffsetReset::Earliest => replica.view.log_start_offset(),
-        OffsetReset::Latest => replica.view.high_watermark(),
+        OffsetReset::Latest => replica.shares.latest_start(&member.group),
         OffsetReset::ByDuration { ms } => {
             let now_ms = *time.insert(partitions.now_ms());
             let from = Some(now_ms.saturating_sub(ms));
@@ -201,18 +212,49 @@ async fn sharing(
             found.map_or_else(|| replica.view.high_watermark(), |found| found.offset)
         }
     };
+    let partition_count = |image: &Image| {
+        let count = u32::try_from(image.topic_by_id(&at.0)?.partitions.len()).ok();
+        count.filter(|_| image.feature_level >= SHARE_ADDED_PARTITIONS)
+    };
+    let (count, log_start_offset) = (partition_count(&image), replica.view.log_start_offset());
+    if count.is_some()
+        && replica.index > 0
+        && start_offset > log_start_offset
+        && is_added(partitions, member, at).await?
+    {
+        start_offset = log_start_offset;
+    }
     let start = ShareStart {
         group: member.group.clone(),
         start_offset,
+        partitions: count.filter(|_| replica.index == 0),
     };
     let decision = (replica.decide(start, &image))
         .given([Premise::GroupConfigs(member.group.clone())])
         .given(time.map(Premise::Time));
     let start = partitions.confirm(decision).await;
     let start = start.map_err(|_| ResponseError::NotLeaderOrFollower)?;
+    // The confirmation has brought the image up to date.
+    if partition_count(&partitions.image()) != count {
+        return Err(ResponseError::NotLeaderOrFollower);
+    }
     replica.start_sharing(start).await?;
     let sharing = replica.shares.get(&member.group, epoch);
     sharing.ok_or(ResponseError::NotLeaderOrFollower)
+}
+
+async fn is_added(
+    partitions: &Partitions,
+    member: &Member,
+    at: TopicPartition,
+) -> Result<bool, ResponseError> {
+    if !member.is_start_blocked.load(Ordering::Relaxed)
+        && let Some(is_added) = partitions.is_added_for(&member.group, at).await
+    {
+        return Ok(is_added);
+    }
+    member.is_start_blocked.store(true, Ordering::Relaxed);
+    Err(ResponseError::NotLeaderOrFollower)
 }
 
 /// Batches with the places of their bytes. Markers and records of the `aborted` transactions are not for consumers.
