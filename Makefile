@@ -12,7 +12,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat kafka-suite soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -40,6 +40,10 @@ compat: build
 # Apache Kafka's own cluster tests, unmodified; TESTS= selects classes or methods.
 kafka-suite: build
 	@python3 -B tests/kafka-suite/run.py --drave $(DRAVE) $(foreach word,$(TESTS),'$(word)')
+
+# Compares 100,000 responses to seeded request sequences with those of Apache Kafka. DIFFERENTIAL=--help lists the options.
+differential: build
+	@DRAVE=$(DRAVE) tests/differential/run $(DIFFERENTIAL)
 
 # Half an hour of random faults; the tests have some seconds of it.
 soak: build
