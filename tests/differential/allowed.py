@@ -62,6 +62,13 @@ ALLOWED: dict[str, list[tuple[str, str, str]]] = {
             "correct: .*",
         )
     ],
+    "deleted-stable-offset": [
+        (
+            "ListOffsets: ListOffsets of latest after DeleteRecords",
+            "stable offset before the start",
+            "stable offset at the start",
+        )
+    ],
     "unlimited-retention": [
         ("Configs: set (cleanup.policy=''|retention.bytes='-2')", "NONE", "INVALID_CONFIG"),
         ("Configs: subtract every cleanup.policy", "NONE", "INVALID_CONFIG"),

@@ -108,6 +108,8 @@ class ListOffsets(Model):
                 outcome = f"correct: {outcome}"
             elif result.Offset < self.start:
                 outcome = f"wrong: {'no' if result.Offset < 0 else 'a deleted'} record"
+        if succeeded(result) and query == "latest" and isolation and result.Offset <= self.start:
+            outcome = f"stable offset {'at' if result.Offset == self.start else 'before'} the start"
         label = f"ListOffsets of {query}{' after DeleteRecords' * (self.start > 0)}"
         yield Observation(
             label, outcome, f"{timestamp}, version {version}, isolation {isolation}", read_only=True
