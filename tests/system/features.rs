@@ -68,7 +68,7 @@ fn a_group_protocol_stays_disabled_until_it_is_enabled() {
 }
 
 #[test]
-fn a_group_is_described_while_another_protocol_is_disabled() {
+fn a_group_is_described_unless_its_own_protocol_is_disabled() {
     let cluster = Cluster::start_with(1, &[]);
     let kafka = cluster.kafka();
     let join = ShareGroupHeartbeatRequest::default()
@@ -82,15 +82,21 @@ fn a_group_is_described_while_another_protocol_is_disabled() {
         update(&kafka, "group.version", 0, DOWNGRADE, false),
         code::NONE
     );
-    let output = Command::new(drave())
-        .args([
-            "group",
-            "describe",
-            "readers",
-            "--bootstrap",
-            &cluster.bootstrap(),
-        ])
-        .output()
-        .expect("drave runs");
+    let describe = || {
+        Command::new(drave())
+            .args([
+                "group",
+                "describe",
+                "readers",
+                "--bootstrap",
+                &cluster.bootstrap(),
+            ])
+            .output()
+            .expect("drave runs")
+    };
+    let output = describe();
     assert!(output.status.success(), "{output:?}");
+    update(&kafka, "share.version", 0, DOWNGRADE, false);
+    let error = String::from_utf8(describe().stderr).expect("text");
+    assert!(error.contains("protocol is disabled"), "{error}");
 }

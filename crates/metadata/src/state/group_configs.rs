@@ -155,8 +155,8 @@ pub const GROUP_CONFIGS: &[GroupConfig] = &[
     GroupConfig {
         name: STREAMS_RECOVERY_LAG,
         default: GroupDefault::Long(STREAMS_RECOVERY_LAG_DEFAULT),
-        doc: "Changelog lag up to which a task counts as caught up. The coordinator sends it to \
-            the members of the streams group.",
+        doc: "Recovery lag that heartbeat responses report to the members of the streams group. \
+            It does not affect task assignment, which has no warm-up tasks.",
     },
     GroupConfig {
         name: STREAMS_ASSIGNOR,

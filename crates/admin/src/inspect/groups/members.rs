@@ -22,15 +22,19 @@ pub async fn describe(cluster: &Cluster, name: &str) -> Result<Description, Clie
     }
 }
 
-/// Whether the group has another protocol, or the cluster lacks or has disabled this one.
-fn rules_out_protocol(error: &ClientError) -> bool {
-    let codes = [GROUP_ID_NOT_FOUND, ResponseError::UnsupportedVersion.code()];
-    matches!(error, ClientError::Unsupported(_))
-        || error.code().is_some_and(|code| codes.contains(&code))
-}
-
 /// Asks for a group of each protocol, one after the other.
 async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, ClientError> {
+    let mut not_found = NO_SUCH_GROUP;
+    let mut rules_out_protocol = |error: &ClientError| match error.code() {
+        Some(GROUP_ID_NOT_FOUND) => true,
+        Some(code) if code == ResponseError::UnsupportedVersion.code() => {
+            not_found = "the group does not exist, or its protocol is disabled: see \
+                         `kafka-features describe`";
+            true
+        }
+        // An older broker has classic groups only.
+        _ => matches!(error, ClientError::Unsupported(_)),
+    };
     match describe_consumer_group(cluster, name).await {
         Err(error) if rules_out_protocol(&error) => {}
         described => return described,
@@ -49,7 +53,7 @@ async fn describe_once(cluster: &Cluster, name: &str) -> Result<Description, Cli
         groups.try_for_each(|group| {
             // The broker says that it is no classic one.
             let message = match group.error_code {
-                GROUP_ID_NOT_FOUND => Some(NO_SUCH_GROUP),
+                GROUP_ID_NOT_FOUND => Some(not_found),
                 _ => group.error_message.as_deref(),
             };
             check(group.error_code, || format!("group {name}"), message)
