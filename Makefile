@@ -58,6 +58,7 @@ programs: build
 	@DRAVE=$(DRAVE) tests/programs/run $(PROGRAMS)
 
 # Migrates topics, consumer groups and Kafka Streams from Apache Kafka, with kill -9 on both sides.
+# Then migrates MIGRATION_MB (default 1000) of live data from Kafka 2.8 with ZooKeeper.
 migration: build
 	@DRAVE=$(DRAVE) tests/migration/run
 

@@ -323,7 +323,8 @@ impl Running {
     async fn stop(self, end: &End) {
         // An outdated broker must not choose other leaders.
         if !matches!(end, End::Outdated(_)) {
-            self.broker.raft.hand_over().await;
+            let leases = self.broker.partitions.release_read_leases();
+            tokio::join!(leases, self.broker.raft.hand_over());
         }
         self.clients.stop().await;
         if self.broker.audit.is_on() && !matches!(end, End::Outdated(_)) {

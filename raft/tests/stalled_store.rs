@@ -113,6 +113,7 @@ impl Node {
             group: GroupId(group),
             replica: self.raft.replica(),
             voters: vec![self.raft.replica()],
+            first_term: 0,
             checkpoint_bytes: 1 << 20,
             purge_behind_checkpoints: None,
             commit_notice_wait: Duration::ZERO,

@@ -85,10 +85,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("mirror describe", &["drave mirror describe old --partitions", "drave mirror describe old --wait"]),
     ("mirror verify", &["drave mirror verify old"]),
     ("mirror promote", &[
+        "drave mirror promote old --dry-run",
         "drave mirror promote old",
+        "drave mirror promote old --arm",
         "drave mirror promote old --topics 'orders.*' --quiet-period 30",
         "drave mirror promote primary --now",
     ]),
+    ("mirror resync", &["drave mirror resync old", "drave mirror resync old --topics orders --partitions 0,3"]),
     ("mirror pause", &["drave mirror pause old"]),
     ("mirror resume", &["drave mirror resume old"]),
     ("mirror delete", &["drave mirror delete old", "drave mirror delete trial --delete-topics"]),

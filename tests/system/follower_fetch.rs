@@ -246,3 +246,16 @@ fn an_isolated_follower_sends_its_consumers_back_until_it_has_caught_up() {
     network.heal(FOLLOWER as u32);
     read_from_follower(&cluster, &request(1), |data| count(data) == 1);
 }
+
+#[test]
+fn a_follower_that_shuts_down_sends_its_consumers_back_first() {
+    let mut cluster = start();
+    read_from_follower(&cluster, &request(0), |data| count(data) == 1);
+    let mut follower = connect(&cluster, FOLLOWER);
+    follower.call(12, &request(0)).expect("Fetch");
+    let sent = follower.send(12, &waiting(1)).expect("Fetch");
+    cluster.node_mut(FOLLOWER).terminate();
+    let response = follower.receive::<FetchRequest>(12, sent).expect("Fetch");
+    let data = &response.responses[0].partitions[0];
+    assert!(redirects(data, LEADER) || redirects(data, 2), "{data:?}");
+}

@@ -102,6 +102,8 @@ pub const MIRRORS_MAX: usize = 16;
 pub const MIRROR_REQUEST_BYTES_MAX: usize = MIB;
 /// Records in one Fetch response from a mirror's source, if the memory budget allows that many.
 pub const MIRROR_FETCH_BYTES_MAX: usize = scaled!(8 * MIB, 16 * KIB);
+/// The least memory for responses of mirror sources, so that the largest batch fits.
+pub const MIRROR_RESPONSES_BYTES_MIN: usize = FETCH_BYTES_MAX + 8 * MIB;
 /// Consecutive offsets that compaction may have removed from a mirror's source.
 pub const MIRROR_GAP_MAX: i64 = 1 << 42;
 /// Maximum size of a change request to the console. A record in it may be base64-encoded or

@@ -46,6 +46,10 @@ pub const FORGET_LOCKS: PlantedBug = PlantedBug::named("forget-locks");
 pub const CHECK_IMPORTED_SEQUENCES: PlantedBug = PlantedBug::named("check-imported-sequences");
 /// A mirror copies group offsets with the source's leader epochs.
 pub const COPY_SOURCE_EPOCHS: PlantedBug = PlantedBug::named("copy-source-epochs");
+/// A mirrored partition that is copied again begins with the first leader epoch.
+pub const RESET_EPOCH_AT_RESYNC: PlantedBug = PlantedBug::named("reset-epoch-at-resync");
+/// A mirror discards a copy that had caught up, as if it were a first copy.
+pub const RESTART_COMPLETE_COPY: PlantedBug = PlantedBug::named("restart-complete-copy");
 /// A promoted partition remembers the source's producers.
 pub const KEEP_IMPORTED_PRODUCERS: PlantedBug = PlantedBug::named("keep-imported-producers");
 
@@ -126,6 +130,8 @@ pub fn check() -> anyhow::Result<()> {
         FORGET_LOCKS,
         CHECK_IMPORTED_SEQUENCES,
         COPY_SOURCE_EPOCHS,
+        RESET_EPOCH_AT_RESYNC,
+        RESTART_COMPLETE_COPY,
         KEEP_IMPORTED_PRODUCERS,
         EVICT_BEFORE_COMMIT,
         COMMIT_LATE_UPLOAD,

@@ -116,6 +116,8 @@ pub(crate) async fn assemble(
         metadata.clone(),
         groups.clone(),
         partitions.clone(),
+        authorizer.clone(),
+        audit.clone(),
     );
     let (remote, remote_task) = Remote::start(
         config.clone(),

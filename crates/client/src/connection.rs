@@ -86,7 +86,8 @@ impl<R: Decodable + HeaderVersion> PendingResponse<R> {
     /// Waits for the response. A timeout closes the connection.
     pub async fn answer(self, timeout: Duration) -> Result<R, ClientError> {
         let bytes = self.connection.0.answer(self.answer, timeout).await?;
-        decode(&bytes, self.version).map_err(|reason| ClientError::Malformed {
+        let integers_max = self.connection.0.integers_max();
+        decode(&bytes, self.version, integers_max).map_err(|reason| ClientError::Malformed {
             address: self.connection.address().to_owned(),
             reason,
         })
@@ -143,7 +144,10 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Connection, ClientError> {
         let (outgoing, queue) = mpsc::channel(REQUESTS_QUEUED_MAX);
-        let waiting = Arc::new(InFlight::new());
+        if let Some(restrictions) = &security.restrictions {
+            (restrictions.check_address)(address).map_err(|error| unreachable(address, error))?;
+        }
+        let waiting = Arc::new(InFlight::new(security.restrictions.clone()));
         if let Some(dial) = &security.dial {
             let stream = dial(address).map_err(|error| unreachable(address, error))?;
             serve(tokio::io::split(stream), queue, &waiting, address);
@@ -333,6 +337,13 @@ impl Connection {
 }
 
 impl Inner {
+    fn integers_max(&self) -> usize {
+        self.waiting
+            .restrictions
+            .as_ref()
+            .map_or(usize::MAX, |it| it.integers_max())
+    }
+
     fn frame<R: Encodable + Request>(
         &self,
         request: &R,
@@ -426,7 +437,11 @@ impl Inner {
             // A broker that does not support the requested version responds with version 0 and
             // UNSUPPORTED_VERSION.
             let refused = bytes.len() >= 6 && bytes[4..6] == 35i16.to_be_bytes();
-            let decoded = decode::<ApiVersionsResponse>(&bytes, if refused { 0 } else { version });
+            let decoded = decode::<ApiVersionsResponse>(
+                &bytes,
+                if refused { 0 } else { version },
+                self.integers_max(),
+            );
             let answer = decoded.map_err(|reason| ClientError::Malformed {
                 address: self.address.clone(),
                 reason,

@@ -196,7 +196,7 @@ fn refusal(code: i16, message: Option<&str>) -> String {
 }
 
 /// Kafka's name for an error code, such as `UNKNOWN_TOPIC_OR_PARTITION`.
-fn error_name(code: i16) -> String {
+pub fn error_name(code: i16) -> String {
     let Some(error) = ResponseError::try_from_code(code) else {
         return "NONE".to_owned();
     };

@@ -18,20 +18,26 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 /// start at 2^20.
 const TAG_MAX: u64 = (1 << 20) + 1024;
 
-/// Decodes a response with its header.
+/// Decodes a response with its header. Every array element has an integer or a length, so
+/// `integers_max` limits the memory of the result.
 pub(super) fn decode<R: Decodable + HeaderVersion>(
     bytes: &Bytes,
     version: i16,
+    integers_max: usize,
 ) -> Result<R, String> {
     let header_version = R::header_version(version);
     let run = |caps_integers| {
         let mut guarded = Guarded {
             bytes: bytes.clone(),
             caps_integers,
+            integers_left: integers_max,
         };
         ResponseHeader::decode(&mut guarded, header_version)
             .and_then(|_| R::decode(&mut guarded, version))
-            .map_err(|error| format!("{error:#}"))
+            .map_err(|error| match guarded.integers_left {
+                0 => "the decoded response would exceed the memory budget".to_owned(),
+                _ => format!("{error:#}"),
+            })
     };
     if header_version == 0 {
         run(true)?;
@@ -42,6 +48,18 @@ pub(super) fn decode<R: Decodable + HeaderVersion>(
 struct Guarded {
     bytes: Bytes,
     caps_integers: bool,
+    integers_left: usize,
+}
+
+impl Guarded {
+    fn count_integer(&mut self) -> Result<(), TryGetError> {
+        let exhausted = TryGetError {
+            requested: 1,
+            available: 0,
+        };
+        self.integers_left = self.integers_left.checked_sub(1).ok_or(exhausted)?;
+        Ok(())
+    }
 }
 
 impl Buf for Guarded {
@@ -59,6 +77,7 @@ impl Buf for Guarded {
 
     /// Called for booleans, and for each byte of a varint.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
+        self.count_integer()?;
         let mut varint = 0;
         for (index, byte) in self.bytes.iter().take(5).enumerate() {
             varint |= u64::from(byte & 0x7f) << (7 * index);
@@ -76,7 +95,13 @@ impl Buf for Guarded {
         self.bytes.try_get_u8()
     }
 
+    fn try_get_i16(&mut self) -> Result<i16, TryGetError> {
+        self.count_integer()?;
+        self.bytes.try_get_i16()
+    }
+
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
+        self.count_integer()?;
         let value = self.bytes.try_get_i32()?;
         match i32::try_from(self.remaining() + 1) {
             Ok(cap) if self.caps_integers => Ok(value.min(cap)),
@@ -114,10 +139,18 @@ mod tests {
         ] {
             let mut valid = vec![0; header];
             response.encode(&mut valid, version).unwrap();
-            assert_eq!(decode(&valid.clone().into(), version), Ok(response.clone()));
+            assert_eq!(
+                decode(&valid.clone().into(), version, 99),
+                Ok(response.clone())
+            );
+            assert!(
+                decode::<FetchResponse>(&valid.clone().into(), version, 5)
+                    .unwrap_err()
+                    .contains("budget")
+            );
             for at in 0..valid.len() - huge.len() {
                 let garbage = [&valid[..at], huge].concat();
-                assert!(decode::<FetchResponse>(&garbage.into(), version).is_err());
+                assert!(decode::<FetchResponse>(&garbage.into(), version, 99).is_err());
             }
         }
     }

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use super::error::ClientError;
+use super::restrictions::Restrictions;
 use super::scram::ScramHash;
 use super::tls_fault::TlsFault;
 
@@ -107,6 +108,7 @@ pub type Dial = Arc<dyn Fn(&str) -> std::io::Result<DuplexStream> + Send + Sync>
 #[derive(Clone, Default)]
 pub struct Security {
     pub(super) dial: Option<Dial>,
+    pub(super) restrictions: Option<Arc<Restrictions>>,
     tls: Option<Connector>,
     pub(super) sasl: Option<Arc<Sasl>>,
 }
@@ -123,6 +125,7 @@ impl Security {
     pub fn new(tls: Option<Connector>, account: Option<Account>) -> Security {
         Security {
             dial: None,
+            restrictions: None,
             tls,
             sasl: account.map(|it| Arc::new(Sasl::Password(it))),
         }
@@ -132,6 +135,7 @@ impl Security {
     pub fn with_bearer(tls: Option<Connector>, bearer: Bearer) -> Security {
         Security {
             dial: None,
+            restrictions: None,
             tls,
             sasl: Some(Arc::new(Sasl::Bearer(bearer))),
         }
@@ -143,6 +147,13 @@ impl Security {
             dial: Some(dial),
             ..Security::default()
         }
+    }
+
+    /// Applies the restrictions to every connection.
+    #[must_use]
+    pub fn restricted(mut self, restrictions: Arc<Restrictions>) -> Security {
+        self.restrictions = Some(restrictions);
+        self
     }
 
     /// Whether connections use TLS.

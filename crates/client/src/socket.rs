@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::error::ClientError;
+use super::restrictions::{Counted, Restrictions};
 use super::tls_fault::TlsFault;
 
 /// Larger responses are treated as malformed.
@@ -44,11 +45,13 @@ pub(super) struct InFlight {
     /// Notified when the last handle of the connection is dropped.
     pub(super) dropped: Notify,
     failed: Notify,
+    pub(super) restrictions: Option<Arc<Restrictions>>,
 }
 
 impl InFlight {
-    pub(super) fn new() -> InFlight {
+    pub(super) fn new(restrictions: Option<Arc<Restrictions>>) -> InFlight {
         InFlight {
+            restrictions,
             requests: Mutex::new(Ok(VecDeque::new())),
             dropped: Notify::new(),
             failed: Notify::new(),
@@ -163,7 +166,8 @@ async fn write_vectored(
 async fn read_responses(mut socket: impl AsyncRead + Unpin, waiting: &InFlight, address: String) {
     let mut buffers = Buffers::default();
     loop {
-        let answer = read_response(&mut socket, &mut buffers).await;
+        let answer =
+            read_response(&mut socket, &mut buffers, waiting.restrictions.as_deref()).await;
         let bytes = match answer {
             Ok(bytes) => bytes,
             Err(error) => return waiting.fail(lost(&address, &error)),
@@ -216,6 +220,7 @@ impl Buffers {
 async fn read_response(
     socket: &mut (impl AsyncRead + Unpin),
     buffers: &mut Buffers,
+    restrictions: Option<&Restrictions>,
 ) -> std::io::Result<Bytes> {
     let length = match socket.read_u32().await {
         Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {
@@ -240,6 +245,10 @@ async fn read_response(
             "invalid response size of {length} bytes"
         )));
     }
+    let permit = match restrictions {
+        Some(restrictions) => restrictions.admit(length).await?,
+        None => None,
+    };
     let mut bytes = buffers.take(length);
     while bytes.len() < length {
         let missing = length - bytes.len();
@@ -250,6 +259,12 @@ async fn read_response(
         }
     }
     let response = bytes.split().freeze();
+    if let Some(permit) = permit {
+        return Ok(Bytes::from_owner(Counted {
+            bytes: response,
+            _permit: permit,
+        }));
+    }
     buffers.keep(bytes, length);
     Ok(response)
 }
@@ -285,12 +300,32 @@ mod tests {
     async fn a_timeout_closes_the_socket_of_a_connection_that_is_still_held() {
         let (own, mut peer) = tokio::io::duplex(1);
         let (outgoing, queue) = mpsc::channel(1);
-        let waiting = Arc::new(InFlight::new());
+        let waiting = Arc::new(InFlight::new(None));
         serve(tokio::io::split(own), queue, &waiting, "a:1");
         waiting.fail(ClientError::TimedOut("a:1".to_owned()));
         all_tasks_exit().await;
         assert!(outgoing.is_closed());
         assert!(peer.write_all(b"x").await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_response_waits_for_the_memory_budget_and_never_exceeds_it() {
+        use futures_util::FutureExt;
+        let restrictions = Restrictions::new(150_000, Box::new(|_| Ok(())));
+        let read = |length: u32| {
+            let frame = [length.to_be_bytes().to_vec(), vec![0; length as usize]].concat();
+            read_response(
+                &mut &frame[..],
+                &mut Buffers::default(),
+                Some(&restrictions),
+            )
+            .now_or_never()
+        };
+        assert!(read(150_001).unwrap().is_err());
+        let slice = read(100_000).unwrap().unwrap().slice(..1);
+        assert!(read(100_000).is_none() && read(100).is_some());
+        drop(slice);
+        assert!(read(150_000).unwrap().is_ok());
     }
 
     #[test]

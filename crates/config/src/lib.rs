@@ -538,6 +538,11 @@ settings! {
     "remote.backup.interval.ms" remote_backup_interval_ms: u64 = 60_000, min 200 => alterable;
     /// Time for which a deleted topic stays in the bucket and can be restored.
     "remote.deleted.topic.retention.ms" remote_deleted_topic_retention_ms: u64 = 86_400_000 => alterable;
+    /// Directory of the client properties files that a mirror may name with --mirror-secret.
+    "mirror.secrets.dir" mirror_secrets_dir: Option<String> = None;
+    /// Addresses that mirrors may connect to, as a comma-separated list of HOST:PORT. A host can be
+    /// `*.DOMAIN`, and a port `*`. If unset, all addresses are allowed.
+    "mirror.allowed.addresses" mirror_allowed_addresses: Option<String> = None;
     /// Log level: error, warn, info, debug, trace, or a filter such as info,drave_raft=debug. Logs
     /// go to standard error.
     "log" log: String = "info,openraft=error".to_owned();

@@ -51,6 +51,7 @@ impl Groups {
                 group: raft_group(position),
                 replica,
                 voters: placement.first_voters(replica),
+                first_term: 0,
                 checkpoint_bytes: COORDINATOR_CHECKPOINT_BYTES,
                 purge_behind_checkpoints: Some(1),
                 commit_notice_wait: COMMIT_NOTICE_WAIT,

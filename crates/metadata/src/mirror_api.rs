@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::state::mirrors::{Credentials, Phase, Promotion, Settings};
+use crate::state::mirrors::{Credentials, Phase, Promotion, Settings, TopicState};
 
 /// A change to a mirror. Needs Alter on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -50,6 +50,25 @@ pub enum Action {
         /// Topic names.
         topics: Vec<String>,
     },
+    /// Promotes each topic when its source is quiet. Until then producers get a retriable error.
+    Arm {
+        /// Topic names.
+        topics: Vec<String>,
+        /// How long the source's log end offsets must not advance; `None` disarms the topics.
+        quiet_ms: Option<u32>,
+    },
+    /// Discards the records of some partitions, and copies them again.
+    Resync {
+        /// Topic name.
+        topic: String,
+        /// Partition indexes.
+        partitions: Vec<i32>,
+    },
+    /// Deletes the mirror with its unpromoted topics, or nothing. Also needs Delete on the topics.
+    DeleteWithTopics {
+        /// The names of all unpromoted topics.
+        topics: Vec<String>,
+    },
 }
 
 /// A question about a mirror. Needs Describe on the cluster.
@@ -71,7 +90,7 @@ pub enum Query {
 }
 
 /// The state of a mirror.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Description {
     /// The name of the mirror.
     pub name: String,
@@ -88,6 +107,61 @@ pub struct Description {
     pub problems: Vec<Problem>,
     /// The topics that the mirror has created and that still exist.
     pub topics: Vec<TopicStatus>,
+    /// `None` if the controller's version does not check readiness.
+    #[serde(default)]
+    pub readiness: Option<Readiness>,
+    /// The number of ACLs that the mirror owns and the operator does not.
+    #[serde(default)]
+    pub owned_acls: usize,
+    /// The name of the mirror's file in `mirror.secrets.dir`.
+    #[serde(default)]
+    pub secret: Option<String>,
+    /// The cluster's feature level; 0 if the broker does not report it.
+    #[serde(default)]
+    pub feature_level: u16,
+}
+
+/// The controller's latest check of whether the topics can be promoted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Readiness {
+    /// Time since the check began; `None` before the first one.
+    pub checked_ms_ago: Option<u64>,
+    /// Ordered by kind.
+    pub findings: Vec<Finding>,
+}
+
+/// An obstacle to a promotion, or a warning.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Finding {
+    /// The effect on a promotion.
+    pub kind: FindingKind,
+    /// `None` if it concerns every topic. The topic may exist only in the source.
+    pub topic: Option<String>,
+    /// The evidence and the remedy.
+    pub message: String,
+}
+
+impl Finding {
+    /// Whether the finding applies to a promotion of the selected topics.
+    pub fn concerns(&self, is_selected: impl Fn(&str) -> bool) -> bool {
+        self.topic.as_deref().is_none_or(is_selected)
+    }
+}
+
+/// The class of a [`Finding`]. A promotion allows only warnings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FindingKind {
+    /// The operator has to act.
+    Blocked,
+    /// A transaction is open. The message stays the same until it ends.
+    Transaction,
+    /// A request has failed, or a change is not copied yet.
+    Pending,
+    /// Records are not copied yet.
+    Lag,
+    /// The operator should know about it.
+    Warning,
 }
 
 /// The state of a mirrored topic.
@@ -99,6 +173,25 @@ pub struct TopicStatus {
     pub phase: Phase,
     /// By partition index; `None` if no leader has responded.
     pub partitions: Vec<Option<PartitionStatus>>,
+    /// Stops, restarts and the armed promotion.
+    #[serde(default)]
+    pub state: std::sync::Arc<TopicState>,
+}
+
+impl TopicStatus {
+    /// The indexes of the partitions that the source's data has stopped.
+    pub fn stopped(&self) -> impl Iterator<Item = i32> {
+        (0..).zip(&self.partitions).filter_map(|(index, status)| {
+            let problem = status.as_ref().and_then(|it| it.problem.as_ref());
+            (self.state.stop(index).is_some() || problem.is_some_and(|it| it.kind.stops()))
+                .then_some(index)
+        })
+    }
+
+    /// Whether an armed promotion waits for the source.
+    pub fn is_armed(&self) -> bool {
+        self.phase == Phase::Mirroring && self.state.armed_quiet_ms.is_some()
+    }
 }
 
 /// The progress of a partition, according to its leader.
@@ -160,11 +253,11 @@ pub enum ProblemKind {
     Conflict,
     /// The source topic was deleted.
     SourceDeleted,
-    /// The source was truncated or recreated.
+    /// The source was truncated or recreated, or written to after a promotion.
     Diverged,
     /// The source has deleted records that were not copied.
     RecordsDeleted,
-    /// A source batch is corrupt, too large or in an old format.
+    /// A source batch is corrupt or too large.
     InvalidBatch,
 }
 
@@ -182,11 +275,11 @@ impl ProblemKind {
 /// The result of comparing the offsets `start..next` of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verified {
-    /// The requested offset, or the greater of the two log start offsets.
+    /// The requested offset, or the first one that both sides must have.
     pub start: i64,
     /// Where the next query continues.
     pub next: i64,
-    /// The end of the copied records. A client stops at the first response's value.
+    /// The end of the records that the copy must have. A client stops at the first response's value.
     pub end: i64,
     /// Records that are equal on both sides, without transaction markers.
     pub equal_records: u64,

@@ -75,6 +75,14 @@ pub enum Service {
     RemoteRepair = 41,
     /// Queries whether a broker has an unreadable table.
     UnreadableTables = 35,
+    /// Fetches the controller's latest readiness check of a mirror.
+    MirrorReadiness = 36,
+    /// Lists a coordinator's offsets in mirrored topics.
+    MirrorStoredOffsets = 37,
+    /// Deletes copied group offsets that the source no longer has.
+    MirrorDeletedOffsets = 38,
+    /// Queries what retention would delete after a promotion.
+    MirrorPreview = 39,
 }
 
 /// A request of one broker to another. Its fields and variants are sent: never reorder them.

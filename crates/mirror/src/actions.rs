@@ -1,20 +1,24 @@
 //! Validates an operator's changes to a mirror, and submits them to the controller.
 
-use drave_auth::client_properties;
+use std::collections::BTreeSet;
+
 use drave_base::limits::MIRRORS_MAX;
 use drave_base::pattern::Pattern;
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::mirror_api::Action;
+use drave_metadata::mirror_api::{Action, Problem};
 use drave_metadata::state::command::Refusal;
-use drave_metadata::state::feature_level::MIRRORS;
-use drave_metadata::state::mirror_changes::MirrorChange;
+use drave_metadata::state::feature_level::{MIRROR_COPIES, MIRRORS};
+use drave_metadata::state::mirror_changes::{MirrorChange, MirrorError};
+use drave_metadata::state::mirror_copies::CopyId;
 use drave_metadata::state::mirrors::{Credentials, Promotion, Settings};
 use drave_metadata::state::names::topic_name_fault;
+use drave_raft::GroupId;
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use uuid::Uuid;
 
-use crate::Mirroring;
+use crate::source::Layout;
+use crate::{Mirroring, configs};
 
 impl Mirroring {
     /// Changes a mirror, and waits until the brokers have the change.
@@ -27,7 +31,8 @@ impl Mirroring {
                 Action::Create { .. } => self.check_new(name).map(|()| Uuid::new_v4())?,
                 _ => self.mirror(name)?.id,
             };
-            self.change(name, id, self.validate(name, action)?).await
+            self.change(name, id, self.validate(name, action).await?)
+                .await
         })
     }
 
@@ -50,26 +55,117 @@ impl Mirroring {
         Ok(())
     }
 
-    fn validate(&self, name: &str, action: Action) -> Result<MirrorChange, Refusal> {
+    fn check_level(&self) -> Result<(), Refusal> {
+        if self.metadata.image().feature_level < MIRROR_COPIES {
+            let message = "this needs feature level 11: run `drave cluster upgrade finalize`";
+            return Err(Refusal::new(ResponseError::UnsupportedVersion, message));
+        }
+        Ok(())
+    }
+
+    async fn check_access(
+        &self,
+        settings: &Settings,
+        credentials: &Credentials,
+    ) -> Result<(), Refusal> {
+        if credentials.secret().is_some() {
+            self.check_level()?;
+        }
+        self.security(settings, credentials)
+            .await
+            .map(drop)
+            .map_err(|it| invalid(it.to_string()))
+    }
+
+    /// Discards a copy only if its source can be read now.
+    async fn plan_resync(
+        &self,
+        name: &str,
+        topic: &str,
+        indexes: BTreeSet<i32>,
+    ) -> Result<MirrorChange, Refusal> {
+        self.check_level()?;
+        let (image, mirror) = (self.metadata.image(), self.mirror(name)?);
+        let is_own = image
+            .mirrors
+            .topics
+            .get(topic)
+            .is_some_and(|it| it.mirror == name);
+        let local = image.topics.get(topic).filter(|_| is_own);
+        let local = local.ok_or_else(|| MirrorError::UnknownTopic(topic.to_owned()))?;
+        let refuse = |why: &str| {
+            Refusal::new(
+                ResponseError::PolicyViolation,
+                format!("cannot resync topic {topic}: {why}"),
+            )
+        };
+        let failed = |problem: Problem| refuse(&problem.to_string());
+        let source = self.client(name, &mirror).await.map_err(failed)?;
+        let layout = Layout::read(&source, Some(&[topic]))
+            .await
+            .map_err(failed)?;
+        let remote = layout.original(topic, Uuid::nil());
+        let remote = remote
+            .ok_or_else(|| refuse("the source does not list it, so this may be its only copy"))?;
+        if remote.partitions.len() < local.partitions.len() {
+            return Err(refuse(
+                "it has fewer partitions in the source: delete the local topic to mirror it again",
+            ));
+        }
+        let configs = configs::read(&source, &layout, &[topic])
+            .await
+            .remove(0)
+            .complete()
+            .map_err(failed)?;
+        let mut copies = Vec::new();
+        for index in indexes {
+            let placement = local.partitions.get(index as usize);
+            let group = placement
+                .ok_or_else(|| refuse(&format!("it has no partition {index}")))?
+                .group;
+            let term = self.raft.leadership(GroupId(group)).map_or(0, |it| it.term);
+            copies.push(CopyId {
+                topic: topic.to_owned(),
+                index,
+                group,
+                term,
+            });
+        }
+        Ok(MirrorChange::Resync {
+            copies,
+            source_id: remote.topic_id,
+            configs,
+        })
+    }
+
+    async fn validate(&self, name: &str, action: Action) -> Result<MirrorChange, Refusal> {
         Ok(match action {
             Action::Create {
                 settings,
                 credentials,
             } => {
-                check(&settings, Some(&credentials))?;
+                check(&settings)?;
+                self.check_access(&settings, &credentials).await?;
                 MirrorChange::Create(settings, credentials)
             }
             Action::Update {
                 settings,
                 credentials,
             } => {
-                check(&settings, credentials.as_ref())?;
+                check(&settings)?;
                 let known = self.mirror(name)?;
                 let is_moved = known.settings.bootstrap != settings.bootstrap;
                 // Otherwise an operator could have the stored password sent to any server.
-                if is_moved && credentials.is_none() && !known.credentials.0.is_empty() {
+                let is_stored =
+                    !known.credentials.0.is_empty() && known.credentials.secret().is_none();
+                if is_moved && credentials.is_none() && is_stored {
                     return Err(invalid("new bootstrap servers need --mirror-config again"));
                 }
+                self.check_access(
+                    &settings,
+                    credentials.as_ref().unwrap_or(&known.credentials),
+                )
+                .await?;
                 MirrorChange::Update(settings, credentials)
             }
             Action::Pause => MirrorChange::Pause(true),
@@ -94,19 +190,29 @@ impl Mirroring {
                 )
             }
             Action::PromoteNow { topics } => MirrorChange::Force(topics),
+            Action::Arm { topics, quiet_ms } => {
+                self.check_level()?;
+                MirrorChange::Arm(topics, quiet_ms)
+            }
+            Action::Resync { topic, partitions } => {
+                self.plan_resync(name, &topic, BTreeSet::from_iter(partitions))
+                    .await?
+            }
+            Action::DeleteWithTopics { topics } => {
+                self.check_level()?;
+                if !topics.is_empty() && !self.config.delete_topic_enable {
+                    return Err(Refusal::new(
+                        ResponseError::TopicDeletionDisabled,
+                        "delete.topic.enable is false",
+                    ));
+                }
+                MirrorChange::DeleteWithTopics(topics)
+            }
         })
     }
 }
 
-fn check(settings: &Settings, credentials: Option<&Credentials>) -> Result<(), Refusal> {
-    for address in settings.bootstrap.split(',') {
-        let parts = address.trim().rsplit_once(':');
-        if parts.is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
-            return Err(invalid(format!(
-                "the source address `{address}` is not HOST:PORT"
-            )));
-        }
-    }
+fn check(settings: &Settings) -> Result<(), Refusal> {
     for pattern in [&settings.topics, &settings.groups]
         .into_iter()
         .chain(&settings.exclude_topics)
@@ -121,9 +227,6 @@ fn check(settings: &Settings, credentials: Option<&Credentials>) -> Result<(), R
         return Err(invalid(
             "the byte rate must be positive: pause the mirror instead",
         ));
-    }
-    if let Some(Credentials(properties)) = credentials {
-        client_properties::security(properties).map_err(|error| invalid(format!("{error:#}")))?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! offset that was committed here only if it is greater, so a group that has moved is not rewound
 //! while its consumers restart. A group with members is never changed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 
 use crate::Mirroring;
+use crate::stored_offsets::Key;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -41,13 +43,37 @@ impl PeerRequest for GroupOffsets {
     }
 }
 
+/// Also deletes copied offsets.
+#[derive(Serialize, Deserialize)]
+struct WithDeletions(GroupOffsets, BTreeSet<Key>);
+
+impl PeerRequest for WithDeletions {
+    type Response = i16;
+    const SERVICE: Service = Service::MirrorDeletedOffsets;
+
+    fn refuse(error: Option<FormatError>) -> i16 {
+        GroupOffsets::refuse(error)
+    }
+}
+
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    peer_calls::serve(
+        &broker.raft,
+        broker,
+        |broker, _, WithDeletions(offsets, obsolete)| async move {
+            offsets
+                .store(&broker, obsolete)
+                .await
+                .err()
+                .map_or(0, |error| error.code())
+        },
+    );
     peer_calls::serve(
         &broker.raft,
         broker,
         |broker, _, offsets: GroupOffsets| async move {
             offsets
-                .store(&broker)
+                .store(&broker, BTreeSet::new())
                 .await
                 .err()
                 .map_or(0, |error| error.code())
@@ -57,14 +83,32 @@ pub(crate) fn serve(broker: &Arc<Mirroring>) {
 
 impl GroupOffsets {
     /// Fails with UNKNOWN_MEMBER_ID if the offsets differ and the group has members here.
-    pub(crate) async fn send(&self, broker: &Mirroring) -> Result<(), ResponseError> {
+    pub(crate) async fn send(
+        self,
+        broker: &Mirroring,
+        obsolete: BTreeSet<Key>,
+    ) -> Result<(), ResponseError> {
         let coordinator = broker.groups.leader(&self.group)?;
-        let called = peer_calls::call(&broker.raft, coordinator, self, CALL_TIMEOUT).await;
+        let called = if obsolete.is_empty() {
+            peer_calls::call(&broker.raft, coordinator, &self, CALL_TIMEOUT).await
+        } else {
+            peer_calls::call(
+                &broker.raft,
+                coordinator,
+                &WithDeletions(self, obsolete),
+                CALL_TIMEOUT,
+            )
+            .await
+        };
         let code = called.map_err(|_| ResponseError::RequestTimedOut)?;
         ResponseError::try_from_code(code).map_or(Ok(()), Err)
     }
 
-    async fn store(self, broker: &Mirroring) -> Result<(), ResponseError> {
+    async fn store(
+        self,
+        broker: &Mirroring,
+        mut obsolete: BTreeSet<Key>,
+    ) -> Result<(), ResponseError> {
         let GroupOffsets {
             mirror,
             copy,
@@ -86,6 +130,11 @@ impl GroupOffsets {
         let renewed_before = broker.partitions.now_ms() - renewal.as_millis() as i64;
         coordinator
             .read(&group, |state| {
+                obsolete.retain(|(topic, index)| {
+                    let old =
+                        state.and_then(|it| it.offsets.topics.get(topic)?.partitions.get(index));
+                    old.is_some_and(|it| it.leader_epoch == CommittedOffset::IMPORTED_EPOCH)
+                });
                 for topic in &mut topics {
                     let known = state.and_then(|it| it.offsets.topics.get(&topic.id));
                     topic.partitions.retain(|new| {
@@ -107,12 +156,25 @@ impl GroupOffsets {
                     .phase(&it.name, it.id)
                     .is_some_and(Phase::follows_source)
         });
-        if topics.is_empty() {
+        obsolete.retain(|(id, _)| {
+            let phase = image
+                .topic_names
+                .get(id)
+                .and_then(|it| image.mirrors.phase(it, *id));
+            phase.is_some_and(Phase::follows_source)
+        });
+        if topics.is_empty() && obsolete.is_empty() {
             return Ok(());
         }
         coordinator
             .commit(&group, &Identity::default(), -1, true, topics)
-            .await
+            .await?;
+        if !obsolete.is_empty() {
+            let partitions =
+                Vec::from_iter(obsolete.into_iter().map(|(id, index)| (id, vec![index])));
+            coordinator.delete_offsets(&group, partitions).await?;
+        }
+        Ok(())
     }
 }
 

@@ -5,39 +5,48 @@
 //!
 //! - [`records`] fetches the partitions that the broker leads, and imports their batches.
 //! - [`control`] acts while the broker is the controller. It copies topics, configs, group offsets
-//!   and ACLs, and decides planned promotions.
+//!   and ACLs, and decides promotions.
+//! - [`stops`] records in the metadata that a partition has caught up or stopped.
 //! - [`completion`] carries out decided promotions. It never contacts the source.
 //!
-//! The tasks persist nothing of their own. A new leader continues at the end of the partition's
-//! log, and detects a fault of the source by the same checks as its predecessor.
+//! A new leader continues at the end of the partition's log, unless the partition has stopped.
 
 // The simulation can pause the tasks of a broker.
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
+mod access;
 mod actions;
+mod audit;
 mod completion;
+mod configs;
 mod control;
 mod group_offsets;
+mod preview;
 mod problems;
 mod progress;
 mod records;
 mod source;
 pub mod status;
+mod stops;
+mod stored_offsets;
 mod verify;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use drave_auth::audit::recorder::Recorder;
+use drave_auth::authorizer::Authorizer;
+use drave_client::Restrictions;
 use drave_config::Config;
 use drave_groups::Groups;
 use drave_metadata::state::command::{Command, Refusal};
-use drave_metadata::state::image::METADATA_GROUP;
+use drave_metadata::state::image::{Image, METADATA_GROUP};
 use drave_metadata::state::mirror_changes::{MirrorChange, MirrorError};
 use drave_metadata::state::mirrors::Mirror;
 use drave_metadata::{Metadata, done_or_refusal};
-use drave_partition::Partitions;
+use drave_partition::{Partition, Partitions};
 use drave_raft::RaftNode;
 use drave_storage::Unpoisoned;
 use tokio::task::{JoinHandle, JoinSet};
@@ -47,6 +56,11 @@ use self::progress::Progress;
 
 /// How often a task checks for new leaderships.
 const TICK: Duration = Duration::from_millis(200);
+/// How often a named secret is read again.
+const SECRET_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A topic name and a partition index.
+type Place = (String, i32);
 
 /// The mirrors, as one broker runs them.
 pub struct Mirroring {
@@ -55,9 +69,14 @@ pub struct Mirroring {
     metadata: Arc<Metadata>,
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
+    authorizer: Arc<Authorizer>,
+    audit: Arc<Recorder>,
+    restrictions: Arc<Restrictions>,
     /// By mirror id.
     progress: Mutex<BTreeMap<Uuid, Arc<Progress>>>,
     budget: records::pace::Budget,
+    /// Limits the memory of decompressed messages in old formats.
+    converting: tokio::sync::Mutex<()>,
 }
 
 /// One mirror with fixed settings and credentials. A change to either restarts its tasks.
@@ -69,9 +88,31 @@ struct Link {
 }
 
 impl Link {
+    /// Restarts the mirror's tasks whenever the file of its secret changes.
+    async fn run(self: Arc<Self>) {
+        let credentials = &self.mirror.credentials;
+        loop {
+            tracing::info!(mirror = self.name, "starting a mirror");
+            self.progress.set_sync(None);
+            let (used, mut tasks) = (self.broker.properties(credentials).await, JoinSet::new());
+            tasks.spawn(records::run(self.clone()));
+            tasks.spawn(control::run(self.clone()));
+            while self.broker.properties(credentials).await == used {
+                tokio::time::sleep(SECRET_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Whether the partition waits for a resync or a restart.
+    fn is_stopped(&self, image: &Image, replica: &Partition) -> bool {
+        let topic = image.mirrors.topics.get(&replica.topic);
+        topic.is_some_and(|it| it.state.stop(replica.index).is_some())
+            || self.progress.is_held(replica)
+    }
+
     fn is_current(&self, now: &Mirror) -> bool {
         let was = &self.mirror;
-        !now.is_paused
+        now.is_paused == was.is_paused
             && (now.id, &now.settings, &now.credentials)
                 == (was.id, &was.settings, &was.credentials)
     }
@@ -89,9 +130,14 @@ impl Mirroring {
         metadata: Arc<Metadata>,
         groups: Arc<Groups>,
         partitions: Arc<Partitions>,
+        authorizer: Arc<Authorizer>,
+        audit: Arc<Recorder>,
     ) -> (Arc<Mirroring>, JoinHandle<()>) {
         let budget = records::pace::Budget::of(&config);
         let broker = Arc::new(Mirroring {
+            restrictions: access::restrictions(&config),
+            authorizer,
+            audit,
             config,
             raft,
             metadata,
@@ -99,8 +145,11 @@ impl Mirroring {
             partitions,
             progress: Mutex::default(),
             budget,
+            converting: tokio::sync::Mutex::default(),
         });
         status::serve(&broker);
+        preview::serve(&broker);
+        stored_offsets::serve(&broker);
         group_offsets::serve(&broker);
         (broker.clone(), tokio::spawn(broker.supervise()))
     }
@@ -120,7 +169,7 @@ impl Mirroring {
                 .retain(|name, (link, _)| mirrors.get(name).is_some_and(|it| link.is_current(it)));
             (self.progress.lock().unpoisoned())
                 .retain(|id, _| mirrors.values().any(|it| it.id == *id));
-            for (name, mirror) in mirrors.iter().filter(|(_, it)| !it.is_paused) {
+            for (name, mirror) in &mirrors {
                 running
                     .entry(name.clone())
                     .or_insert_with(|| self.start_link(name, mirror));
@@ -138,11 +187,11 @@ impl Mirroring {
             mirror: mirror.clone(),
             progress: self.progress_of(mirror),
         });
-        tracing::info!(mirror = name, "starting a mirror");
-        link.progress.set_sync(None);
         let mut tasks = JoinSet::new();
-        tasks.spawn(records::run(link.clone()));
-        tasks.spawn(control::run(link.clone()));
+        tasks.spawn(stops::run(self.clone(), name.to_owned(), mirror.clone()));
+        if !mirror.is_paused {
+            tasks.spawn(link.clone().run());
+        }
         (link, tasks)
     }
 
@@ -171,11 +220,34 @@ impl Mirroring {
     }
 
     async fn change(&self, name: &str, id: Uuid, change: MirrorChange) -> Result<(), Refusal> {
-        let (name, change) = (name.to_owned(), Box::new(change));
-        done_or_refusal(
-            self.metadata
-                .submit(Command::Mirror { name, id, change })
-                .await,
-        )
+        match change {
+            MirrorChange::SetAcls(_) | MirrorChange::Delete | MirrorChange::DeleteWithTopics(_) => {
+                self.change_audited(name, id, change).await
+            }
+            _ => submit(&self.metadata, name, id, change).await,
+        }
     }
+}
+
+async fn submit(
+    metadata: &Metadata,
+    name: &str,
+    id: Uuid,
+    change: MirrorChange,
+) -> Result<(), Refusal> {
+    // A deposed controller's view of the source can be arbitrarily old.
+    let is_decision = matches!(
+        change,
+        MirrorChange::Decide(..) | MirrorChange::PromoteArmed(_) | MirrorChange::SetAcls(_)
+    );
+    let command = Command::Mirror {
+        name: name.to_owned(),
+        id,
+        change: Box::new(change),
+    };
+    done_or_refusal(if is_decision {
+        metadata.submit_as_controller(command).await
+    } else {
+        metadata.submit(command).await
+    })
 }

@@ -4,9 +4,10 @@ use std::fmt::Display;
 
 use drave_client::ClientError;
 use drave_metadata::mirror_api::{Problem, ProblemKind};
+use drave_metadata::state::mirrors::Stop;
 use kafka_protocol::ResponseError;
 
-const START_AGAIN: &str = "delete the local topic to mirror it again, or keep its records with `drave mirror promote --now`";
+const START_AGAIN: &str = "copy the partition again with `drave mirror resync`, or keep its records: raise its retention here and run `drave mirror promote --now`";
 const NEW_CREDENTIALS: &str =
     "correct the client properties with `drave mirror update --mirror-config`";
 
@@ -64,12 +65,54 @@ pub(crate) fn conflict(message: impl Display, remedy: &str) -> Problem {
 
 pub(crate) fn source_deleted(end: i64) -> Problem {
     let message = format!("the source topic no longer exists, and the copy ends at offset {end}");
-    let remedy = "delete the local topic, or keep its records with `drave mirror promote --now`";
+    let remedy = "delete the local topic, or keep its records: raise its retention here and run `drave mirror promote --now`";
     new(ProblemKind::SourceDeleted, message, remedy)
 }
 
 pub(crate) fn diverged(message: impl Display) -> Problem {
     new(ProblemKind::Diverged, message, START_AGAIN)
+}
+
+/// The stop for a problem after which the source could look like a continuation of the copy.
+pub(crate) fn to_stop(problem: &Problem) -> Option<Stop> {
+    match problem.kind {
+        ProblemKind::Diverged => Some(Stop::Diverged(problem.message.clone())),
+        ProblemKind::RecordsDeleted => Some(Stop::RecordsDeleted(problem.message.clone())),
+        _ => None,
+    }
+}
+
+pub(crate) fn of_stop(stop: &Stop) -> Problem {
+    match stop {
+        Stop::Diverged(message) => diverged(message),
+        Stop::RecordsDeleted(message) => new(ProblemKind::RecordsDeleted, message, START_AGAIN),
+    }
+}
+
+pub(crate) fn late_writes(topic: &str, index: i32, end: i64) -> Problem {
+    let message = format!(
+        "{topic}-{index} was promoted at offset {end}, and only the source has the later writes"
+    );
+    let remedy = "move the source's remaining producers, and produce those records again here";
+    new(ProblemKind::Diverged, message, remedy)
+}
+
+pub(crate) fn more_partitions(topic: &str) -> Problem {
+    let remedy = "let the mirror add them, or after a promotion produce their records again here";
+    new(
+        ProblemKind::Diverged,
+        format!("topic {topic} has more partitions in the source"),
+        remedy,
+    )
+}
+
+pub(crate) fn secret(fault: impl Display) -> Problem {
+    let remedy = "check the file in mirror.secrets.dir on every broker";
+    new(
+        ProblemKind::Authentication,
+        format!("cannot use the mirror's secret: {fault}"),
+        remedy,
+    )
 }
 
 pub(crate) fn truncated(source_end: i64, end: i64) -> Problem {
@@ -103,7 +146,7 @@ pub(crate) fn marker_removed(first_offset: i64) -> Problem {
 
 pub(crate) fn invalid_batch(offset: i64, fault: impl Display) -> Problem {
     let remedy = "move the source partition's leadership to an intact replica, or delete the \
-                  batch there with DeleteRecords and then delete the local topic";
+                  batch there with DeleteRecords and then run `drave mirror resync`";
     new(
         ProblemKind::InvalidBatch,
         format!("the source batch at offset {offset} {fault}"),

@@ -1,18 +1,24 @@
 //! What one broker's tasks have observed about a mirror. Not persisted.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 
-use drave_metadata::mirror_api::Problem;
+use drave_metadata::mirror_api::{Finding, Problem};
+use drave_metadata::state::mirrors::Stop;
 use drave_partition::Partition;
 use drave_raft::GroupId;
 use drave_storage::Unpoisoned;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// The time and the problems of the controller's latest pass.
-pub(crate) type SyncReport = (Instant, Vec<Problem>);
+/// The controller's latest pass.
+pub(crate) struct SyncReport {
+    pub started: Instant,
+    pub finished: Instant,
+    pub problems: Vec<Problem>,
+    pub findings: Vec<Finding>,
+}
 
 #[derive(Default)]
 pub(crate) struct Progress {
@@ -21,8 +27,10 @@ pub(crate) struct Progress {
     pub offset_copies: AtomicU64,
     /// The controller term and number of the newest copy received. Read-locked while one is stored.
     pub newest_copy: tokio::sync::RwLock<(u64, u64)>,
+    /// Notified when a partition stops, or catches up for the first time.
+    pub has_events: tokio::sync::Notify,
     partitions: Mutex<BTreeMap<GroupId, Observed>>,
-    sync: Mutex<Option<SyncReport>>,
+    sync: Mutex<Option<Arc<SyncReport>>>,
 }
 
 /// A source partition.
@@ -32,6 +40,8 @@ pub(crate) struct Observed {
     pub end: Option<(i64, Instant)>,
     pub caught_up_at: Option<Instant>,
     pub problem: Option<Problem>,
+    /// A stop that may not be durable yet, and the end of the local log if it depends on that.
+    pub held: Option<(Stop, Option<i64>)>,
 }
 
 impl Progress {
@@ -48,8 +58,37 @@ impl Progress {
         let (mut partitions, now) = (self.partitions.lock().unpoisoned(), Instant::now());
         let observed = partitions.entry(replica.group()).or_default();
         observed.end = Some((source_end, now));
-        if fetched_end >= source_end {
-            observed.caught_up_at = Some(now);
+        if fetched_end >= source_end && observed.caught_up_at.replace(now).is_none() {
+            self.has_events.notify_one();
+        }
+    }
+
+    pub(crate) fn hold(&self, replica: &Partition, stop: Stop, end: Option<i64>) {
+        let mut partitions = self.partitions.lock().unpoisoned();
+        partitions
+            .entry(replica.group())
+            .or_default()
+            .held
+            .get_or_insert((stop, end));
+        self.has_events.notify_one();
+    }
+
+    pub(crate) fn is_held(&self, replica: &Partition) -> bool {
+        let partitions = self.partitions.lock().unpoisoned();
+        partitions
+            .get(&replica.group())
+            .is_some_and(|it| it.held.is_some())
+    }
+
+    /// Forgets a stop that was derived from an outdated log.
+    pub(crate) fn release(&self, replica: &Partition) {
+        if let Some(it) = self
+            .partitions
+            .lock()
+            .unpoisoned()
+            .get_mut(&replica.group())
+        {
+            (it.held, it.problem) = (None, None);
         }
     }
 
@@ -79,11 +118,11 @@ impl Progress {
             .retain(|group, _| is_led(group));
     }
 
-    pub(crate) fn sync(&self) -> Option<SyncReport> {
+    pub(crate) fn sync(&self) -> Option<Arc<SyncReport>> {
         self.sync.lock().unpoisoned().clone()
     }
 
-    pub(crate) fn set_sync(&self, report: Option<SyncReport>) {
+    pub(crate) fn set_sync(&self, report: Option<Arc<SyncReport>>) {
         *self.sync.lock().unpoisoned() = report;
     }
 }

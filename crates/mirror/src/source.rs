@@ -3,24 +3,25 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drave_auth::client_properties;
 use drave_client::{Cluster, Connection, topic_name};
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirrors::Mirror;
+use drave_protocol::legacy;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    BrokerId, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+    BrokerId, FetchRequest, ListOffsetsRequest, MetadataRequest, OffsetForLeaderEpochRequest,
 };
 use uuid::Uuid;
 
-use crate::problems;
+use crate::{Mirroring, problems};
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Allows for a large response on a slow link.
@@ -37,27 +38,41 @@ thread_local! {
 }
 
 #[cfg(feature = "simulation")]
-impl crate::Mirroring {
+impl Mirroring {
     /// Connects all mirrors of this thread to a simulated source.
     pub fn simulate_source(dial: drave_client::Dial) {
         DIAL.set(Some(dial));
     }
 }
 
-/// Returns a client of a mirror's source, which connects on first use.
-pub(crate) fn client(name: &str, mirror: &Mirror) -> Result<Cluster, Problem> {
-    let security = client_properties::security(&mirror.credentials.0);
-    let security = security.map_err(|error| problems::authentication(format!("{error:#}")))?;
-    #[cfg(feature = "simulation")]
-    let security =
-        (DIAL.with_borrow(Clone::clone)).map_or(security, drave_client::Security::dialed);
-    let client_id = format!("drave-mirror-{name}");
-    Ok(Cluster::secured(
-        &mirror.settings.bootstrap,
-        &client_id,
-        REQUEST_TIMEOUT,
-        security,
-    ))
+impl Mirroring {
+    /// Converts the messages in old formats.
+    pub(crate) async fn convert(&self, data: &mut PartitionData) -> Result<(), Problem> {
+        if let Some(records) = data.records.take_if(|it| legacy::is_in(it)) {
+            let _one_at_a_time = self.converting.lock().await;
+            let converted = self
+                .partitions
+                .run_blocking(move || Ok(legacy::convert(&records)))
+                .await;
+            data.records = Some(converted.map_err(problems::local)?.into());
+        }
+        Ok(())
+    }
+
+    /// Returns a client of a mirror's source, which connects on first use.
+    pub(crate) async fn client(&self, name: &str, mirror: &Mirror) -> Result<Cluster, Problem> {
+        let security = self.security(&mirror.settings, &mirror.credentials).await?;
+        #[cfg(feature = "simulation")]
+        let security =
+            (DIAL.with_borrow(Clone::clone)).map_or(security, drave_client::Security::dialed);
+        let client_id = format!("drave-mirror-{name}");
+        Ok(Cluster::secured(
+            &mirror.settings.bootstrap,
+            &client_id,
+            REQUEST_TIMEOUT,
+            security,
+        ))
+    }
 }
 
 /// The source's metadata.
@@ -131,6 +146,27 @@ impl Layout {
         })
     }
 
+    /// Whether no reachable broker knows the topic. One broker's metadata can be incomplete.
+    pub(crate) async fn confirm_deletion(&self, source: &Cluster, topic: &str) -> bool {
+        let wanted = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
+        let request = MetadataRequest::default()
+            .with_topics(Some(vec![wanted]))
+            .with_allow_auto_topic_creation(false);
+        let unknown = ResponseError::UnknownTopicOrPartition.code();
+        for id in &self.brokers {
+            if let Ok(broker) = source.broker(*id).await
+                && let Ok(response) = broker.call(&request, REQUEST_TIMEOUT).await
+                && response
+                    .topics
+                    .iter()
+                    .any(|it| it.name == Some(topic_name(topic)) && it.error_code != unknown)
+            {
+                return false;
+            }
+        }
+        true
+    }
+
     /// The topic with this name, unless it is unavailable or was recreated.
     pub(crate) fn original(&self, topic: &str, source_id: Uuid) -> Option<&MetadataResponseTopic> {
         (self.topics.get(topic)).filter(|it| it.error_code == 0 && is_same(it, source_id))
@@ -147,6 +183,8 @@ pub(crate) enum Bound {
     Start,
     Stable,
     End,
+    /// The first record with at least this timestamp; `i64::MAX` if there is none.
+    Time(i64),
 }
 
 /// Lists an offset of each partition, in order.
@@ -158,6 +196,7 @@ pub(crate) async fn offsets(
     let timestamp = match bound {
         Bound::Start => drave_client::EARLIEST,
         Bound::Stable | Bound::End => drave_client::LATEST,
+        Bound::Time(timestamp) => timestamp,
     };
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for remote in remotes {
@@ -199,6 +238,7 @@ pub(crate) async fn offsets(
         remote.check(partition.error_code)?;
         Some(partition.offset)
             .filter(|it| *it >= 0)
+            .or(matches!(bound, Bound::Time(_)).then_some(i64::MAX))
             .ok_or_else(missing)
     });
     Ok(offsets.collect())

@@ -5,19 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drave_metadata::mirror_api::{Description, PartitionStatus, Problem, TopicStatus};
+use drave_metadata::mirror_api::{Description, PartitionStatus, Problem, Readiness, TopicStatus};
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
 use drave_metadata::state::command::Refusal;
+use drave_metadata::state::feature_level::MIRROR_COPIES;
+use drave_metadata::state::image::METADATA_GROUP;
 use drave_metadata::state::mirror_changes::MirrorError;
+use drave_metadata::state::mirrors::{Stop, TopicState};
 use drave_partition::Partition;
 use drave_raft::FormatError;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::Mirroring;
 use crate::progress::Observed;
+use crate::{Mirroring, problems};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// An older response of the source does not prove that a partition is still caught up.
@@ -56,7 +59,34 @@ impl PeerRequest for Request {
     }
 }
 
+/// Holds the name of a mirror. Sent to the controller.
+#[derive(Serialize, Deserialize)]
+struct ReadinessRequest(String);
+
+impl PeerRequest for ReadinessRequest {
+    type Response = Readiness;
+    const SERVICE: Service = Service::MirrorReadiness;
+
+    fn refuse(_: Option<FormatError>) -> Readiness {
+        Readiness::default()
+    }
+}
+
 pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    peer_calls::serve(
+        &broker.raft,
+        broker,
+        |broker, _, ReadinessRequest(name)| async move {
+            let sync = broker
+                .mirror(&name)
+                .ok()
+                .and_then(|it| broker.progress_of(&it).sync());
+            sync.map_or_else(Readiness::default, |it| Readiness {
+                checked_ms_ago: Some(ms_since(it.started)),
+                findings: it.findings.clone(),
+            })
+        },
+    );
     peer_calls::serve(
         &broker.raft,
         broker,
@@ -84,14 +114,19 @@ impl Mirroring {
                         .map(|(replica, leader_epoch)| Led {
                             group: replica.group().0,
                             leader_epoch,
-                            status: partition_status(&replica, progress.of(&replica), now_ms),
+                            status: partition_status(
+                                &replica,
+                                &topic.state,
+                                progress.of(&replica),
+                                now_ms,
+                            ),
                         });
                 Some((name.clone(), led.collect()))
             });
         let sync = self.controller_term().and(progress.sync());
         LocalStatus {
             fetched_bytes: progress.fetched_bytes.load(Ordering::Relaxed),
-            sync: sync.map(|(at, problems)| (ms_since(at), problems)),
+            sync: sync.map(|it| (ms_since(it.finished), it.problems.clone())),
             topics: topics.collect(),
         }
     }
@@ -107,14 +142,39 @@ impl Mirroring {
                 return Err(Refusal::new(ResponseError::LeaderNotAvailable, message));
             }
             if !name.is_empty() {
-                return Ok(vec![self.gather(name).await?]);
+                return Ok(vec![self.describe_one(name).await?]);
             }
             let image = self.metadata.image();
-            let all = join_all(image.mirrors.by_name.keys().map(|name| self.gather(name)));
+            let all = join_all(
+                image
+                    .mirrors
+                    .by_name
+                    .keys()
+                    .map(|name| self.describe_one(name)),
+            );
             Ok(all.await.into_iter().flatten().collect())
         })
     }
 
+    async fn describe_one(&self, name: &str) -> Result<Description, MirrorError> {
+        let checked = async {
+            let Some(controller) = self.raft.leadership(METADATA_GROUP) else {
+                return Some(Readiness::default());
+            };
+            let request = ReadinessRequest(name.to_owned());
+            peer_calls::call(&self.raft, controller.leader.broker, &request, CALL_TIMEOUT)
+                .await
+                .ok()
+        };
+        let (checked, description) = join(checked, self.gather(name)).await;
+        let is_supported = self.metadata.image().feature_level >= MIRROR_COPIES;
+        Ok(Description {
+            readiness: checked.or(is_supported.then(Readiness::default)),
+            ..description?
+        })
+    }
+
+    /// Omits the readiness.
     pub(crate) async fn gather(&self, name: &str) -> Result<Description, MirrorError> {
         let image = self.metadata.image();
         let mirror = image
@@ -141,13 +201,18 @@ impl Mirroring {
             Some(TopicStatus {
                 name: name.clone(),
                 phase: topic.phase,
+                state: topic.state.clone(),
                 partitions,
             })
         });
         let (synced_ms_ago, problems) = sync.unzip();
         Ok(Description {
             name: name.to_owned(),
-            settings: mirror.settings.clone(),
+            settings: mirror.settings.clone().redacted(),
+            readiness: None,
+            owned_acls: mirror.acls.difference(&mirror.state.operator_acls).count(),
+            secret: mirror.credentials.secret().map(str::to_owned),
+            feature_level: image.feature_level.0,
             paused: mirror.is_paused,
             promotion: mirror.promotion.clone(),
             synced_ms_ago,
@@ -157,7 +222,19 @@ impl Mirroring {
     }
 }
 
-fn partition_status(replica: &Partition, observed: Observed, now_ms: i64) -> PartitionStatus {
+pub(crate) fn partition_status(
+    replica: &Partition,
+    state: &TopicState,
+    observed: Observed,
+    now_ms: i64,
+) -> PartitionStatus {
+    let is_first = state.is_first(replica.index) && observed.caught_up_at.is_none();
+    let problem = match (state.stop(replica.index), &observed.held) {
+        // The partition is about to restart.
+        (None, Some((Stop::RecordsDeleted(_), _))) if is_first => None,
+        (Some(stop), _) | (None, Some((stop, _))) => Some(problems::of_stop(stop)),
+        (None, None) => observed.problem,
+    };
     let shared = replica.view.read();
     let import = shared.import.as_deref();
     let ended = import.and_then(|it| it.ended.as_ref());
@@ -184,7 +261,7 @@ fn partition_status(replica: &Partition, observed: Observed, now_ms: i64) -> Par
         contact_ms_ago: contact.map(ms_since),
         transactions: ended.map_or_else(|| shared.open_transactions(), |it| it.aborted.clone()),
         import_ended: ended.is_some(),
-        problem: observed.problem.filter(|_| ended.is_none()),
+        problem: problem.filter(|_| ended.is_none()),
     }
 }
 

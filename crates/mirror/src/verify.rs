@@ -26,6 +26,7 @@ use kafka_protocol::ResponseError;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::source::{self, Bound, Layout, Remote};
+use crate::status::partition_status;
 use crate::{Mirroring, problems};
 
 /// A query returns after this long, and the client continues with another one.
@@ -81,26 +82,73 @@ impl Mirroring {
                 end,
                 ..Verified::default()
             };
+            let status = partition_status(
+                &replica,
+                &mirrored.state,
+                self.progress_of(&mirror).of(&replica),
+                0,
+            );
             let compared = async {
-                let source = source::client(name, &mirror)?;
+                if let Some(problem) = status.problem.filter(|it| it.kind.stops()) {
+                    verified.next = end;
+                    return Err(problem);
+                }
+                let source = self.client(name, &mirror).await?;
                 let layout = Layout::read(&source, Some(&[topic])).await?;
                 let remote = layout.find(topic, mirrored.source_id, index, end)?;
+                if layout.topics[topic].partitions.len() > known.partitions.len() {
+                    return Err(problems::more_partitions(topic));
+                }
                 let leader = source.broker(remote.leader).await.map_err(problems::of)?;
                 let is_compacted = known.settings.compaction.is_some();
+                let source_end = source::offset(&leader, &remote, Bound::End).await?;
+                let source_start = source::offset(&leader, &remote, Bound::Start).await?;
+                if ended.is_none() {
+                    let first = from.max(source_start);
+                    verified.end = end.max(source_end);
+                    if first < start && source_end >= end {
+                        verified.next = first;
+                        return Err(problems::diverged(format!(
+                            "the copy starts at offset {start}"
+                        )));
+                    }
+                    if source_start > replica.view.log_end()
+                        && end > 0
+                        && !mirrored.state.is_first(index)
+                    {
+                        verified.next = end;
+                        return Err(problems::records_deleted(end, source_start));
+                    }
+                }
+                verified.start = start.max(source_start);
+                verified.next = verified.start;
                 self.compare_ranges(
                     (&leader, &remote),
                     (&replica, read_tier),
                     is_compacted,
+                    (source_end, end),
                     &mut verified,
                 )
-                .await
+                .await?;
+                // The client waits for a running mirror to copy the rest.
+                if verified.difference.is_none() && verified.next >= end && source_end > end {
+                    if ended.is_some() {
+                        return Err(problems::late_writes(topic, index, end));
+                    } else if mirror.is_paused {
+                        return Err(problems::conflict(
+                            format!("the copy ends at offset {end} of {source_end}"),
+                            "resume the mirror",
+                        ));
+                    }
+                }
+                Ok(())
             };
             match compared.await {
                 Ok(()) => {}
-                Err(Problem { kind, message, .. }) if kind.stops() => {
+                Err(problem) if problem.kind.stops() => {
                     verified.difference = Some(Difference {
                         offset: verified.next,
-                        reason: message,
+                        reason: problem.to_string(),
                     });
                 }
                 Err(problem) => {
@@ -115,31 +163,65 @@ impl Mirroring {
         })
     }
 
+    /// Identifies a source topic that has no id: its oldest records in `offsets` must be in the copy.
+    pub(crate) async fn has_common_records(
+        &self,
+        (leader, remote): (&Connection, &Remote),
+        replica: &Arc<Partition>,
+        offsets: Range<i64>,
+    ) -> Result<bool, Problem> {
+        let mut fetched = source::fetch(leader, &[(remote, offsets.start)], READ_BYTES, 0).await?;
+        let mut data = fetched.partitions.remove(0).unwrap_or_default();
+        remote.check(data.error_code)?;
+        self.convert(&mut data).await?;
+        let theirs = data.records.filter(|it| !it.is_empty());
+        let theirs =
+            theirs.ok_or_else(|| problems::unavailable("the source has returned no records"))?;
+        let first = Batches::of(&theirs).find(|it| it.record_count() > 0 && !it.is_control());
+        let Some(offset) = first
+            .map(|it| it.base_offset().max(offsets.start))
+            .filter(|it| *it < offsets.end)
+        else {
+            return Ok(false);
+        };
+        let replica = replica.clone();
+        let compared = self.partitions.run_blocking(move || {
+            let range = ReadRange {
+                offset,
+                bytes_max: READ_BYTES,
+                at_least_one: true,
+                isolation: Isolation::ReadUncommitted,
+            };
+            let (ours, mut counts) = (
+                replica.log.read(range)?.chunks.concat(),
+                Verified::default(),
+            );
+            let compacted = Compacted {
+                in_source: true,
+                here_before: i64::MAX,
+            };
+            Ok(compare(
+                [&theirs, &ours],
+                offset..offsets.end,
+                compacted,
+                &mut counts,
+            )
+            .is_ok()
+                && counts.equal_records > 0)
+        });
+        compared.await.map_err(problems::local)
+    }
+
     async fn compare_ranges(
         &self,
         (leader, remote): (&Connection, &Remote),
         (replica, read_tier): (&Arc<Partition>, &ReadTier<'_>),
         in_source: bool,
+        (source_end, copied_end): (i64, i64),
         verified: &mut Verified,
     ) -> Result<(), Problem> {
-        let source_end = source::offset(leader, remote, Bound::End).await?;
-        let source_start = source::offset(leader, remote, Bound::Start).await?;
-        let copied = replica.view.log_end();
-        if source_start > copied
-            && replica
-                .view
-                .read()
-                .import
-                .as_ref()
-                .is_some_and(|it| it.ended.is_none())
-        {
-            verified.next = copied;
-            return Err(problems::records_deleted(copied, source_start));
-        }
-        verified.start = verified.start.max(source_start);
-        verified.next = verified.start;
         let started = Instant::now();
-        while verified.next < verified.end
+        while verified.next < copied_end
             && verified.difference.is_none()
             && started.elapsed() < QUERY_TIME
         {
@@ -157,7 +239,7 @@ impl Mirroring {
             sleep(fetched.throttle.min(5 * QUERY_TIME)).await;
             // After a deletion on either side, the next query starts at the new log start offset.
             let is_retained = |code| code != ResponseError::OffsetOutOfRange.code();
-            let Some(data) = fetched
+            let Some(mut data) = fetched
                 .partitions
                 .remove(0)
                 .filter(|it| is_retained(it.error_code))
@@ -165,6 +247,7 @@ impl Mirroring {
                 break;
             };
             remote.check(data.error_code)?;
+            self.convert(&mut data).await?;
             let theirs = data.records.unwrap_or_default();
             let Some(end) = end_of(&theirs).filter(|end| *end > offset) else {
                 // A source can be loading remote records. An error would discard the progress.
@@ -195,7 +278,7 @@ impl Mirroring {
                     .compacted_offset()
                     .max(sparse_end.filter(|_| in_source))
                     .unwrap_or(0);
-                result.next = end.min(end_of(&ours).unwrap_or(offset)).min(result.end);
+                result.next = end.min(end_of(&ours).unwrap_or(offset)).min(copied_end);
                 let compacted = Compacted {
                     in_source,
                     here_before,
@@ -240,7 +323,8 @@ fn compare(
         offset,
         reason: reason.to_owned(),
     };
-    for (base_offset, pair) in pairs {
+    let mut digests: BTreeMap<i64, [Option<u64>; 2]> = BTreeMap::new();
+    while let Some((base_offset, pair)) = pairs.pop_first() {
         let weight = u64::from(!pair.iter().flatten().any(Batch::is_control));
         if let [Some(theirs), Some(ours)] = pair {
             if base_offset >= range.start
@@ -251,13 +335,12 @@ fn compare(
             }
             if ours.record_count() > 0
                 && theirs.record_count() > 0
-                && (theirs.producer_id(), theirs.offset_count())
-                    != (ours.producer_id(), ours.offset_count())
+                && (theirs.producer_id() != ours.producer_id()
+                    || (theirs.leader_epoch() >= 0 && theirs.offset_count() != ours.offset_count()))
             {
                 return Err(differs(base_offset.max(range.start), "the batches differ"));
             }
         }
-        let mut digests: BTreeMap<i64, [Option<u64>; 2]> = BTreeMap::new();
         for (side, batch) in pair.iter().enumerate() {
             let Some(batch) = batch else { continue };
             let records = record_digests::of(batch.bytes)
@@ -271,7 +354,12 @@ fn compare(
                 digests.entry(offset).or_default()[side] = Some(digest);
             }
         }
-        for (offset, digests) in digests.into_iter().filter(|it| range.contains(&it.0)) {
+        // Compaction changes the bounds of messages in the old formats, so batches can overlap.
+        let later = digests.split_off(pairs.keys().next().unwrap_or(&i64::MAX));
+        for (offset, digests) in std::mem::replace(&mut digests, later)
+            .into_iter()
+            .filter(|it| range.contains(&it.0))
+        {
             match digests {
                 [theirs, ours] if theirs == ours => counts.equal_records += weight,
                 [None, _] if compacted.in_source => counts.compacted_records += weight,

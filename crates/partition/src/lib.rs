@@ -303,6 +303,8 @@ pub struct Partitions {
     peers: watch::Receiver<Vec<PeerStatus>>,
     registry: ArcSwap<Registry>,
     lease_renewers: follower_fetch::Renewers,
+    /// Set at shutdown.
+    declines_leases: AtomicBool,
     store_read_permits: Arc<Semaphore>,
     /// One permit per processor.
     cpu_permits: Arc<Semaphore>,
@@ -339,6 +341,7 @@ impl Partitions {
             prefetcher: prefetch::Prefetcher::new(memory.read_ahead, store.never_blocks()),
             registry: ArcSwap::default(),
             lease_renewers: follower_fetch::Renewers::default(),
+            declines_leases: AtomicBool::new(false),
             store_read_permits: Arc::new(Semaphore::new(STORE_READS_MAX)),
             cpu_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, usize::from),

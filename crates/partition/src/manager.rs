@@ -71,6 +71,8 @@ struct Placed {
     placement: Placement,
     /// The one here.
     replica: ReplicaId,
+    /// See [`GroupSpec::first_term`].
+    first_term: u64,
 }
 
 pub(crate) struct Manager {
@@ -151,7 +153,7 @@ impl Manager {
             }
             if let Some(topic) = change.now {
                 for (index, placement) in topic.partitions.iter().enumerate() {
-                    self.place(topic, index as i32, placement);
+                    self.place(image, topic, index as i32, placement);
                     changed.insert(GroupId(placement.group));
                 }
             }
@@ -204,7 +206,7 @@ impl Manager {
     }
 
     /// Stores the placement of a partition, if it is on this broker.
-    fn place(&mut self, topic: &Topic, index: i32, placement: &Placement) {
+    fn place(&mut self, image: &Image, topic: &Topic, index: i32, placement: &Placement) {
         let local = self.raft.replica();
         let group = GroupId(placement.group);
         if let Some(replica) = placement.replica_on(local) {
@@ -216,6 +218,7 @@ impl Manager {
                 index,
                 placement: placement.clone(),
                 replica,
+                first_term: image.mirrors.first_term(&topic.name, index),
             };
             self.placed.insert(group, placed);
         } else if placement.is_on(local.broker) {
@@ -304,6 +307,7 @@ impl Manager {
                 group,
                 replica: placed.replica,
                 voters: placed.placement.first_voters(placed.replica),
+                first_term: placed.first_term,
                 checkpoint_bytes: CHECKPOINT_BYTES,
                 purge_behind_checkpoints: None,
                 commit_notice_wait: COMMIT_NOTICE_WAIT,

@@ -26,11 +26,11 @@ pub struct TopicHandle {
     pub topic: Arc<Topic>,
     /// Only brokers write to it.
     pub is_protected: bool,
-    /// Set if a mirror has created the topic.
+    /// Set if a mirror has created the topic. An armed topic counts as draining.
     pub mirror_phase: Option<Phase>,
     /// Whether only a restore may write to it.
     pub is_restoring: bool,
-    /// Effective configs.
+    /// Effective configs. A mirrored topic has no retention: only its source trims it.
     pub settings: TopicSettings,
     /// By partition index.
     pub partitions: Vec<Arc<PartitionSlot>>,
@@ -183,9 +183,9 @@ impl Registry {
         let handle = |topic: &Arc<Topic>| TopicHandle {
             topic: Arc::clone(topic),
             is_protected: topic.is_internal() || is_protected(config, &topic.name),
-            mirror_phase: image.mirrors.phase(&topic.name, topic.id),
+            mirror_phase: image.mirrors.phase_for_producers(&topic.name, topic.id),
             is_restoring: image.remote.is_restoring(&topic.name, topic.id),
-            settings: TopicSettings::of(topic, image, config),
+            settings: effective_settings(topic, image, config),
             partitions: slots(topic, open),
         };
         if image.offsets_topic != self.image.offsets_topic {
@@ -236,6 +236,15 @@ impl Registry {
             .insert(topic.topic.name.clone(), Arc::clone(&topic));
         self.by_id.insert(topic.topic.id, topic);
     }
+}
+
+fn effective_settings(topic: &Topic, image: &Image, config: &Config) -> TopicSettings {
+    let mut settings = TopicSettings::of(topic, image, config);
+    let phase = image.mirrors.phase(&topic.name, topic.id);
+    if phase.is_some_and(|it| it != Phase::Promoted) {
+        (settings.retention_ms, settings.retention_bytes) = (None, None);
+    }
+    settings
 }
 
 fn slots(topic: &Topic, open: &HashMap<GroupId, Arc<Partition>>) -> Vec<Arc<PartitionSlot>> {

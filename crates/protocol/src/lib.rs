@@ -18,6 +18,7 @@ pub mod gap;
 pub mod header;
 pub mod inspect;
 pub mod keys;
+pub mod legacy;
 pub mod limits;
 pub mod marker;
 mod message_codec;

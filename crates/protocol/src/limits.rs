@@ -13,6 +13,8 @@ pub const UNPACKED_BYTES_FREE: u64 = 16 * MIB;
 pub const UNPACKED_RATIO_MAX: u64 = 256;
 /// … but not to more than this.
 pub const UNPACKED_BYTES_MAX: u64 = 1024 * MIB;
+/// Decompressed bytes of a message in format v0 or v1, which is converted in memory.
+pub(crate) const LEGACY_UNPACKED_BYTES_MAX: u64 = 32 * MIB;
 /// Binary logarithm of the window of zstd when batches are compressed again. With more, its highest levels take up to
 /// 700 MB, and decoders need not support it (RFC 8878).
 pub const ZSTD_WINDOW_LOG_MAX: u32 = 23;

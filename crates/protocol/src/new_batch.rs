@@ -93,7 +93,7 @@ impl NewBatch {
     }
 }
 
-fn write_nullable(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
+pub(crate) fn write_nullable(bytes: Option<&[u8]>, into: &mut Vec<u8>) {
     write_varint(bytes.map_or(-1, |bytes| bytes.len() as i64), into);
     into.extend_from_slice(bytes.unwrap_or_default());
 }

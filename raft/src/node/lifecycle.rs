@@ -29,6 +29,7 @@ use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
 use crate::replica::votes::Votes;
 use crate::replication::confirmations::Confirmations;
+use crate::replication::messages::{RaftVote, encode_vote};
 use crate::replication::network::Network;
 use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
@@ -52,6 +53,8 @@ pub struct GroupSpec {
     /// and stand for election in this order until [`crate::Replica::set_placement`] changes it.
     /// Empty on every other replica, which waits until the leader adds it.
     pub voters: Vec<ReplicaId>,
+    /// A new group's leaders have higher terms than this. Usually 0.
+    pub first_term: u64,
     /// Bytes of log between two retained checkpoints. Others in between shorten a restart.
     pub checkpoint_bytes: u64,
     /// Each retained checkpoint purges the log up to the one `n` checkpoints before it. `None`:
@@ -143,6 +146,10 @@ async fn open(
         }
         let is_new = state.last.is_none() && !founders.is_empty();
         if is_new {
+            if spec.first_term > 0 && state.vote.is_none() {
+                let vote = RaftVote::new(spec.first_term, spec.replica);
+                stored.submit(Write::Vote(encode_vote(&vote)), None);
+            }
             // All founders write the same first entry, so that any majority of them can elect a
             // leader.
             let first = membership_entry(0, 0, founders)?;

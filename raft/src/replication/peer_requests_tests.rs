@@ -123,6 +123,7 @@ pub(super) async fn start_pair(
         group: GROUP,
         replica: real.replica(),
         voters,
+        first_term: 0,
         checkpoint_bytes: 1 << 30,
         purge_behind_checkpoints: None,
         commit_notice_wait: Duration::ZERO,

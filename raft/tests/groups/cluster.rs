@@ -273,6 +273,7 @@ impl Cluster {
             group: GroupId(group),
             replica: self.replica(at),
             voters: founders,
+            first_term: 0,
             checkpoint_bytes: 20 * 1024,
             purge_behind_checkpoints: purge_behind,
             commit_notice_wait: self.commit_notice_wait,

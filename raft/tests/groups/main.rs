@@ -308,6 +308,7 @@ async fn nodes_know_the_leaders_of_groups_that_they_do_not_hold() {
         group: GroupId(9),
         replica: cluster.replica(0),
         voters: vec![cluster.replica(0)],
+        first_term: 0,
         checkpoint_bytes: 1 << 20,
         purge_behind_checkpoints: None,
         commit_notice_wait: Duration::ZERO,

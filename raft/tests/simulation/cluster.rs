@@ -283,6 +283,7 @@ pub(crate) async fn open(
         group: GroupId(group),
         replica,
         voters,
+        first_term: 0,
         checkpoint_bytes: CHECKPOINT_BYTES,
         purge_behind_checkpoints: purges_behind(group).then_some(1),
         commit_notice_wait: match group % 2 {

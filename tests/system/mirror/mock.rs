@@ -13,16 +13,21 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
+use kafka_protocol::messages::offset_fetch_response::{
+    OffsetFetchResponsePartition, OffsetFetchResponseTopic,
+};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsResponse, DescribeConfigsRequest, DescribeConfigsResponse, FetchRequest,
-    FetchResponse, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse, MetadataResponse,
-    RequestHeader, ResponseHeader,
+    FetchResponse, FindCoordinatorResponse, GroupId, ListGroupsResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataResponse, OffsetFetchRequest, OffsetFetchResponse, RequestHeader,
+    ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
@@ -31,7 +36,9 @@ use crate::cluster::batch::Batch;
 use crate::cluster::kafka::{code, text, topic_name};
 
 /// The highest versions. They have no topic ids, as in Kafka 2.7.
-const VERSIONS: [(ApiKey, i16); 6] = [
+const VERSIONS: [(ApiKey, i16); 8] = [
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::OffsetFetch, 7),
     (ApiKey::ApiVersions, 3),
     (ApiKey::Metadata, 9),
     (ApiKey::DescribeConfigs, 3),
@@ -40,6 +47,9 @@ const VERSIONS: [(ApiKey, i16); 6] = [
     (ApiKey::Fetch, 12),
 ];
 const FENCED_LEADER_EPOCH: i16 = 74;
+const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+/// The mirror may not read the offsets of this group.
+pub(super) const DENIED_GROUP: &str = "hidden";
 
 /// A source partition.
 #[derive(Default)]
@@ -49,6 +59,12 @@ pub(super) struct Log {
     /// Encoded batches, by their last offset.
     pub batches: BTreeMap<i64, Vec<u8>>,
     pub configs: BTreeMap<&'static str, &'static str>,
+    /// By group.
+    pub committed: BTreeMap<&'static str, i64>,
+    /// The last stable offset, if a transaction is open.
+    pub stable: Option<i64>,
+    /// Responses omit the records from this offset on.
+    pub withheld_from: Option<i64>,
 }
 
 impl Log {
@@ -92,7 +108,11 @@ impl Log {
             return data.with_error_code(code::OFFSET_OUT_OF_RANGE);
         }
         // As in Kafka, the first batch is whole, and the last one can be cut off.
-        let mut batches = self.batches.range(wanted.fetch_offset..).map(|it| it.1);
+        let end = self.withheld_from.unwrap_or(i64::MAX);
+        let mut batches = self
+            .batches
+            .range(wanted.fetch_offset.min(end)..end)
+            .map(|it| it.1);
         let mut records = batches.next().cloned().unwrap_or_default();
         for batch in batches {
             let free = (wanted.partition_max_bytes as usize).saturating_sub(records.len());
@@ -108,6 +128,8 @@ impl Log {
 #[derive(Default)]
 struct State {
     logs: BTreeMap<String, Log>,
+    advertised: Option<SocketAddr>,
+    denies_cluster: bool,
     throttle: Duration,
     throttled_at: Vec<Instant>,
 }
@@ -141,6 +163,16 @@ impl Mock {
 
     pub(super) fn address(&self) -> String {
         self.address.to_string()
+    }
+
+    /// Makes another broker the leader of all topics.
+    pub(super) fn advertise(&self, leader: &Mock) {
+        self.state.lock().advertised = Some(leader.address);
+    }
+
+    /// Reports that the client has no permission on the cluster.
+    pub(super) fn deny_cluster(&self) {
+        self.state.lock().denies_cluster = true;
     }
 
     /// Locks a topic, and creates it if necessary.
@@ -206,11 +238,27 @@ impl State {
                     .with_api_keys(keys.into())
                     .encode(out, version)
             }
-            ApiKey::Metadata => self.metadata(address).encode(out, version),
+            ApiKey::Metadata => self
+                .metadata(self.advertised.unwrap_or(address))
+                .encode(out, version),
             ApiKey::DescribeConfigs => self
                 .configs(Decodable::decode(body, version)?)
                 .encode(out, version),
-            ApiKey::ListGroups => ListGroupsResponse::default().encode(out, version),
+            ApiKey::ListGroups => {
+                let groups = self.logs.values().flat_map(|it| it.committed.keys());
+                let groups =
+                    groups.map(|it| ListedGroup::default().with_group_id(GroupId(text(it))));
+                ListGroupsResponse::default()
+                    .with_groups(groups.collect())
+                    .encode(out, version)
+            }
+            ApiKey::FindCoordinator => FindCoordinatorResponse::default()
+                .with_host(text(&address.ip().to_string()))
+                .with_port(address.port().into())
+                .encode(out, version),
+            ApiKey::OffsetFetch => self
+                .committed(&OffsetFetchRequest::decode(body, version)?.group_id)
+                .encode(out, version),
             ApiKey::ListOffsets => self
                 .offsets(Decodable::decode(body, version)?)
                 .encode(out, version),
@@ -234,9 +282,26 @@ impl State {
                 .with_partitions(vec![partition])
         });
         MetadataResponse::default()
+            .with_cluster_authorized_operations(if self.denies_cluster { 0 } else { i32::MAX })
             .with_cluster_id(Some(text("mock")))
             .with_brokers(vec![broker])
             .with_topics(topics.collect())
+    }
+
+    fn committed(&self, group: &str) -> OffsetFetchResponse {
+        if group == DENIED_GROUP {
+            return OffsetFetchResponse::default().with_error_code(GROUP_AUTHORIZATION_FAILED);
+        }
+        let topics = self.logs.iter().filter_map(|(name, log)| {
+            let partition = OffsetFetchResponsePartition::default()
+                .with_committed_offset(*log.committed.get(group)?);
+            Some(
+                OffsetFetchResponseTopic::default()
+                    .with_name(topic_name(name))
+                    .with_partitions(vec![partition]),
+            )
+        });
+        OffsetFetchResponse::default().with_topics(topics.collect())
     }
 
     fn configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
@@ -261,6 +326,7 @@ impl State {
             let log = &self.logs[topic.name.as_str()];
             let offset = match topic.partitions[0].timestamp {
                 -2 => log.start,
+                _ if request.isolation_level == 1 => log.stable.unwrap_or(log.end()),
                 _ => log.end(),
             };
             let partition = ListOffsetsPartitionResponse::default().with_offset(offset);

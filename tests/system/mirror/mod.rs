@@ -9,7 +9,9 @@ mod mock;
 mod offsets;
 pub(crate) mod operator;
 mod promotion;
+mod readiness;
 mod records;
+mod resync;
 mod security;
 
 use crate::cluster::Cluster;

@@ -47,7 +47,7 @@ pub(crate) fn drave(cluster: &Cluster, arguments: &str) -> String {
 
 /// Waits until a new cluster has finalized the feature level of mirrors.
 pub(super) fn wait_for_mirrors(cluster: &Cluster) {
-    wait_for_level(cluster, 9);
+    wait_for_level(cluster, 11);
 }
 
 /// Waits until a cluster has finalized at least this feature level.
@@ -127,11 +127,16 @@ impl Mirror {
         })
     }
 
-    /// Waits until partition 0 ends at `end`, without lag or problems.
+    /// Waits until partition 0 ends at `end`, without lag or problems, and counts as caught up.
     #[track_caller]
     pub(crate) fn wait_copied(&self, topic: &str, end: i64) {
         self.wait_status(topic, |it| {
             (it.end_offset, it.lag_records, &it.problem) == (end, Some(0), &None)
+        });
+        self.wait(|it| {
+            it.topics
+                .iter()
+                .position(|it| it.name == topic && !it.state.is_first(0))
         });
     }
 

@@ -2,7 +2,7 @@
 
 use drave_metadata::state::mirrors::Phase;
 
-use super::operator::{Mirror, finish};
+use super::operator::{Mirror, drave, finish};
 use super::{
     TRANSACTION_TIMEOUT_MS, append, assert_mentions, assert_same, produce_error, read_committed,
     start, write,
@@ -45,7 +45,65 @@ fn only_topics_that_are_no_longer_written_can_be_promoted() {
     assert_same(&theirs, &ours, "busy", 0);
     assert_eq!(write(&ours, "idle", 1), 3);
     assert_eq!(ours.read_all("idle", 0).len(), 4);
-    mirror.run("verify");
+    mirror.run("verify --topics busy|empty");
+    assert_mentions(&mirror.fails("verify"), &["idle", "promoted", "3"]);
+    drave(&source, "topic alter empty --partitions 2");
+    assert_mentions(
+        &mirror.fails("verify --topics empty"),
+        &["more", "partitions"],
+    );
+}
+
+#[test]
+fn each_armed_topic_is_promoted_when_its_source_goes_quiet() {
+    let ((source, theirs), (mut destination, ours)) = (start(1), start(1));
+    for topic in ["idle", "busy"] {
+        theirs.create(topic, 1, &[]);
+    }
+    let mirror = Mirror::create(&destination, &source.bootstrap(), "");
+    let wait_error = |topic, error| {
+        eventually(&format!("error {error} from {topic}"), || {
+            (produce_error(&ours, topic) == error).then_some(())
+        })
+    };
+    assert!(
+        mirror
+            .run("promote --arm --quiet-period 600")
+            .contains("delivery.timeout.ms")
+    );
+    wait_error("idle", code::NOT_ENOUGH_REPLICAS);
+    mirror.run("promote --disarm");
+    wait_error("idle", code::POLICY_VIOLATION);
+
+    let mut command = mirror.spawn("promote --arm --quiet-period 8");
+    eventually("the command to exit", || {
+        write(&theirs, "busy", 1);
+        command.try_wait().unwrap()
+    });
+    finish(command, true);
+    destination.node_mut(1).kill();
+    let _destination = destination.start_all();
+    mirror.wait(|it| {
+        write(&theirs, "busy", 1);
+        (it.topics[1].phase == Phase::Promoted).then_some(())
+    });
+    assert_eq!(produce_error(&ours, "busy"), code::NOT_ENOUGH_REPLICAS);
+    let end = theirs.end("busy", 0);
+    commit(&theirs, "busy", "app", end, "");
+    wait_error("busy", code::NONE);
+    assert_eq!(
+        (ours.end("busy", 0), committed(&ours, "busy", "app").0),
+        (end + 1, end)
+    );
+
+    write(&theirs, "idle", 1);
+    mirror.wait(|it| {
+        it.problems
+            .iter()
+            .position(|it| it.message.contains("idle-0 was promoted"))
+    });
+    mirror.fails("describe --wait");
+    assert_mentions(&mirror.run("delete"), &["warning", "idle"]);
 }
 
 #[test]

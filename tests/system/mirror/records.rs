@@ -175,15 +175,12 @@ fn gaps_survive_compaction_retention_a_restart_and_a_replaced_disk() {
             .all(|(it, _)| it.leader_epoch < 57)
     );
 
-    // Only the copy applies these configs.
+    // Only the copy applies compaction.
     source.log("compacted").configs.extend([
         ("cleanup.policy", "compact"),
         ("max.compaction.lag.ms", "1"),
     ]);
-    source
-        .log("expired")
-        .configs
-        .insert("retention.ms", "3600000");
+    source.log("expired").start = 2 * FAR + 1;
     for (topic, expected) in &topics {
         wait_offsets(&ours, topic, expected);
     }
@@ -287,4 +284,35 @@ fn verify_names_the_first_difference() {
     assert_mentions(&mirror.fails("verify --topics changed"), &["changed", "41"]);
     assert_mentions(&mirror.fails("verify --topics missing"), &["missing", "17"]);
     mirror.run("verify --topics retained|compacted");
+}
+
+#[test]
+fn old_message_formats_are_converted_at_the_same_offsets() {
+    let (source, (mut destination, ours)) = (Mock::start(), start(1));
+    let put = |offset: i64, header: &[u8]| {
+        let body = [header, &[0, 0, 0, 1, b'a' + offset as u8, 0, 0, 0, 1, b'v']].concat();
+        let mut crc = flate2::Crc::new();
+        crc.update(&body);
+        let fields = [body.len() as u32 + 4, crc.sum()]
+            .map(u32::to_be_bytes)
+            .concat();
+        source
+            .log("table")
+            .batches
+            .insert(offset, [&offset.to_be_bytes()[..], &fields, &body].concat());
+    };
+    source
+        .log("table")
+        .configs
+        .insert("cleanup.policy", "compact");
+    put(2, &[0, 0]);
+    put(7, &[1, 0, 0, 0, 0, 0, 0, 0, 0, 9]);
+    let mirror = Mirror::create(&destination, &source.address(), "");
+    mirror.wait_copied("table", 8);
+    destination.node_mut(1).kill();
+    source.log("table").append(1, "value");
+    let _destination = destination.start_all();
+    mirror.wait_copied("table", 9);
+    assert_eq!(offsets_of(&read(&ours, "table", 0)), [2, 7, 8]);
+    assert_mentions(&mirror.run("verify"), &["3"]);
 }

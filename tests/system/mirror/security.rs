@@ -330,6 +330,126 @@ fn missing_permissions_are_described_and_acls_follow_the_source() {
         Some(target.run("acl list")).filter(|it| !it.contains("bob"))
     });
     assert!(left.contains("alice") && left.contains("dave"), "{left}");
+
+    target.run("acl remove alice read topic:orders");
+    source.run("acl allow erin read topic:*");
+    target.wait_described("orders", &["an operator has deleted here"]);
+    target.wait_for("acl list", &["erin"]);
+    target.add_alice();
+    let alice = target.properties("alice", &login("SCRAM-SHA-512", "alice", SECRET));
+    target.run("acl allow alice alter cluster");
+    for line in [
+        "delete orders --delete-topics",
+        "resync orders --topics orders --partitions 0",
+    ] {
+        assert!(
+            fails(&target.run_as(&alice, &format!("mirror {line}"), "")).contains("AUTHORIZATION")
+        );
+    }
+    assert!(
+        target
+            .run("mirror delete orders --delete-topics")
+            .contains("ACL")
+    );
+    let left = target.run("acl list");
+    assert!(left.contains("dave") && !left.contains("erin"), "{left}");
+    eventually("the grant and its removal in the audit log", || {
+        let audit = target.run("consume __audit --from beginning --timeout-ms 2000");
+        let has = |api| {
+            audit.lines().any(|line| {
+                ["Mirror:orders", "erin", api]
+                    .iter()
+                    .all(|it| line.contains(it))
+            })
+        };
+        (has("CreateAcls") && has("DeleteAcls")).then_some(())
+    });
+}
+
+#[test]
+fn a_named_secret_stays_out_of_the_log_and_is_sent_only_to_its_own_servers() {
+    let source = Broker::start("SASL_PLAINTEXT", "");
+    let target = Broker::start(
+        "PLAINTEXT",
+        &format!("--mirror-secrets-dir={}", source.file("")),
+    );
+    let from = source.cluster.address(1);
+    let store = |password: &str| {
+        source.properties(
+            "old",
+            &format!(
+                "bootstrap.servers={from}\n{}",
+                login("SCRAM-SHA-512", "admin", password)
+            ),
+        )
+    };
+    store("expired");
+    source.run("topic create orders --partitions 1");
+    succeeds(&source.run_as(&source.admin, "produce orders", "copied\n"));
+    target.run(&format!(
+        "mirror create old --from {from} --mirror-secret old --acls"
+    ));
+    target.wait_described("old", &["SASL_AUTHENTICATION_FAILED"]);
+    store(SECRET);
+    target.wait_copied("old");
+    target.wait_for("mirror describe old", &["no authorizer"]);
+    for flags in [
+        &format!("--from {}", target.cluster.address(1)),
+        "--mirror-secret ../old",
+        "--mirror-secret password",
+    ] {
+        let error = fails(&target.run_as(&target.admin, &format!("mirror update old {flags}"), ""));
+        assert!(
+            error.contains("mirror's secret") && !error.contains(SECRET),
+            "{error}"
+        );
+    }
+    target.run("mirror update old --mirror-secret old");
+    let data = target.cluster.node(1).data().display().to_string();
+    assert!(run("grep", &["-rl", SECRET, &data], "").stdout.is_empty());
+}
+
+#[test]
+fn the_allowlist_covers_bootstrap_and_advertised_addresses() {
+    let source = super::mock::Mock::start();
+    source.log("orders").append(1, "value");
+    let alias = source.address().replace("127.0.0.1", "localhost");
+    let target = Broker::start("PLAINTEXT", &format!("--mirror-allowed-addresses={alias}"));
+    let create = |from: &str| {
+        target.run_as(
+            &target.admin,
+            &format!("mirror create old --from {from}"),
+            "",
+        )
+    };
+    assert!(fails(&create(&source.address())).contains("mirror.allowed.addresses"));
+    succeeds(&create(&alias));
+    target.wait_described("old", &[&source.address(), "mirror.allowed.addresses"]);
+}
+
+#[test]
+fn a_password_in_an_address_is_refused_and_not_audited() {
+    use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
+    use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+    use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+
+    let target = Broker::start("PLAINTEXT", "--audit-topic-enable=true");
+    let bootstrap = format!("alice:{SECRET}@{}", target.cluster.address(1));
+    let action = json!({ "create": { "settings": { "bootstrap": bootstrap }, "credentials": {} } });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(MIRROR)
+        .with_resource_name("old".into())
+        .with_unknown_tagged_field(RESOURCE_MESSAGE, action.to_string().into());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = format!("{:?}", target.cluster.kafka().any(1, &request).unwrap());
+    assert!(
+        response.contains("HOST:PORT") && !response.contains(SECRET),
+        "{response}"
+    );
+    target.wait_for(
+        "consume __audit --from beginning --timeout-ms 2000",
+        &["MIRROR", "[invalid]"],
+    );
 }
 
 #[test]

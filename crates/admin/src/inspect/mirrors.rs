@@ -113,7 +113,10 @@ pub enum State {
 impl State {
     fn of(mirror: &Description) -> State {
         let has = |phase| mirror.topics.iter().any(|it| it.phase == phase);
-        if has(Phase::Draining) || has(Phase::Promoting) {
+        if has(Phase::Draining)
+            || has(Phase::Promoting)
+            || (!mirror.paused && mirror.topics.iter().any(TopicStatus::is_armed))
+        {
             State::Promoting
         } else if has(Phase::Promoted) && !has(Phase::Mirroring) {
             State::Promoted
@@ -173,6 +176,14 @@ impl fmt::Display for Lag {
 /// The topics that are still copied from the source.
 pub fn following(mirror: &Description) -> impl Iterator<Item = &TopicStatus> {
     mirror.topics.iter().filter(|it| it.phase.follows_source())
+}
+
+/// The problems about promoted topics whose source has later records.
+pub fn late_writes(mirror: &Description) -> impl Iterator<Item = &Problem> {
+    mirror
+        .problems
+        .iter()
+        .filter(|it| it.kind == ProblemKind::Diverged)
 }
 
 /// A problem of a mirror, or the problems of partitions that have the same kind and remedy.
@@ -269,16 +280,14 @@ mod tests {
         };
         let mirror = Description {
             name: "old".to_owned(),
-            settings: Default::default(),
-            paused: false,
-            promotion: None,
             synced_ms_ago: Some(0),
-            problems: Vec::new(),
             topics: vec![TopicStatus {
                 name: "orders".to_owned(),
                 phase: Phase::Mirroring,
                 partitions: (0..1000).map(stopped).collect(),
+                state: Default::default(),
             }],
+            ..Description::default()
         };
         let lines = Vec::from_iter(faults(&mirror).iter().map(Fault::to_string));
         assert_eq!(

@@ -24,7 +24,10 @@ pub async fn act(cluster: &Cluster, name: &str, action: &Action) -> Result<(), C
         Ok(())
     };
     match action {
-        Action::Create { .. } | Action::Delete => attempt().await,
+        Action::Create { .. }
+        | Action::Delete
+        | Action::DeleteWithTopics { .. }
+        | Action::Resync { .. } => attempt().await,
         _ => cluster.retry(cluster.retry_timeout(), attempt).await,
     }
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use chrono::{DateTime, SecondsFormat};
 use drave_base::limits::AUDIT_TEXT_BYTES_MAX;
+use drave_metadata::state::acls::Acl;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -15,6 +16,18 @@ pub fn text(text: &str) -> String {
     let kept = &text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)];
     let rest = if kept.len() < text.len() { "…" } else { "" };
     format!("{kept}{rest}")
+}
+
+/// Describes an ACL in a change.
+pub fn acl_text(acl: &Acl) -> String {
+    let (permission, operation) = (acl.permission.name(), acl.operation.name());
+    let (of, pattern, name) = (
+        acl.resource_type.name(),
+        acl.pattern.name(),
+        text(&acl.name),
+    );
+    let (principal, host) = (text(&acl.principal), text(&acl.host));
+    format!("{permission} {operation} on {of} {pattern} {name} to {principal} from {host}")
 }
 
 /// An event that can recur often. Identical events are aggregated.

@@ -1,6 +1,6 @@
 //! One broker's part of each mirror. The only label is the mirror's name.
 
-use drave_metadata::mirror_api::PartitionStatus;
+use drave_metadata::mirror_api::{PartitionStatus, ProblemKind};
 
 use crate::broker::Broker;
 
@@ -26,9 +26,10 @@ impl MirrorMetrics {
             let (following, promoted): (Vec<_>, Vec<_>) = mirrors
                 .topics_of(name)
                 .partition(|(_, it)| it.phase.follows_source());
-            // After a complete migration, the source is expected to disappear.
+            // After a complete migration, the source is expected to disappear, but not to grow.
             let is_complete = following.is_empty() && !promoted.is_empty();
-            let sync = status.sync.filter(|_| !is_complete);
+            let (_, mut problems) = status.sync.unwrap_or_default();
+            problems.retain(|it| !is_complete || it.kind == ProblemKind::Diverged);
             let led = following
                 .into_iter()
                 .filter_map(|(topic, _)| status.topics.remove(topic));
@@ -36,7 +37,7 @@ impl MirrorMetrics {
                 name: name.clone(),
                 is_paused: mirror.is_paused,
                 fetched_bytes: status.fetched_bytes,
-                problems: sync.map_or(0, |(_, problems)| problems.len()),
+                problems: problems.len(),
                 partitions: led.flatten().map(|it| it.status).collect(),
             });
         }

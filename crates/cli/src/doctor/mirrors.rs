@@ -24,7 +24,7 @@ pub(super) async fn describe(cluster: &Cluster) -> Option<Vec<Description>> {
 /// the source cluster that a bundle cannot anonymize.
 pub(super) fn check(mirror: &Description) -> (String, Option<String>) {
     let (name, Summary { state, lag, .. }) = (&mirror.name, Summary::of(mirror));
-    if state == State::Promoted {
+    if state == State::Promoted && mirrors::late_writes(mirror).next().is_none() {
         return (
             format!("promoted; remove it with `drave mirror delete {name}`"),
             None,

@@ -2,14 +2,15 @@
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use drave_admin::inspect::mirrors::following;
+use drave_admin::inspect::mirrors::{following, late_writes};
 use drave_admin::operate;
 use drave_metadata::mirror_api::Action;
+use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirrors::Phase;
 use serde_json::json;
 
 use super::session::{MirrorArgs, Session, confirm, listed, names};
-use crate::output::print_done;
+use crate::output::{count, print_done, print_message};
 use crate::unsafe_change::UnsafeChange;
 use crate::waiting;
 
@@ -29,21 +30,42 @@ pub struct DeleteArgs {
 pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     let session = args.mirror.session();
     let (name, mut deleted) = (&session.name, Vec::new());
+    let mirror = session.describe().await?;
+    let (is_upgraded, mut action) = (mirror.feature_level >= MIRROR_COPIES.0, Action::Delete);
+    late_writes(&mirror).for_each(|it| print_message("warning", &it.to_string()));
     if args.delete_topics {
-        let topics = names(following(&session.describe().await?));
-        if !args.yes && !topics.is_empty() {
-            confirm(&format!("Delete {} from this cluster?", listed(&topics)))?;
+        deleted = names(following(&mirror));
+        if !args.yes && !deleted.is_empty() {
+            confirm(&format!("Delete {} from this cluster?", listed(&deleted)))?;
         }
-        // A running mirror would create the topics again.
-        session.act(Action::Pause).await?;
-        let outcome = delete_topics(&session).await;
-        deleted = outcome.with_context(|| format!("mirror {name} was paused, but not deleted"))?;
+        if is_upgraded {
+            action = Action::DeleteWithTopics {
+                topics: deleted.clone(),
+            };
+        } else {
+            // A running mirror would create the topics again.
+            session.act(Action::Pause).await?;
+            let outcome = delete_topics(&session).await;
+            deleted =
+                outcome.with_context(|| format!("mirror {name} was paused, but not deleted"))?;
+        }
     }
-    session.act(Action::Delete).await?;
-    let sentence = match deleted[..] {
+    session.act(action).await?;
+    let mut sentence = match deleted[..] {
         [] => format!("Deleted mirror {name}."),
         _ => format!("Deleted mirror {name} and {}.", listed(&deleted)),
     };
+    if mirror.owned_acls > 0 {
+        let fate = if is_upgraded {
+            "only those that promoted topics can need"
+        } else {
+            "all"
+        };
+        sentence += &format!(
+            " Of its {}, {fate} remain: see `drave acl list`.",
+            count(mirror.owned_acls, "ACL")
+        );
+    }
     print_done(
         session.output,
         &sentence,
@@ -51,6 +73,7 @@ pub(super) async fn run(args: DeleteArgs) -> anyhow::Result<()> {
     )
 }
 
+/// Below feature level 11, the cluster has no conditional deletion.
 async fn delete_topics(session: &Session) -> anyhow::Result<Vec<String>> {
     // Metadata from before the pause could list a topic as mirrored that is promoted by now.
     let mirror = session.describe().await?;
@@ -65,6 +88,11 @@ async fn delete_topics(session: &Session) -> anyhow::Result<Vec<String>> {
     }
     let topics = names(following(&mirror));
     for topic in &topics {
+        if !following(&session.describe().await?).any(|it| it.name == *topic) {
+            bail!(UnsafeChange(format!(
+                "topic {topic} was promoted or deleted meanwhile"
+            )));
+        }
         let work = async { Ok(operate::topics::delete(&session.cluster, topic).await?) };
         waiting::with_timeout(&session.cluster, session.timeout, work).await?;
     }

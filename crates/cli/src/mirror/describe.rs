@@ -1,16 +1,12 @@
 //! `drave mirror list` and `drave mirror describe`.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
-use anyhow::{bail, ensure};
 use clap::Args;
-use drave_admin::inspect::mirrors::{self, Lag, State, Summary, faults, following};
-use drave_metadata::mirror_api::{Description, PartitionStatus, TopicStatus};
+use drave_admin::inspect::mirrors::{self, Lag, State, Summary, faults};
+use drave_metadata::mirror_api::{Description, FindingKind, PartitionStatus, TopicStatus};
 use drave_metadata::state::mirrors::Verdict;
-use tokio::time::Instant;
 
-use super::session::{MirrorArgs, Session, progress_bar, show_lag};
+use super::readiness;
+use super::session::{MirrorArgs, Selection};
 use crate::Connect;
 use crate::output::{Output, OutputArgs, print_json, print_line, print_list, printable, table};
 
@@ -20,7 +16,7 @@ pub struct DescribeArgs {
     /// Show each partition
     #[arg(long)]
     partitions: bool,
-    /// Show a progress bar until the mirror has caught up; fails after --timeout without progress
+    /// Wait until the mirror is ready for a promotion; fails after --timeout without progress
     #[arg(long)]
     wait: bool,
     #[command(flatten)]
@@ -51,65 +47,11 @@ pub(super) async fn list(connect: Connect, output: OutputArgs) -> anyhow::Result
 pub(super) async fn run(args: DescribeArgs) -> anyhow::Result<()> {
     let session = args.mirror.session();
     let mirror = if args.wait {
-        catch_up(&session).await?
+        readiness::wait(&session, &Selection::default()).await?
     } else {
         session.describe().await?
     };
     print(session.output, &mirror, args.partitions)
-}
-
-/// Whether an event of this age has happened after `time`.
-pub(super) fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
-    ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
-}
-
-/// Waits until every partition has the records that its source had at the previous poll. The
-/// partitions of a busy source never have zero lag at the same instant.
-async fn catch_up(session: &Session) -> anyhow::Result<Description> {
-    let (name, started, bar) = (&session.name, Instant::now(), progress_bar());
-    let mut targets = BTreeMap::new();
-    let (mut copied_max, mut progressed) = (0, started);
-    let caught_up = session.poll(|mirror| {
-        let (summary, faults) = (Summary::of(mirror), faults(mirror));
-        ensure!(
-            summary.state != State::Paused,
-            "mirror {name} is paused: run `drave mirror resume {name}`"
-        );
-        if let Some(fault) = faults.iter().find(|it| it.problem.kind.stops()) {
-            bail!("mirror {name} cannot catch up: {fault}");
-        }
-        show_lag(&bar, summary.lag);
-        let mut is_done = is_after(mirror.synced_ms_ago, started)
-            && (faults.is_empty() || !mirror.topics.is_empty());
-        let mut copied = 0;
-        for topic in following(mirror) {
-            for (index, status) in topic.partitions.iter().enumerate() {
-                let status = status.clone().unwrap_or_default();
-                let is_current =
-                    status.problem.is_none() && is_after(status.contact_ms_ago, started);
-                let target = status.source_end_offset.filter(|_| is_current);
-                let previous = targets
-                    .insert((topic.name.clone(), index), target)
-                    .flatten();
-                is_done &= previous.is_some_and(|end| status.end_offset >= end);
-                copied += i128::from(status.end_offset);
-            }
-        }
-        if copied > copied_max {
-            (copied_max, progressed) = (copied, Instant::now());
-        }
-        if !is_done && progressed.elapsed() >= session.timeout {
-            let why = faults
-                .first()
-                .map_or(format!("the lag is {}", summary.lag), ToString::to_string);
-            bail!(
-                "mirror {name} has made no progress for {} s: {why}",
-                session.timeout.as_secs_f64()
-            );
-        }
-        Ok(is_done || summary.state == State::Promoted)
-    });
-    caught_up.await
 }
 
 pub(super) fn print(
@@ -134,12 +76,30 @@ pub(super) fn print(
     };
     print_line(&format!("\n{body}"))?;
     let faults = faults(mirror);
-    if !faults.is_empty() {
-        print_line("\nProblems:")?;
+    let of_kind = |kind| {
+        let found = readiness::findings(mirror)
+            .iter()
+            .filter(|it| it.kind == kind && summary.state != State::Promoted);
+        let new = found.filter(|it| {
+            !faults
+                .iter()
+                .any(|fault| it.message.ends_with(&fault.problem.remedy))
+        });
+        Vec::from_iter(new.map(|it| it.message.clone()))
+    };
+    for (title, lines) in [
+        ("Problems", faults.iter().map(ToString::to_string).collect()),
+        ("Not ready for a promotion", of_kind(FindingKind::Blocked)),
+        ("Warnings", of_kind(FindingKind::Warning)),
+    ] {
+        if !lines.is_empty() {
+            print_line(&format!("\n{title}:"))?;
+        }
+        lines
+            .iter()
+            .try_for_each(|line| print_line(&printable(&format!("  {line}"))))?;
     }
-    faults
-        .iter()
-        .try_for_each(|fault| print_line(&printable(&format!("  {fault}"))))
+    Ok(())
 }
 
 fn facts(summary: &Summary) -> Vec<(&'static str, String)> {
@@ -154,7 +114,12 @@ fn facts(summary: &Summary) -> Vec<(&'static str, String)> {
     ];
     facts.extend(settings.exclude_topics.clone().map(|it| ("Excluded", it)));
     facts.push(("Groups", or_all(&settings.groups)));
-    facts.extend(settings.acls.then(|| ("ACLs", "copied".to_owned())));
+    facts.extend(
+        settings
+            .acls
+            .then(|| ("ACLs", format!("copied ({})", mirror.owned_acls))),
+    );
+    facts.extend(mirror.secret.clone().map(|it| ("Secret", it)));
     facts.extend(
         settings
             .bytes_per_second
@@ -196,6 +161,7 @@ fn status_cells(topic: &TopicStatus, partitions: &[Option<PartitionStatus>]) -> 
         Some(true) => "stopped",
         Some(false) => "retrying",
         None if partitions.contains(&None) => "no leader",
+        None if topic.is_armed() => "armed",
         None => &phase,
     };
     let lag = Lag::of(partitions);

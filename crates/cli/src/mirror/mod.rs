@@ -3,6 +3,8 @@
 mod delete;
 mod describe;
 mod promote;
+mod readiness;
+mod resync;
 pub(crate) mod session;
 mod settings;
 mod verify;
@@ -40,6 +42,8 @@ pub enum MirrorCommand {
     Verify(verify::VerifyArgs),
     /// Wait for zero lag, then make mirrored topics writable; exits with 4 if the cluster refuses
     Promote(promote::PromoteArgs),
+    /// Discard this cluster's copy of stopped partitions, and copy them again
+    Resync(resync::ResyncArgs),
     /// Stop copying, and cancel a planned promotion
     Pause(MirrorArgs),
     /// Continue copying after a pause
@@ -57,6 +61,7 @@ pub async fn run(command: MirrorCommand) -> anyhow::Result<ExitCode> {
         MirrorCommand::List { connect, output } => describe::list(connect, output).await,
         MirrorCommand::Describe(args) => describe::run(args).await,
         MirrorCommand::Promote(args) => promote::run(args).await,
+        MirrorCommand::Resync(args) => resync::run(args).await,
         MirrorCommand::Pause(args) => set_paused(args, true).await,
         MirrorCommand::Resume(args) => set_paused(args, false).await,
         MirrorCommand::Delete(args) => delete::run(args).await,

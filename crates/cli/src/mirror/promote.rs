@@ -8,19 +8,22 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use drave_admin::inspect::mirrors::{Lag, following};
-use drave_metadata::mirror_api::{Action, Description, OpenTransaction, TopicStatus};
+use drave_metadata::mirror_api::{Action, Description, FindingKind, OpenTransaction, TopicStatus};
 use drave_metadata::state::mirrors::{Phase, Verdict};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::readiness::{self, NotReady};
 use super::session::{
     MirrorArgs, Selection, Session, confirm, listed, names, progress_bar, show_lag,
 };
-use crate::output::{Output, count, print_json, print_line, print_message, table};
+use crate::output::{Output, count, print_done, print_json, print_line, print_message, table};
 use crate::unsafe_change::UnsafeChange;
 
+/// Covers two passes of the controller, and the end of the imports.
+const ARMED_MARGIN_SECONDS: u32 = 15;
 const CONTINUES: &str = "the promotion continues in the cluster: repeat the command to follow it";
 
 /// Arguments of `drave mirror promote`.
@@ -28,16 +31,25 @@ const CONTINUES: &str = "the promotion continues in the cluster: repeat the comm
 pub struct PromoteArgs {
     #[command(flatten)]
     selection: Selection,
-    /// How long the source topics must receive no records
-    #[arg(long = "quiet-period", default_value = "5", value_name = "SECONDS", value_parser = millis)]
+    /// How long the source topics must receive no records; 30 by default with --arm
+    #[arg(long = "quiet-period", default_value = "5", default_value_if("arm", "true", "30"), value_name = "SECONDS", value_parser = millis)]
     quiet_ms: u32,
     /// How long to wait for zero lag and for open transactions to end
     #[arg(long = "wait-timeout", default_value = "300", value_name = "SECONDS", value_parser = millis)]
     timeout_ms: u32,
     /// Promote without the source, for disaster recovery: records that were not copied are lost, and
     /// open transactions are aborted
-    #[arg(long)]
+    #[arg(long, group = "mode")]
     now: bool,
+    /// Only check that the topics are ready; the source's clients can keep running
+    #[arg(long, group = "mode")]
+    dry_run: bool,
+    /// Promote each topic when its source goes quiet; until then, producers get a retriable error
+    #[arg(long, group = "mode")]
+    arm: bool,
+    /// Cancel --arm for the topics that are not promoted yet
+    #[arg(long, group = "mode")]
+    disarm: bool,
     /// Do not ask for confirmation of --now on a terminal
     #[arg(long)]
     yes: bool,
@@ -64,8 +76,30 @@ struct Aborted<'a> {
 
 pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
     let session = args.mirror.session();
-    let before = session.describe().await?;
+    let mut before = session.describe().await?;
+    // The cluster does not know the pattern, which can match topics that have no copy.
+    let has_left_out = !readiness::left_out(&before, &args.selection).is_empty();
+    if args.dry_run || args.arm || (has_left_out && !args.now && !args.disarm) {
+        before = readiness::wait(&session, &args.selection)
+            .await
+            .map_err(|error| {
+                if error.is::<NotReady>() {
+                    UnsafeChange(error.to_string()).into()
+                } else {
+                    error
+                }
+            })?;
+    }
     let selected = names(args.selection.of(&before)?);
+    if args.dry_run || args.arm || args.disarm {
+        return prepare(
+            &session,
+            &args,
+            &before,
+            names(undecided(&before, &selected)),
+        )
+        .await;
+    }
     let (lag, warnings) = if args.now {
         (
             force(&session, &args, &before, &selected).await?,
@@ -75,10 +109,69 @@ pub(super) async fn run(args: PromoteArgs) -> anyhow::Result<()> {
         (None, plan(&session, &args, &before, &selected).await?)
     };
     let after = wait_until_writable(&session, &selected).await?;
+    report(&session, &args, [&before, &after], lag, &warnings)?;
+    let missed = names(following(&after).filter(|it| args.selection.matches(&it.name)));
+    ensure!(
+        missed.is_empty(),
+        "{} appeared during the promotion: repeat the command",
+        listed(&missed)
+    );
+    Ok(())
+}
+
+/// Completes `--dry-run`, `--arm` and `--disarm`.
+async fn prepare(
+    session: &Session,
+    args: &PromoteArgs,
+    mirror: &Description,
+    topics: Vec<String>,
+) -> anyhow::Result<()> {
+    if !args.dry_run {
+        let (topics, quiet_ms) = (topics.clone(), args.arm.then_some(args.quiet_ms));
+        session.act(Action::Arm { topics, quiet_ms }).await?;
+    }
+    let warnings = readiness::messages(mirror, &args.selection, FindingKind::Warning);
+    warnings.iter().for_each(|it| print_message("warning", it));
+    let (list, seconds) = (listed(&topics), args.quiet_ms.div_ceil(1_000));
+    let (field, sentence) = if topics.is_empty() {
+        ("ready", "The topics are already promoted.".to_owned())
+    } else if args.dry_run {
+        (
+            "ready",
+            format!("Ready for a promotion: {list}. Nothing was changed."),
+        )
+    } else if args.arm {
+        (
+            "armed",
+            format!(
+                "Armed {list}. Each is promoted after {seconds} s without writes in the source.\n\
+             A producer's delivery.timeout.ms must cover the redeploy of all producers of its \
+             topic, plus {} s.",
+                seconds + ARMED_MARGIN_SECONDS
+            ),
+        )
+    } else {
+        ("disarmed", format!("Disarmed {list}."))
+    };
+    print_done(
+        session.output,
+        &sentence,
+        json!({ "name": session.name, field: topics, "warnings": warnings }),
+    )
+}
+
+fn report(
+    session: &Session,
+    args: &PromoteArgs,
+    [before, after]: [&Description; 2],
+    lag: Option<Lag>,
+    warnings: &[String],
+) -> anyhow::Result<()> {
+    let selected = names(args.selection.of(before)?);
     let (old, new): (Vec<_>, Vec<_>) =
-        among(&before, &selected).partition(|it| it.phase == Phase::Promoted);
-    let (old, new, remaining) = (names(old), names(new), names(following(&after)));
-    let aborted = aborted(among(&after, &selected));
+        among(before, &selected).partition(|it| it.phase == Phase::Promoted);
+    let (old, new, remaining) = (names(old), names(new), names(following(after)));
+    let aborted = aborted(among(after, &selected));
     if session.output.output == Output::Json {
         return print_json(&json!({
             "name": session.name,
@@ -154,6 +247,10 @@ async fn force(
         Output::Table => print_line(&text)?,
         Output::Json => print_message("note", &text),
     }
+    print_message(
+        "note",
+        "a promotion starts retention, which deletes the records that have already expired",
+    );
     let topics = names(topics);
     if !args.yes {
         confirm(&format!(

@@ -86,7 +86,7 @@ impl Session {
 }
 
 /// Option `--topics` of the commands that act on mirrored topics.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(super) struct Selection {
     /// Only the mirror's topics whose whole name matches; all by default
     #[arg(long, value_name = "REGEX", value_parser = pattern)]
@@ -94,14 +94,14 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    pub(super) fn matches(&self, topic: &str) -> bool {
+        self.topics.as_ref().is_none_or(|it| it.matches(topic))
+    }
+
     /// Fails if no topic is selected.
     pub(super) fn of<'a>(&self, mirror: &'a Description) -> anyhow::Result<Vec<&'a TopicStatus>> {
         let mut topics = Vec::from_iter(&mirror.topics);
-        topics.retain(|topic| {
-            self.topics
-                .as_ref()
-                .is_none_or(|it| it.matches(&topic.name))
-        });
+        topics.retain(|topic| self.matches(&topic.name));
         let name = &mirror.name;
         ensure!(
             !topics.is_empty(),

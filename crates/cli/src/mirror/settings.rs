@@ -8,8 +8,8 @@ use drave_metadata::state::mirrors::{Credentials, Settings};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::describe;
 use super::session::{MirrorArgs, Session, pattern};
+use super::{describe, readiness};
 use crate::output::{Output, causes, print_json, print_line, print_message};
 use crate::profile::addresses;
 
@@ -52,6 +52,10 @@ struct Options {
     /// Client properties file with the TLS and SASL settings for the source cluster
     #[arg(long, value_name = "FILE", value_parser = crate::command_config::portable)]
     mirror_config: Option<Credentials>,
+    /// Name of a client properties file in every broker's mirror.secrets.dir; the cluster then
+    /// stores no credentials
+    #[arg(long, value_name = "NAME", conflicts_with = "mirror_config")]
+    mirror_secret: Option<String>,
     /// Copy the topics whose whole name matches; a new mirror copies all by default
     #[arg(long, value_name = "REGEX", value_parser = regex)]
     topics: Option<String>,
@@ -85,7 +89,12 @@ impl Options {
             acls: self.acls || old.acls,
             bytes_per_second: self.rate.or(old.bytes_per_second),
         };
-        (settings, self.mirror_config)
+        (
+            settings,
+            self.mirror_secret
+                .map(Credentials::named)
+                .or(self.mirror_config),
+        )
     }
 }
 
@@ -126,7 +135,7 @@ async fn report(session: &Session, done: &str, started: Instant) -> anyhow::Resu
     }
     let deadline = Instant::now() + FIRST_PASS_TIMEOUT.min(session.timeout);
     let first_pass = session.poll(|mirror| {
-        let is_synced = describe::is_after(mirror.synced_ms_ago, started);
+        let is_synced = readiness::is_after(mirror.synced_ms_ago, started);
         let is_electing = mirror.topics.iter().any(|it| it.partitions.contains(&None));
         Ok(mirror.paused || (is_synced && !is_electing) || Instant::now() >= deadline)
     });

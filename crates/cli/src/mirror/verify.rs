@@ -57,7 +57,15 @@ struct Compared {
 pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
     let session = args.mirror.session();
     let mut queue = Vec::new();
-    for topic in args.selection.of(&session.describe().await?)? {
+    let mirror = session.describe().await?;
+    let left_out = super::readiness::left_out(&mirror, &args.selection)
+        .into_iter()
+        .map(|it| Compared {
+            topic: it.topic.clone().unwrap_or_default(),
+            error: Some(it.message.clone()),
+            ..Compared::default()
+        });
+    for topic in args.selection.of(&mirror)? {
         queue.extend(
             (0..topic.partitions.len() as i32).map(|partition| Compared {
                 topic: topic.name.clone(),
@@ -72,7 +80,10 @@ pub(super) async fn run(args: VerifyArgs) -> anyhow::Result<ExitCode> {
     let workers = (0..CONCURRENT_PARTITIONS).map(|_| work(&session, || queue.lock().next(), &bar));
     let compared = join_all(workers).await;
     drop(bar);
-    let report = Report::new(partitions, compared.into_iter().flatten());
+    let report = Report::new(
+        partitions + left_out.len(),
+        compared.into_iter().flatten().chain(left_out),
+    );
     match session.output.output {
         Output::Json => print_json(&report)?,
         Output::Table => report.print()?,
@@ -132,7 +143,7 @@ async fn compare(
         } else {
             ensure!(
                 progressed.elapsed() < session.timeout,
-                "no progress at offset {from} within --timeout"
+                "no progress at offset {from} of {end} within --timeout: see `drave mirror describe`"
             );
             sleep(RETRY_PAUSE).await;
         }

@@ -15,6 +15,7 @@ use crate::group::Group;
 use crate::group_type::GroupType;
 use crate::machine::Outcome;
 use crate::membership::{Committer, Identity};
+use crate::offsets::CommittedOffset;
 use crate::stored_group::GroupState;
 
 /// A committed offset, for metrics.
@@ -24,6 +25,8 @@ pub struct Committed {
     pub topic: Uuid,
     pub partition: i32,
     pub offset: i64,
+    /// Whether a mirror has copied it.
+    pub is_imported: bool,
 }
 
 impl Coordinator {
@@ -177,6 +180,7 @@ impl Coordinator {
                     topic: *topic,
                     partition: *partition,
                     offset: at.offset,
+                    is_imported: at.leader_epoch == CommittedOffset::IMPORTED_EPOCH,
                 }));
             }
         }

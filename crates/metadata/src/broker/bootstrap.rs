@@ -129,6 +129,7 @@ async fn open_with(
         // Its members never lose their logs: it is never moved.
         replica: metadata.raft.replica(),
         voters,
+        first_term: 0,
         checkpoint_bytes: METADATA_CHECKPOINT_BYTES,
         purge_behind_checkpoints: Some(1),
         // Followers serve reads from their own image, so they have to learn of each commit at once.

@@ -116,8 +116,12 @@ impl Metadata {
         timeout: Duration,
     ) -> BTreeMap<String, i16> {
         let deadline = Instant::now() + timeout;
+        let image = self.image();
+        let followed = image.mirrors.followed(names.iter());
         let is_missing = |name: &String| {
-            COORDINATOR_TOPICS.contains(&name.as_str()) || check_creation(config, name).is_err()
+            followed.contains(name)
+                || COORDINATOR_TOPICS.contains(&name.as_str())
+                || check_creation(config, name).is_err()
         };
         let (missing, names): (BTreeSet<String>, BTreeSet<String>) =
             names.into_iter().partition(is_missing);

@@ -49,6 +49,8 @@ mod version {
     pub(super) const REMOTE: u8 = 12;
     /// Replies to the newest requests.
     pub(super) const ANSWERED: u8 = 13;
+    /// The state that mirrors have from feature level 11 on.
+    pub(super) const MIRROR_STATES: u8 = 14;
 }
 
 /// Configs by name of their owner.
@@ -97,7 +99,9 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let endpoints: BTreeMap<_, _> = endpoints.filter(|(_, it)| !it.is_empty()).collect();
     let tokens: Vec<&Token> = image.tokens.iter().collect();
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
+    let mirror_states = image.mirrors.states();
     let version = match image.feature_level {
+        _ if mirror_states != Default::default() => version::MIRROR_STATES,
         _ if !state.answered.is_empty() => version::ANSWERED,
         _ if image.remote != Arc::default() => version::REMOTE,
         _ if !image.mirrors.by_name.is_empty() => version::MIRRORS,
@@ -124,6 +128,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::MIRRORS, &image.mirrors)
         .field(version::REMOTE, &image.remote)
         .field(version::ANSWERED, &state.answered)
+        .field(version::MIRROR_STATES, &mirror_states)
         .finish()
 }
 
@@ -135,7 +140,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::ANSWERED, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::MIRROR_STATES, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -161,6 +166,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     image.mirrors = fields.field(version::MIRRORS)?.unwrap_or_default();
     image.remote = fields.field(version::REMOTE)?.unwrap_or_default();
     state.answered = fields.field(version::ANSWERED)?.unwrap_or_default();
+    image
+        .mirrors
+        .restore_states(fields.field(version::MIRROR_STATES)?.unwrap_or_default());
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)

@@ -129,9 +129,7 @@ impl MetadataMachine {
             }
             Command::EndMove { place, since } => self.image().end_move(place, since),
             Command::AlterAcls { add, remove } => {
-                let acls = &mut self.image().acls;
-                remove.iter().for_each(|acl| acls.remove(acl));
-                add.into_iter().for_each(|acl| acls.insert(acl));
+                self.image().alter_acls(add, &remove);
                 Ok(())
             }
             Command::CreateToken(token) => {
@@ -151,7 +149,11 @@ impl MetadataMachine {
                 Ok(())
             }
             Command::Mirror { name, id, change } => {
-                (self.image().change_mirror(&name, id, *change)).map_err(Refusal::from)
+                let image = Arc::make_mut(&mut self.state.image);
+                match image.change_mirror(&name, id, *change, &mut self.state.next_group) {
+                    Ok(topics) => topics.into_iter().try_for_each(|id| self.delete_topic(id)),
+                    Err(error) => Err(error.into()),
+                }
             }
             Command::Remote(change) => self
                 .change_remote(*change)

@@ -8,8 +8,13 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::acls::Acl;
+use super::feature_level::MIRROR_COPIES;
 use super::image::Image;
-use super::mirrors::{Credentials, Mirror, MirroredTopic, Phase, Promotion, Settings, Verdict};
+use super::mirror_copies::{CopyEvent, CopyId};
+use super::mirrors::{
+    Credentials, Mirror, MirrorState, MirroredTopic, Phase, Promotion, Settings, Stop, TopicState,
+    Verdict,
+};
 use super::names::summarize;
 
 /// Persisted: add variants at the end.
@@ -37,6 +42,23 @@ pub enum MirrorChange {
     SetAcls(BTreeSet<Acl>),
     /// Sets or resets configs of the topic with this id, unless its promotion is decided.
     Configure(Uuid, Vec<(String, Option<String>)>),
+    /// Records what leaders have observed. This and the following changes need feature level 11.
+    Observe(Vec<(CopyId, CopyEvent)>),
+    /// Discards copies of one topic's partitions, so that they are copied again.
+    Resync {
+        /// The copies to discard.
+        copies: Vec<CopyId>,
+        /// The topic's current id in the source. A new id needs the copies of all partitions.
+        source_id: Uuid,
+        /// The source's configs, which must apply from the first record on.
+        configs: Vec<(String, Option<String>)>,
+    },
+    /// Arms the promotion of these topics with a quiet period in ms, or disarms it.
+    Arm(Vec<String>, Option<u32>),
+    /// Decides the promotion of armed topics, each with the Raft groups that were checked.
+    PromoteArmed(Vec<(String, Vec<u64>)>),
+    /// Deletes the mirror and these topics, unless one of them is promoted or being promoted.
+    DeleteWithTopics(Vec<String>),
 }
 
 /// Why a change is refused.
@@ -60,6 +82,12 @@ pub enum MirrorError {
     /// A planned promotion needs the source.
     #[error("the mirror is paused: resume it first")]
     Paused,
+    /// The change would discard records of a topic that producers may write to.
+    #[error("topic {0} is promoted or being promoted: nothing was changed")]
+    Promoted(String),
+    /// The change would leave partitions of two source topics in one topic.
+    #[error("topic {0} may have been recreated in the source: resync all its partitions")]
+    Recreated(String),
 }
 
 impl MirrorError {
@@ -74,13 +102,26 @@ impl MirrorError {
 }
 
 impl Image {
-    /// Applies a change to the mirror with this name and id.
+    /// The image after a change, except for the topics that it would delete or restart.
+    pub fn preview_mirror_change(
+        &self,
+        name: &str,
+        id: Uuid,
+        change: MirrorChange,
+    ) -> Result<Image, MirrorError> {
+        let mut image = self.clone();
+        image.change_mirror(name, id, change, &mut 0)?;
+        Ok(image)
+    }
+
+    /// Applies a change to the mirror with this name and id. Returns the topics to delete.
     pub(crate) fn change_mirror(
         &mut self,
         name: &str,
         id: Uuid,
         change: MirrorChange,
-    ) -> Result<(), MirrorError> {
+        next_group: &mut u64,
+    ) -> Result<BTreeSet<Uuid>, MirrorError> {
         let mut mirror = match (self.mirrors.by_name.get(name), &change) {
             (Some(known), _) if known.id == id => Mirror::clone(known),
             (Some(_), MirrorChange::Create(..)) => return Err(MirrorError::Exists),
@@ -91,8 +132,11 @@ impl Image {
                 is_paused: false,
                 promotion: None,
                 acls: BTreeSet::new(),
+                state: MirrorState::default(),
             },
-            (_, MirrorChange::Delete) => return Ok(()),
+            (_, MirrorChange::Delete | MirrorChange::DeleteWithTopics(_)) => {
+                return Ok(BTreeSet::new());
+            }
             _ => return Err(MirrorError::Unknown),
         };
         let latest = mirror.promotion.as_ref().map(|it| it.id);
@@ -114,9 +158,18 @@ impl Image {
                     self.decide(name, &mut mirror, refused("the mirror was paused"));
                 }
             }
-            MirrorChange::Delete => return self.delete_mirror(name),
-            MirrorChange::Reserve(_) if mirror.is_paused => return Err(MirrorError::Paused),
-            MirrorChange::Reserve(topics) => self.reserve(name, topics),
+            MirrorChange::Delete => return self.delete_mirror(name, mirror, &[]),
+            MirrorChange::DeleteWithTopics(topics) => {
+                return self.delete_mirror(name, mirror, &topics);
+            }
+            MirrorChange::Reserve(_)
+            | MirrorChange::Arm(_, Some(_))
+            | MirrorChange::PromoteArmed(_)
+                if mirror.is_paused =>
+            {
+                return Err(MirrorError::Paused);
+            }
+            MirrorChange::Reserve(topics) => self.reserve(name, &mut mirror.state, topics),
             MirrorChange::Drain(topics, promotion) => {
                 let ids = self.mirrored_ids(name, &topics)?;
                 self.advance(name, Phase::Mirroring, Some(&ids), |it| {
@@ -146,11 +199,98 @@ impl Image {
             }
             MirrorChange::Configure(topic, changes) => self.configure_mirrored(topic, changes),
             MirrorChange::SetAcls(acls) => self.set_mirrored_acls(&mut mirror, acls),
+            MirrorChange::Observe(events) => self.observe(name, &mut mirror, events, next_group),
+            MirrorChange::Resync {
+                copies,
+                source_id,
+                configs,
+            } => self.resync(&copies, source_id, configs, next_group)?,
+            MirrorChange::Arm(topics, quiet_ms) => {
+                self.mirrored_ids(name, &topics)?;
+                for topic in &topics {
+                    Arc::make_mut(&mut self.mirrors.topics[topic].state).armed_quiet_ms = quiet_ms;
+                }
+            }
+            MirrorChange::PromoteArmed(topics) => self.promote_armed(topics),
         }
         self.mirrors
             .by_name
             .insert(name.to_owned(), Arc::new(mirror));
+        Ok(BTreeSet::new())
+    }
+
+    fn observe(
+        &mut self,
+        name: &str,
+        mirror: &mut Mirror,
+        events: Vec<(CopyId, CopyEvent)>,
+        next_group: &mut u64,
+    ) {
+        for (copy, event) in events {
+            if self.record_copy_event(&copy, event, next_group)
+                && self.mirrors.topics[&copy.topic].phase == Phase::Draining
+            {
+                let reason = format!(
+                    "the first copy of {}-{} has restarted",
+                    copy.topic, copy.index
+                );
+                self.decide(name, mirror, Verdict::Refused { reason });
+            }
+        }
+    }
+
+    fn resync(
+        &mut self,
+        copies: &[CopyId],
+        source_id: Uuid,
+        configs: Vec<(String, Option<String>)>,
+        next_group: &mut u64,
+    ) -> Result<(), MirrorError> {
+        let Some(CopyId { topic: name, .. }) = copies.first() else {
+            return Ok(());
+        };
+        let known = self.mirrors.topics.get(name).zip(self.topics.get(name));
+        let (mirrored, topic) = known.ok_or_else(|| MirrorError::UnknownTopic(name.clone()))?;
+        if mirrored.phase != Phase::Mirroring {
+            return Err(MirrorError::Promoted(name.clone()));
+        }
+        let current = Vec::from_iter(copies.iter().filter(|it| self.is_current_copy(it)));
+        let is_recreated = if mirrored.source_id.is_nil() {
+            mirrored
+                .state
+                .copies
+                .values()
+                .any(|it| matches!(it.stop, Some(Stop::Diverged(_))))
+        } else {
+            mirrored.source_id != source_id
+        };
+        let id = topic.id;
+        if current.len() == topic.partitions.len() {
+            self.mirrors.topics[name].source_id = source_id;
+        } else if is_recreated {
+            return Err(MirrorError::Recreated(name.clone()));
+        }
+        for copy in current {
+            self.restart_copy(copy, None, next_group);
+        }
+        if !self.mirrors.topics[name].is_stopped() {
+            self.configure_mirrored(id, configs);
+        }
         Ok(())
+    }
+
+    fn promote_armed(&mut self, topics: Vec<(String, Vec<u64>)>) {
+        for (name, groups) in topics {
+            if let Some(mirrored) = self.mirrors.topics.get_mut(&name)
+                && let Some(topic) = self.topics.get(&name)
+                && mirrored.phase == Phase::Mirroring
+                && mirrored.armed_quiet_ms().is_some()
+                && !mirrored.is_stopped()
+                && topic.partitions.iter().map(|it| it.group).eq(groups)
+            {
+                mirrored.phase = Phase::Promoting;
+            }
+        }
     }
 
     /// Lets a mirror copy a deleted topic again, unless the topic was promoted.
@@ -159,20 +299,36 @@ impl Image {
             .mirrors
             .phase(topic, id)
             .is_some_and(Phase::follows_source)
+            && let Some(deleted) = self.mirrors.topics.remove(topic)
+            && self.feature_level >= MIRROR_COPIES
+            && let Some(mirror) = self.mirrors.by_name.get_mut(&deleted.mirror)
         {
-            self.mirrors.topics.remove(topic);
+            Arc::make_mut(mirror)
+                .state
+                .deleted_topics
+                .insert(topic.to_owned());
         }
     }
 
-    fn reserve(&mut self, mirror: &str, topics: Vec<(String, Uuid, Uuid)>) {
+    fn reserve(
+        &mut self,
+        mirror: &str,
+        state: &mut MirrorState,
+        topics: Vec<(String, Uuid, Uuid)>,
+    ) {
         for (name, id, source_id) in topics {
             if !self.topics.contains_key(&name) {
+                state.deleted_topics.remove(&name);
                 self.mirrors.topics.entry(name).or_insert(MirroredTopic {
                     mirror: mirror.to_owned(),
                     id,
                     source_id,
                     phase: Phase::Mirroring,
                     promoted_at_ms: None,
+                    state: Arc::new(TopicState {
+                        records_catch_ups: self.feature_level >= MIRROR_COPIES,
+                        ..TopicState::default()
+                    }),
                 });
             }
         }
@@ -194,18 +350,32 @@ impl Image {
         }
     }
 
-    fn delete_mirror(&mut self, name: &str) -> Result<(), MirrorError> {
+    fn delete_mirror(
+        &mut self,
+        name: &str,
+        mirror: Mirror,
+        topics: &[String],
+    ) -> Result<BTreeSet<Uuid>, MirrorError> {
+        let deleted = self.mirrored_ids(name, topics)?;
+        if let Some(topic) = topics
+            .iter()
+            .find(|it| !self.mirrors.topics[*it].phase.follows_source())
+        {
+            return Err(MirrorError::Promoted(topic.clone()));
+        }
         let read_only = (self.mirrors.topics_of(name))
+            .filter(|(_, it)| !deleted.contains(&it.id))
             .filter(|(_, it)| it.phase != Phase::Promoted && self.topic_names.contains_key(&it.id));
         let (count, names) = summarize(read_only.map(|(topic, _)| topic.clone()));
         if count > 0 {
             return Err(MirrorError::HasTopics(names));
         }
+        self.release_mirrored_acls(name, mirror);
         for (topic, _) in self.mirrors.clone().topics_of(name) {
             self.mirrors.topics.remove(topic);
         }
         self.mirrors.by_name.remove(name);
-        Ok(())
+        Ok(deleted)
     }
 
     fn mirrored_ids(&self, mirror: &str, topics: &[String]) -> Result<BTreeSet<Uuid>, MirrorError> {
@@ -239,19 +409,6 @@ impl Image {
         for (name, topic) in self.mirrors.clone().topics_of(mirror) {
             if topic.phase == from && ids.is_none_or(|ids| ids.contains(&topic.id)) {
                 change(&mut self.mirrors.topics[name]);
-            }
-        }
-    }
-
-    fn set_mirrored_acls(&mut self, mirror: &mut Mirror, acls: BTreeSet<Acl>) {
-        for acl in std::mem::take(&mut mirror.acls) {
-            self.acls.remove(&acl);
-        }
-        for acl in acls {
-            let count = self.acls.len();
-            self.acls.insert(acl.clone());
-            if self.acls.len() > count {
-                mirror.acls.insert(acl);
             }
         }
     }

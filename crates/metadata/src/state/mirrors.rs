@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use drave_base::pattern::{InvalidPattern, Pattern};
+use drave_raft::HostPort;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -24,7 +26,88 @@ pub struct Mirrors {
     pub topics: OrdMap<String, MirroredTopic>,
 }
 
+/// The states that differ from the default, by the name of their mirror and of their topic.
+pub(crate) type States = (
+    BTreeMap<String, MirrorState>,
+    BTreeMap<String, Arc<TopicState>>,
+);
+
 impl Mirrors {
+    pub(crate) fn states(&self) -> States {
+        let mirrors = self
+            .by_name
+            .iter()
+            .map(|(name, it)| (name.clone(), it.state.clone()));
+        let topics = self
+            .topics
+            .iter()
+            .map(|(name, it)| (name.clone(), it.state.clone()));
+        (
+            mirrors
+                .filter(|it| it.1 != MirrorState::default())
+                .collect(),
+            topics.filter(|it| *it.1 != TopicState::default()).collect(),
+        )
+    }
+
+    pub(crate) fn restore_states(&mut self, (mirrors, topics): States) {
+        for (name, state) in mirrors {
+            if let Some(mirror) = self.by_name.get_mut(&name) {
+                Arc::make_mut(mirror).state = state;
+            }
+        }
+        for (name, state) in topics {
+            if let Some(topic) = self.topics.get_mut(&name) {
+                topic.state = state;
+            }
+        }
+    }
+
+    /// Selects the names that a mirror may be about to create, and that must not be auto-created.
+    /// A mirror whose topics are all promoted claims no new names.
+    pub fn followed<'a>(
+        &self,
+        names: impl Iterator<Item = &'a String> + Clone,
+    ) -> BTreeSet<String> {
+        let mut followed = BTreeSet::new();
+        for (name, mirror) in &self.by_name {
+            let is_active = self
+                .topics_of(name)
+                .map(|it| it.1.phase.follows_source())
+                .max()
+                != Some(false);
+            let filter = TopicFilter::of(&mirror.settings);
+            let claimed = names.clone().filter(|topic| match self.topics.get(*topic) {
+                Some(listed) => listed.phase.follows_source(),
+                None => {
+                    (is_active || mirror.state.deleted_topics.contains(*topic))
+                        && filter.as_ref().is_ok_and(|it| it.selects(topic))
+                }
+            });
+            followed.extend(claimed.cloned());
+        }
+        followed
+    }
+
+    /// The term after which a new Raft group of this partition begins.
+    pub fn first_term(&self, topic: &str, index: i32) -> u64 {
+        let copy = self
+            .topics
+            .get(topic)
+            .and_then(|it| it.state.copies.get(&index));
+        copy.map_or(0, |it| it.first_term)
+    }
+
+    /// As [`Mirrors::phase`], but an armed topic is [`Phase::Draining`].
+    pub fn phase_for_producers(&self, topic: &str, id: Uuid) -> Option<Phase> {
+        let phase = self.phase(topic, id)?;
+        Some(
+            self.topics[topic]
+                .armed_quiet_ms()
+                .map_or(phase, |_| Phase::Draining),
+        )
+    }
+
     /// The phase of the topic with this name and id; `None` if no mirror has created it.
     pub fn phase(&self, topic: &str, id: Uuid) -> Option<Phase> {
         let mirrored = self.topics.get(topic).filter(|it| it.id == id);
@@ -55,8 +138,22 @@ pub struct Mirror {
     pub is_paused: bool,
     /// The latest planned promotion.
     pub promotion: Option<Promotion>,
-    /// The ACLs that this mirror has created. It deletes no others.
+    /// The ACLs that this mirror owns. It deletes no others.
     pub acls: BTreeSet<Acl>,
+    /// Stored beside the mirrors, from level 11 on.
+    #[serde(skip)]
+    pub state: MirrorState,
+}
+
+/// The operator's changes to the ACLs and topics of a mirror.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorState {
+    /// Those of the mirror's ACLs that the operator owns too.
+    pub operator_acls: BTreeSet<Acl>,
+    /// ACLs that the operator has deleted, and that are not copied again.
+    pub revoked_acls: BTreeSet<Acl>,
+    /// Topics whose copy was deleted, until they are mirrored again.
+    pub deleted_topics: BTreeSet<String>,
 }
 
 /// The settings of a mirror, without secrets.
@@ -77,9 +174,75 @@ pub struct Settings {
     pub bytes_per_second: Option<u64>,
 }
 
+impl Settings {
+    /// Whether every bootstrap server is `HOST:PORT`.
+    pub fn has_valid_addresses(&self) -> bool {
+        self.bootstrap
+            .split(',')
+            .all(|it| it.trim().parse::<HostPort>().is_ok())
+    }
+
+    /// Hides malformed addresses, which can contain a password.
+    #[must_use]
+    pub fn redacted(mut self) -> Settings {
+        if !self.has_valid_addresses() {
+            "[invalid]".clone_into(&mut self.bootstrap);
+        }
+        self
+    }
+}
+
+/// Selects a mirror's topics by name.
+pub struct TopicFilter {
+    included: Pattern,
+    excluded: Option<Pattern>,
+    /// The alternatives of the pattern, without escapes.
+    named: BTreeSet<String>,
+}
+
+impl TopicFilter {
+    /// Compiles the patterns.
+    pub fn of(settings: &Settings) -> Result<TopicFilter, InvalidPattern> {
+        let excluded = settings
+            .exclude_topics
+            .as_deref()
+            .filter(|it| !it.is_empty());
+        let named = settings.topics.split(['|', '(', ')', ':', '^', '$']);
+        Ok(TopicFilter {
+            included: Pattern::parse(&settings.topics)?,
+            excluded: excluded.map(Pattern::parse).transpose()?,
+            named: named.map(|it| it.replace('\\', "")).collect(),
+        })
+    }
+
+    /// Whether the patterns match the name.
+    pub fn matches(&self, topic: &str) -> bool {
+        self.included.matches(topic) && !self.excluded.as_ref().is_some_and(|it| it.matches(topic))
+    }
+
+    /// As [`TopicFilter::matches`], but a name that begins with `__` must be spelled out.
+    pub fn selects(&self, topic: &str) -> bool {
+        self.matches(topic) && (!topic.starts_with("__") || self.named.contains(topic))
+    }
+}
+
 /// Kafka client properties that refer to no files. `Debug` omits them.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials(pub BTreeMap<String, String>);
+
+impl Credentials {
+    const SECRET: &str = "drave.mirror.secret";
+
+    /// Refers to a file in each broker's `mirror.secrets.dir`. From feature level 11 on.
+    pub fn named(secret: String) -> Credentials {
+        Credentials([(Self::SECRET.to_owned(), secret)].into())
+    }
+
+    /// The name of the file that replaces these properties.
+    pub fn secret(&self) -> Option<&str> {
+        self.0.get(Self::SECRET).map(String::as_str)
+    }
+}
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -129,6 +292,73 @@ pub struct MirroredTopic {
     pub phase: Phase,
     /// When the topic became writable, in ms since 1970.
     pub promoted_at_ms: Option<i64>,
+    /// Stored beside the mirrors, from level 11 on.
+    #[serde(skip)]
+    pub state: Arc<TopicState>,
+}
+
+impl MirroredTopic {
+    /// Whether a partition waits for a resync.
+    pub fn is_stopped(&self) -> bool {
+        self.phase.follows_source() && self.state.copies.values().any(|it| it.stop.is_some())
+    }
+
+    /// The quiet period of the topic's armed promotion, until a promotion is decided.
+    pub fn armed_quiet_ms(&self) -> Option<u32> {
+        self.state
+            .armed_quiet_ms
+            .filter(|_| self.phase.follows_source())
+    }
+}
+
+/// The copies of a topic's partitions, and its armed promotion.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicState {
+    /// Whether every catch-up is recorded. If not, an unlisted partition counts as caught up.
+    pub records_catch_ups: bool,
+    /// By partition index.
+    pub copies: BTreeMap<i32, PartitionCopy>,
+    /// The topic is promoted when its source has had no writes for this long.
+    pub armed_quiet_ms: Option<u32>,
+}
+
+impl TopicState {
+    /// Whether the partition has never caught up.
+    pub fn is_first(&self, index: i32) -> bool {
+        self.copies
+            .get(&index)
+            .map_or(self.records_catch_ups, |it| it.is_first)
+    }
+
+    /// Why the partition has stopped.
+    pub fn stop(&self, index: i32) -> Option<&Stop> {
+        self.copies.get(&index)?.stop.as_ref()
+    }
+}
+
+/// The copy of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionCopy {
+    /// Until it has caught up, a copy restarts when the source's retention overtakes it.
+    pub is_first: bool,
+    /// Only a resync ends a stop.
+    pub stop: Option<Stop>,
+    /// The number of automatic restarts.
+    pub restarts: u32,
+    /// The reason for the latest one.
+    pub restart_reason: Option<String>,
+    /// The leader epochs of this copy are above this term, and those of earlier copies below.
+    pub first_term: u64,
+}
+
+/// Why the source no longer continues a copy, with the evidence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stop {
+    /// The source was truncated or recreated.
+    Diverged(String),
+    /// The source has deleted records that were not copied.
+    RecordsDeleted(String),
 }
 
 /// The life cycle of a mirrored topic. Only `Draining` can go back.

@@ -17,7 +17,11 @@ pub mod image;
 pub(crate) mod intent;
 pub mod internal_topic;
 pub(crate) mod machine;
+mod mirror_acls;
 pub mod mirror_changes;
+pub mod mirror_copies;
+#[cfg(test)]
+mod mirror_tests;
 pub mod mirrors;
 pub(crate) mod moves;
 pub mod names;

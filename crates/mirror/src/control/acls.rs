@@ -5,13 +5,16 @@
 use std::collections::BTreeSet;
 
 use drave_base::limits::ACLS_MAX;
-use drave_metadata::mirror_api::Problem;
+use drave_config::AuthorizerMode;
+use drave_metadata::mirror_api::{FindingKind, Problem};
 use drave_metadata::state::acls::{ANY, Acl, Operation, PatternType, Permission, ResourceType};
+use drave_metadata::state::feature_level::MIRROR_COPIES;
 use drave_metadata::state::mirror_changes::MirrorChange;
 use kafka_protocol::messages::DescribeAclsRequest;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 
 use super::Control;
+use super::report::Report;
 use crate::problems;
 
 /// Kafka's number for "any" in the fields of a filter.
@@ -19,7 +22,7 @@ const ANY_VALUE: i8 = 1;
 
 impl Control<'_> {
     /// Does nothing once all topics are promoted, so that emptying the source revokes nothing here.
-    pub(super) async fn copy_acls(&self) -> Result<(), Problem> {
+    pub(super) async fn copy_acls(&self, report: &mut Report) -> Result<(), Problem> {
         let (broker, name) = (&self.link.broker, &self.link.name);
         let image = broker.metadata.image();
         if !self.link.mirror.settings.acls
@@ -29,6 +32,17 @@ impl Control<'_> {
                 .any(|(_, it)| it.phase.follows_source())
         {
             return Ok(());
+        }
+        if broker.authorizer.mode() == AuthorizerMode::Off {
+            // Unless `authorizer` is off explicitly, the first stored ACL would lock clients out.
+            let is_explicit = broker.config.authorizer == Some(AuthorizerMode::Off);
+            let fate = if is_explicit { "enforced" } else { "copied" };
+            let message =
+                format!("this cluster has no authorizer, so ACLs are not {fate}: set `authorizer`");
+            report.add(FindingKind::Warning, None, message);
+            if !is_explicit {
+                return Ok(());
+            }
         }
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY_VALUE)
@@ -60,7 +74,16 @@ impl Control<'_> {
         };
         let followed = all.filter(|acl| self.is_copied(acl, &topics) && !is_frozen(acl));
         let frozen = mirror.acls.iter().filter(|acl| is_frozen(acl)).cloned();
-        let wanted: BTreeSet<Acl> = followed.chain(frozen).collect();
+        let (revoked, wanted): (BTreeSet<Acl>, BTreeSet<Acl>) = followed
+            .chain(frozen)
+            .partition(|it| mirror.state.revoked_acls.contains(it));
+        if !revoked.is_empty() {
+            let message = format!(
+                "ACLs of the source that an operator has deleted here are not copied: {}",
+                revoked.len()
+            );
+            report.add(FindingKind::Warning, None, message);
+        }
         let existing: BTreeSet<Acl> = broker.metadata.image().acls.iter().collect();
         if existing.union(&wanted).count() > ACLS_MAX {
             return Err(problems::conflict(
@@ -68,7 +91,8 @@ impl Control<'_> {
                 "delete unused ACLs",
             ));
         }
-        if wanted.is_subset(&existing) && mirror.acls.is_subset(&wanted) {
+        let is_owner = image.feature_level < MIRROR_COPIES || wanted.is_subset(&mirror.acls);
+        if is_owner && wanted.is_subset(&existing) && mirror.acls.is_subset(&wanted) {
             return Ok(());
         }
         self.link
@@ -83,11 +107,7 @@ impl Control<'_> {
         let (name, is_prefix) = (&*acl.name, acl.pattern == PatternType::Prefixed);
         let is_general = acl.permission == Permission::Deny || name == ANY;
         match acl.resource_type {
-            ResourceType::Topic => {
-                let next = topics.range(name..).next();
-                is_general
-                    || next.is_some_and(|it| *it == name || (is_prefix && it.starts_with(name)))
-            }
+            ResourceType::Topic => is_general || acl.matches_any(topics),
             ResourceType::Group => is_general || is_prefix || self.groups.matches(name),
             ResourceType::TransactionalId => true,
             _ => false,

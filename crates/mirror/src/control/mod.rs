@@ -1,15 +1,18 @@
-//! The controller's part of a mirror: periodic passes that copy [`topics`] with their [`configs`],
-//! group [`offsets`] and [`acls`], and the decision on a planned [`promotion`].
+//! The controller's part of a mirror: periodic passes that copy [`topics`] with their configs,
+//! group [`offsets`] and [`acls`] and check the [`readiness`], and the decision on a [`promotion`].
 //!
 //! One task does all of this, so a periodic copy of group offsets never overwrites the final one.
 
 mod acls;
-mod configs;
 mod offsets;
+mod pass;
 mod promotion;
+mod readiness;
+mod reconcile;
+mod report;
 mod topics;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,13 +20,18 @@ use drave_base::pattern::Pattern;
 use drave_client::Cluster;
 use drave_metadata::mirror_api::Problem;
 use drave_metadata::state::mirror_changes::MirrorChange;
-use drave_metadata::state::mirrors::Verdict;
+use drave_metadata::state::mirrors::{TopicFilter, Verdict};
 use drave_metadata::state::names::kafka_uuid;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
+use uuid::Uuid;
 
-use crate::source::{self, Layout};
-use crate::{Link, TICK, problems};
+use self::report::Report;
+use crate::configs::Configs;
+use crate::progress::SyncReport;
+use crate::source::Layout;
+use crate::stored_offsets::Key;
+use crate::{Link, Place, TICK, problems};
 
 /// The least pause between two passes. A long pass is followed by a pause of the same length.
 const PASS_INTERVAL: Duration = Duration::from_secs(3);
@@ -35,11 +43,17 @@ struct Control<'a> {
     link: &'a Link,
     term: u64,
     source: Cluster,
-    topics: Pattern,
-    excluded: Option<Pattern>,
+    topics: TopicFilter,
     groups: Pattern,
-    /// Groups with offsets in mirrored topics. ListGroups omits those whose coordinator is moving.
+    /// The groups of the previous pass. ListGroups omits those whose coordinator is moving.
     known_groups: BTreeSet<String>,
+    /// By group, the copied offsets that the previous pass has not found in the source.
+    obsolete: BTreeMap<String, BTreeSet<Key>>,
+    /// By local topic id, config changes from a source without topic ids, and when they were read.
+    unconfirmed: BTreeMap<Uuid, (Configs, Instant)>,
+    /// The last stable offsets that transactions hold back, and since when.
+    open_since: BTreeMap<Place, (i64, Instant)>,
+    armed: promotion::Quiet,
 }
 
 pub(crate) async fn run(link: Arc<Link>) {
@@ -53,7 +67,7 @@ pub(crate) async fn run(link: Arc<Link>) {
 }
 
 async fn lead(link: &Link, term: u64) {
-    let mut control = Control::new(link, term);
+    let mut control = Control::new(link, term).await;
     let mut pass_at = Instant::now();
     while link.broker.controller_term() == Some(term) {
         let promotion = link
@@ -78,50 +92,55 @@ async fn lead(link: &Link, term: u64) {
             }
         } else if Instant::now() >= pass_at {
             let started = Instant::now();
-            let found = match &mut control {
-                Ok(control) => control.pass().await,
-                Err(problem) => Err(problem.clone()),
-            };
-            publish(link, found.unwrap_or_else(|problem| vec![problem]));
+            match &mut control {
+                Ok(control) => drop(control.pass_and_promote_armed(BTreeSet::new()).await),
+                Err(problem) => {
+                    let mut report = Report::default();
+                    report.fail(None, problem.clone());
+                    publish(link, started, &report);
+                    control = Control::new(link, term).await;
+                }
+            }
             pass_at = Instant::now() + started.elapsed().max(PASS_INTERVAL);
         }
         sleep(TICK).await;
     }
 }
 
-fn publish(link: &Link, mut found: Vec<Problem>) {
+fn publish(link: &Link, started: Instant, report: &Report) {
+    let mut found = report.problems.clone();
     found.dedup();
     found.truncate(PROBLEMS_MAX);
-    let known = link.progress.sync().map(|it| it.1).unwrap_or_default();
+    let known = link
+        .progress
+        .sync()
+        .map(|it| it.problems.clone())
+        .unwrap_or_default();
     for error in found.iter().filter(|it| !known.contains(it)) {
         warn!(mirror = link.name, %error, "cannot synchronize a mirror, retrying");
     }
-    link.progress.set_sync(Some((Instant::now(), found)));
+    link.progress.set_sync(Some(Arc::new(SyncReport {
+        started,
+        finished: Instant::now(),
+        problems: found,
+        findings: report.findings.clone(),
+    })));
 }
 
 impl Control<'_> {
-    fn new(link: &Link, term: u64) -> Result<Control<'_>, Problem> {
+    async fn new(link: &Link, term: u64) -> Result<Control<'_>, Problem> {
         let settings = &link.mirror.settings;
-        let pattern = |text: &str| {
-            let invalid = |_| {
-                problems::conflict(
-                    format!("invalid pattern `{text}`"),
-                    "run `drave mirror update`",
-                )
-            };
-            Pattern::parse(text).map_err(invalid)
-        };
-        let excluded = settings
-            .exclude_topics
-            .as_deref()
-            .filter(|it| !it.is_empty());
+        let invalid = |_| problems::conflict("a pattern is invalid", "run `drave mirror update`");
         Ok(Control {
             link,
             term,
-            source: source::client(&link.name, &link.mirror)?,
-            topics: pattern(&settings.topics)?,
-            excluded: excluded.map(pattern).transpose()?,
-            groups: pattern(&settings.groups)?,
+            source: link.broker.client(&link.name, &link.mirror).await?,
+            topics: TopicFilter::of(settings).map_err(invalid)?,
+            groups: Pattern::parse(&settings.groups).map_err(invalid)?,
+            obsolete: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            open_since: BTreeMap::new(),
+            armed: promotion::Quiet::default(),
             known_groups: BTreeSet::new(),
         })
     }
@@ -135,16 +154,5 @@ impl Control<'_> {
             ));
         }
         Ok(layout)
-    }
-
-    /// Returns the problems of single topics and groups, or one that affects them all.
-    async fn pass(&mut self) -> Result<Vec<Problem>, Problem> {
-        let layout = self.layout().await?;
-        let mut found = self.copy_topics(&layout).await?;
-        found.extend(self.copy_acls().await.err());
-        let description = self.link.broker.gather(&self.link.name).await;
-        let topics = description.map_err(problems::local)?.topics;
-        found.extend(self.copy_offsets(&layout, &topics, false).await.problems);
-        Ok(found)
     }
 }

@@ -1,39 +1,35 @@
-//! Reads the committed offsets of the source's groups, and clamps them to the copied records.
+//! Reads the committed offsets of the source's groups, and reconciles this cluster with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use drave_base::planted_bugs;
-use drave_client::{Connection, str_bytes};
+use drave_client::{ClientError, Connection, str_bytes};
 use drave_groups::command::{PartitionCommit, TopicCommit};
 use drave_groups::offsets::CommittedOffset;
-use drave_metadata::mirror_api::{Problem, TopicStatus};
+use drave_metadata::mirror_api::{FindingKind, Problem, ProblemKind, TopicStatus};
 use drave_metadata::state::acls::Operation;
+use drave_metadata::state::feature_level::MIRROR_COPIES;
+use drave_metadata::state::names::summarize;
 use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseTopic;
 use kafka_protocol::messages::{
-    DescribeClusterRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
+    DescribeClusterRequest, GroupId, ListGroupsRequest, MetadataRequest, OffsetFetchRequest,
 };
 use uuid::Uuid;
 
-use super::Control;
+use super::reconcile::{Reconciled, reconcile};
+use super::report::Report;
+use super::{Control, readiness};
 use crate::group_offsets::GroupOffsets;
 use crate::problems;
 use crate::source::{Layout, REQUEST_TIMEOUT};
+use crate::stored_offsets::{self, ByGroup, Key};
 
 const CONCURRENT_GROUPS: usize = 32;
 /// The first OffsetFetch version that reports offsets of open transactions.
 const REQUIRE_STABLE: i16 = 7;
-
-/// The outcome of copying all groups.
-#[derive(Default)]
-pub(super) struct Copied {
-    pub problems: Vec<Problem>,
-    /// Groups that were left unchanged because they have members here.
-    pub active_here: Vec<String>,
-    pub active_in_source: Vec<String>,
-}
 
 #[derive(Default)]
 struct Listed {
@@ -41,20 +37,25 @@ struct Listed {
     has_members: bool,
 }
 
-enum Outcome {
-    Unrelated,
-    Stored,
-    ActiveHere,
+#[derive(Default)]
+struct Outcome {
+    reconciled: Reconciled,
+    /// The group was left unchanged, because it has members here.
+    is_active_here: bool,
+    /// The topics whose offsets the source has not returned.
+    failed: Vec<(String, Problem)>,
 }
 
 /// The topics whose offsets are copied.
 struct Targets<'a> {
-    by_name: BTreeMap<&'a str, (Uuid, &'a TopicStatus)>,
+    ids: BTreeMap<&'a str, Uuid>,
+    by_id: BTreeMap<Uuid, &'a TopicStatus>,
+    stored: ByGroup,
     metadata_index: u64,
     /// Counts the copies of this broker.
     number: u64,
-    /// An offset in an open transaction is an error.
-    is_final: bool,
+    /// For these topics, an offset in an open transaction is an error.
+    closing: &'a BTreeSet<String>,
 }
 
 impl Control<'_> {
@@ -62,79 +63,156 @@ impl Control<'_> {
         &mut self,
         layout: &Layout,
         topics: &[TopicStatus],
-        is_final: bool,
-    ) -> Copied {
+        closing: &BTreeSet<String>,
+        report: &mut Report,
+    ) {
         let image = self.link.broker.metadata.image();
-        let by_name = topics.iter().filter_map(|topic| {
+        let by_id = BTreeMap::from_iter(topics.iter().filter_map(|topic| {
             let known = image.mirrors.topics.get(&topic.name)?;
-            layout.original(&topic.name, known.source_id)?;
-            known
-                .phase
-                .follows_source()
-                .then_some((&*topic.name, (known.id, topic)))
-        });
+            layout
+                .original(&topic.name, known.source_id)
+                .map(|_| (known.id, topic))
+        }));
+        if by_id.is_empty() {
+            return;
+        }
+        // A commit in a promoted topic also shows that a group has moved.
+        let ids = BTreeSet::from_iter(image.mirrors.topics_of(&self.link.name).map(|it| it.1.id));
+        let (stored, is_complete) = stored_offsets::gather(&self.link.broker, &ids).await;
+        if !is_complete {
+            let kind = if image.feature_level < MIRROR_COPIES {
+                FindingKind::Warning
+            } else {
+                FindingKind::Pending
+            };
+            report.add(
+                kind,
+                None,
+                "group offsets were not reconciled: a coordinator is unavailable or not upgraded",
+            );
+        }
+        let has_pattern = !self.link.mirror.settings.groups.is_empty();
+        match self.cluster_permissions().await {
+            Ok(..0) => report.add(
+                FindingKind::Warning,
+                None,
+                "the source does not report whether the mirror may list all groups",
+            ),
+            Ok(bits) if bits & (1 << Operation::Describe.number()) == 0 => report
+                .findings
+                .push(readiness::of_hidden_groups(has_pattern)),
+            Ok(_) => {}
+            Err(error) => report.fail(None, problems::of(error)),
+        }
+        self.known_groups.extend(stored.keys().cloned());
         let targets = Targets {
-            by_name: by_name.collect(),
+            ids: by_id.iter().map(|(id, it)| (&*it.name, *id)).collect(),
+            by_id,
+            stored,
             metadata_index: image.applied_index,
             number: self
                 .link
                 .progress
                 .offset_copies
                 .fetch_add(1, Ordering::Relaxed),
-            is_final,
+            closing,
         };
-        let mut copied = Copied::default();
-        if targets.by_name.is_empty() {
-            return copied;
-        }
-        let groups = Vec::from_iter(self.list_groups(layout, &mut copied.problems).await);
+        let groups = Vec::from_iter(self.list_groups(layout, report).await);
+        let mut outcomes = Vec::new();
         for groups in groups.chunks(CONCURRENT_GROUPS) {
             let copies = groups
                 .iter()
                 .map(|(group, listed)| self.copy_group(group, listed, &targets));
-            for ((group, listed), outcome) in groups.iter().zip(join_all(copies).await) {
-                match outcome {
-                    Err(problem) => copied.problems.push(problem),
-                    Ok(Outcome::Unrelated) if is_final => {}
-                    Ok(Outcome::Unrelated) => drop(self.known_groups.remove(group)),
-                    Ok(outcome) => {
-                        self.known_groups.insert(group.clone());
-                        copied
-                            .active_in_source
-                            .extend(listed.has_members.then(|| group.clone()));
-                        copied
-                            .active_here
-                            .extend(matches!(outcome, Outcome::ActiveHere).then(|| group.clone()));
-                    }
-                }
+            outcomes.extend(join_all(copies).await);
+        }
+        self.conclude(groups.into_iter().zip(outcomes), &targets, report);
+    }
+
+    /// Reports the outcome of each group, and keeps what the next pass needs.
+    fn conclude(
+        &mut self,
+        outcomes: impl Iterator<Item = ((String, Listed), Result<Outcome, Problem>)>,
+        targets: &Targets<'_>,
+        report: &mut Report,
+    ) {
+        let (mut active_here, mut active_in_source) = (Vec::new(), Vec::new());
+        self.known_groups.clear();
+        self.obsolete.clear();
+        for ((group, listed), outcome) in outcomes {
+            let may_recover = outcome
+                .as_ref()
+                .is_err_and(|it| it.kind != ProblemKind::Authorization);
+            let outcome = outcome
+                .map_err(|it| report.fail(None, it))
+                .unwrap_or_default();
+            let Reconciled {
+                obsolete,
+                mut positions,
+            } = outcome.reconciled;
+            positions.retain(|key, _| targets.by_id.contains_key(&key.0));
+            if listed.coordinator.is_some() || may_recover || !positions.is_empty() {
+                self.known_groups.insert(group.clone());
+            }
+            active_here.extend(outcome.is_active_here.then(|| group.clone()));
+            active_in_source
+                .extend((listed.has_members && !positions.is_empty()).then(|| group.clone()));
+            for (topic, problem) in outcome.failed {
+                report.fail(Some(&topic), problem);
+            }
+            for ((id, index), offset) in positions {
+                let place = (targets.by_id[&id].name.clone(), index);
+                report
+                    .positions
+                    .entry(place)
+                    .or_default()
+                    .push((group.clone(), offset));
+            }
+            self.obsolete.insert(group, obsolete);
+        }
+        for (groups, warning) in [
+            (
+                active_here,
+                "groups with members in this cluster have kept their own offsets",
+            ),
+            (
+                active_in_source,
+                "groups have members in the source, whose commits after a promotion are not copied",
+            ),
+        ] {
+            if let (1.., names) = summarize(groups) {
+                report.add(FindingKind::Warning, None, format!("{warning}: {names}"));
             }
         }
-        copied
     }
 
-    /// Adds the listed groups to the next copy, whose own list could miss one of them.
-    pub(super) async fn remember_groups(&mut self, layout: &Layout) {
-        let groups = self.list_groups(layout, &mut Vec::new()).await;
-        self.known_groups = groups.into_keys().collect();
+    /// Kafka's bit field, which is negative if unknown. Without Describe on the cluster, ListGroups
+    /// silently omits the groups that the mirror may not describe.
+    async fn cluster_permissions(&self) -> Result<i32, ClientError> {
+        let broker = self.source.any().await?;
+        if broker.version::<DescribeClusterRequest>().is_ok() {
+            let request =
+                DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
+            let response = broker.call(&request, REQUEST_TIMEOUT).await?;
+            drave_client::check(
+                response.error_code,
+                || "the source cluster".to_owned(),
+                None,
+            )?;
+            return Ok(response.cluster_authorized_operations);
+        }
+        if !(8..=10).contains(&broker.version::<MetadataRequest>()?) {
+            return Ok(-1);
+        }
+        let request = MetadataRequest::default()
+            .with_topics(Some(Vec::new()))
+            .with_include_cluster_authorized_operations(true);
+        Ok(broker
+            .call(&request, REQUEST_TIMEOUT)
+            .await?
+            .cluster_authorized_operations)
     }
 
-    /// Whether ListGroups silently omits the groups that the mirror may not describe.
-    pub(super) async fn may_miss_groups(&self) -> bool {
-        let request =
-            DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-        let allowed = self
-            .source
-            .call(&request)
-            .await
-            .map(|it| it.cluster_authorized_operations);
-        allowed.is_ok_and(|bits| bits >= 0 && bits & (1 << Operation::Describe.number()) == 0)
-    }
-
-    async fn list_groups(
-        &self,
-        layout: &Layout,
-        found: &mut Vec<Problem>,
-    ) -> BTreeMap<String, Listed> {
+    async fn list_groups(&self, layout: &Layout, report: &mut Report) -> BTreeMap<String, Listed> {
         let lists = layout.brokers.iter().map(|id| async move {
             let broker = self.source.broker(*id).await.map_err(problems::of)?;
             let listed = broker
@@ -154,7 +232,7 @@ impl Control<'_> {
             .collect();
         for (broker, listed) in lists
             .into_iter()
-            .filter_map(|it| it.map_err(|problem| found.push(problem)).ok())
+            .filter_map(|it| it.map_err(|problem| report.fail(None, problem)).ok())
         {
             for group in listed.iter().filter(|it| self.groups.matches(&it.group_id)) {
                 let has_members = !["", "Empty", "Dead"].contains(&group.group_state.as_str());
@@ -169,19 +247,20 @@ impl Control<'_> {
         }
         let coordinators = layout.topics.get("__consumer_offsets");
         if coordinators.is_some_and(|it| it.partitions.iter().any(|it| *it.leader_id < 0)) {
-            found.push(problems::unavailable(
-                "a group coordinator of the source is offline",
-            ));
+            report.fail(
+                None,
+                problems::unavailable("a group coordinator of the source is offline"),
+            );
         }
         groups
     }
 
-    async fn copy_group(
+    async fn fetch_offsets(
         &self,
         group: &str,
         listed: &Listed,
-        targets: &Targets<'_>,
-    ) -> Result<Outcome, Problem> {
+        is_final: bool,
+    ) -> Result<Vec<OffsetFetchResponseTopic>, Problem> {
         let coordinator = match &listed.coordinator {
             Some(coordinator) => coordinator.clone(),
             None => self.source.coordinator(group).await.map_err(problems::of)?,
@@ -190,7 +269,7 @@ impl Control<'_> {
             .with_group_id(GroupId(str_bytes(group)))
             .with_topics(None)
             .with_require_stable(
-                targets.is_final && coordinator.supports::<OffsetFetchRequest>(REQUIRE_STABLE),
+                is_final && coordinator.supports::<OffsetFetchRequest>(REQUIRE_STABLE),
             );
         let response = coordinator
             .call(&request, REQUEST_TIMEOUT)
@@ -198,15 +277,72 @@ impl Control<'_> {
             .map_err(problems::of)?;
         // A share group.
         if response.error_code == ResponseError::GroupIdNotFound.code() {
-            return Ok(Outcome::Unrelated);
+            return Ok(Vec::new());
         }
         check(response.error_code, group)?;
-        let mut topics = Vec::new();
-        for topic in &response.topics {
-            topics.extend(targets.clamp(group, topic)?);
+        Ok(response.topics)
+    }
+
+    async fn copy_group(
+        &self,
+        group: &str,
+        listed: &Listed,
+        targets: &Targets<'_>,
+    ) -> Result<Outcome, Problem> {
+        let (mut outcome, none) = (Outcome::default(), BTreeMap::new());
+        let stored = targets.stored.get(group).unwrap_or(&none);
+        let has_moved = stored.values().any(|it| !it.is_imported);
+        let as_stored = || stored.iter().map(|(key, it)| (*key, it.offset)).collect();
+        let fetched = if self.groups.matches(group) {
+            self.fetch_offsets(group, listed, !targets.closing.is_empty())
+                .await
+                .map(Some)
+        } else {
+            Ok(None)
+        };
+        // A group that works here need not exist in the source, nor be visible there.
+        let is_local = |it: &Problem| {
+            has_moved && listed.coordinator.is_none() && it.kind == ProblemKind::Authorization
+        };
+        let Some(fetched) = fetched.or_else(|it| if is_local(&it) { Ok(None) } else { Err(it) })?
+        else {
+            if has_moved {
+                outcome.reconciled.positions = as_stored();
+            }
+            return Ok(outcome);
+        };
+        let (mut source, mut unread, mut topics) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        for topic in &fetched {
+            let Some(&id) = targets.ids.get(topic.name.as_str()) else {
+                continue;
+            };
+            if let Err(problem) = topic
+                .partitions
+                .iter()
+                .try_for_each(|it| check(it.error_code, group))
+            {
+                outcome.failed.push((topic.name.to_string(), problem));
+                unread.insert(id);
+                continue;
+            }
+            let committed = topic
+                .partitions
+                .iter()
+                .filter(|it| it.committed_offset >= 0);
+            source.extend(committed.map(|it| ((id, it.partition_index), it.committed_offset)));
+            topics.push(targets.clamp(id, topic));
         }
-        if topics.is_empty() {
-            return Ok(Outcome::Unrelated);
+        outcome.reconciled = reconcile(&source, stored, |key| {
+            targets.copied_end(key).is_some() && !unread.contains(&key.0)
+        });
+        // The offsets of a deleted topic disappear too, and by the next pass its copy has stopped.
+        let mut obsolete = outcome.reconciled.obsolete.clone();
+        obsolete.retain(|key| {
+            targets.closing.contains(&targets.by_id[&key.0].name)
+                || self.obsolete.get(group).is_some_and(|it| it.contains(key))
+        });
+        if topics.is_empty() && obsolete.is_empty() {
+            return Ok(outcome);
         }
         let offsets = GroupOffsets {
             mirror: self.link.name.clone(),
@@ -214,9 +350,12 @@ impl Control<'_> {
             group: group.to_owned(),
             topics,
         };
-        match offsets.send(&self.link.broker).await {
-            Ok(()) => Ok(Outcome::Stored),
-            Err(ResponseError::UnknownMemberId) => Ok(Outcome::ActiveHere),
+        match offsets.send(&self.link.broker, obsolete).await {
+            Ok(()) => Ok(outcome),
+            Err(ResponseError::UnknownMemberId) => {
+                (outcome.is_active_here, outcome.reconciled.positions) = (true, as_stored());
+                Ok(outcome)
+            }
             Err(error) => Err(problems::local(format!(
                 "cannot store the offsets of group {group}: {error}"
             ))),
@@ -225,28 +364,31 @@ impl Control<'_> {
 }
 
 impl Targets<'_> {
-    fn clamp(
-        &self,
-        group: &str,
-        topic: &OffsetFetchResponseTopic,
-    ) -> Result<Option<TopicCommit>, Problem> {
-        let Some((id, status)) = self.by_name.get(topic.name.as_str()) else {
-            return Ok(None);
-        };
+    /// `None` unless the copy follows its source: a truncated source's offsets refer to other records.
+    fn copied_end(&self, (id, index): &Key) -> Option<i64> {
+        let copy = self
+            .by_id
+            .get(id)?
+            .partitions
+            .get(*index as usize)?
+            .as_ref()?;
+        let has_stopped = copy.problem.as_ref().is_some_and(|it| it.kind.stops());
+        (copy.source_end_offset.is_some() && !has_stopped).then_some(copy.end_offset)
+    }
+
+    fn clamp(&self, id: Uuid, topic: &OffsetFetchResponseTopic) -> TopicCommit {
         let mut partitions = Vec::new();
-        for committed in &topic.partitions {
-            check(committed.error_code, group)?;
-            let Some(Some(copy)) = status.partitions.get(committed.partition_index as usize) else {
+        for committed in topic
+            .partitions
+            .iter()
+            .filter(|it| it.committed_offset >= 0)
+        {
+            let Some(end) = self.copied_end(&(id, committed.partition_index)) else {
                 continue;
             };
-            // The offsets of a truncated source refer to other records.
-            let has_diverged = copy.problem.as_ref().is_some_and(|it| it.kind.stops());
-            if committed.committed_offset < 0 || copy.source_end_offset.is_none() || has_diverged {
-                continue;
-            }
             partitions.push(PartitionCommit {
                 partition: committed.partition_index,
-                offset: committed.committed_offset.min(copy.end_offset),
+                offset: committed.committed_offset.min(end),
                 leader_epoch: if planted_bugs::COPY_SOURCE_EPOCHS.is_planted() {
                     committed.committed_leader_epoch
                 } else {
@@ -255,12 +397,12 @@ impl Targets<'_> {
                 metadata: committed.metadata.as_deref().unwrap_or_default().to_owned(),
             });
         }
-        Ok(Some(TopicCommit {
-            id: *id,
-            name: status.name.clone(),
+        TopicCommit {
+            id,
+            name: topic.name.to_string(),
             metadata_index: self.metadata_index,
             partitions,
-        }))
+        }
     }
 }
 

@@ -1,97 +1,175 @@
 //! Creates the source's matching topics here, and follows their partition counts and configs.
 
+use drave_metadata::audit_topic::AUDIT_TOPIC;
 use drave_metadata::controller::planning::{Assignment, NewPartitions, NewTopic};
-use drave_metadata::mirror_api::Problem;
+use drave_metadata::mirror_api::{FindingKind, Problem, TopicStatus};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::mirror_changes::MirrorChange;
 use drave_metadata::{SUBMIT_TIMEOUT, done_or_refusal};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::Control;
-use super::configs::{self, Configs};
+use super::report::Report;
+use crate::configs::{self, Configs};
 use crate::problems;
 use crate::source::Layout;
 
 const EXCLUDE: &str = "leave it out with `drave mirror update --exclude-topics`";
 
 impl Control<'_> {
-    /// Returns the problems of single topics.
-    pub(super) async fn copy_topics(&self, layout: &Layout) -> Result<Vec<Problem>, Problem> {
+    pub(super) async fn copy_topics(
+        &mut self,
+        layout: &Layout,
+        report: &mut Report,
+    ) -> Result<(), Problem> {
         let metadata = &self.link.broker.metadata;
-        let mut found = Vec::new();
-        let names = self.select(layout, &metadata.image(), &mut found);
-        let mut all = configs::read(&self.source, &names).await?;
-        let mut new = Vec::new();
-        for name in names {
+        let names = self.select(layout, &metadata.image(), report);
+        let all = configs::read(&self.source, layout, &names).await;
+        let (mut new, mut earlier) = (Vec::new(), std::mem::take(&mut self.unconfirmed));
+        for (name, configs) in names.into_iter().zip(all) {
             let partitions = layout.topics[name].partitions.len() as u32;
             let image = metadata.image();
-            match (all.remove(name), image.topics.get(name)) {
-                (Some(Ok(configs)), None) => new.push((name, partitions, configs)),
-                (Some(Ok(configs)), Some(topic))
-                    if image
-                        .mirrors
-                        .phase(name, topic.id)
-                        .is_some_and(|it| it.follows_source()) =>
+            let outcome = match (image.topics.get(name), image.mirrors.topics.get(name)) {
+                (None, _) => configs
+                    .available()
+                    .map(|it| new.push((name, partitions, it))),
+                (Some(topic), Some(known))
+                    if known.id == topic.id && known.phase.follows_source() =>
                 {
-                    let followed = self.follow(topic, partitions, configs).await;
-                    found.extend(followed.err().map(|error| refused(name, &error)));
+                    let complete = configs.complete();
+                    let mut changes = complete.clone().unwrap_or_default();
+                    changes.retain(|(name, value)| topic.configs.get(name) != value.as_ref());
+                    if known.source_id.is_nil() && !changes.is_empty() {
+                        let same = earlier.remove(&topic.id).filter(|it| it.0 == changes);
+                        let read_at = same.map_or_else(Instant::now, |it| it.1);
+                        self.unconfirmed
+                            .insert(topic.id, (std::mem::take(&mut changes), read_at));
+                    }
+                    let followed = self.follow(topic, partitions, changes).await;
+                    complete.and(followed.map_err(|error| refused(name, &error)))
                 }
-                (Some(Err(problem)), _) => found.push(problem),
-                _ => {}
+                _ => Ok(()),
+            };
+            if let Err(problem) = outcome {
+                report.fail(Some(name), problem);
             }
         }
         if !new.is_empty() {
-            found.extend(self.create(layout, new).await?);
+            self.create(layout, new, report).await?;
         }
-        Ok(found)
+        Ok(())
+    }
+
+    /// Without topic ids, changed configs can be those of a recreated topic. They are applied once
+    /// every partition has fetched again without a stop.
+    pub(super) async fn confirm_configs(
+        &mut self,
+        topics: &[TopicStatus],
+        asked_at: Instant,
+        report: &mut Report,
+    ) {
+        let image = self.link.broker.metadata.image();
+        for topic in topics {
+            let id = image
+                .topics
+                .get(&topic.name)
+                .map(|it| it.id)
+                .unwrap_or_default();
+            let Some((changes, read_at)) = self.unconfirmed.get(&id) else {
+                continue;
+            };
+            let age_ms = asked_at.saturating_duration_since(*read_at).as_millis() as u64;
+            let is_confirmed = topic.stopped().next().is_none()
+                && topic.partitions.iter().all(|it| {
+                    it.as_ref()
+                        .and_then(|it| it.contact_ms_ago)
+                        .is_some_and(|ms| ms < age_ms)
+                });
+            if !is_confirmed
+                || self
+                    .link
+                    .change(MirrorChange::Configure(id, changes.clone()))
+                    .await
+                    .is_err()
+            {
+                let message = format!(
+                    "the changed configs of topic {} are not copied yet",
+                    topic.name
+                );
+                report.add(FindingKind::Pending, Some(&topic.name), message);
+            } else {
+                self.unconfirmed.remove(&id);
+            }
+        }
     }
 
     /// Returns the source topics that are mirrored, or can be.
-    fn select<'a>(
-        &self,
-        layout: &'a Layout,
-        image: &Image,
-        found: &mut Vec<Problem>,
-    ) -> Vec<&'a str> {
+    fn select<'a>(&self, layout: &'a Layout, image: &Image, report: &mut Report) -> Vec<&'a str> {
         let (mut selected, mirror) = (Vec::new(), &self.link.name);
         for (name, topic) in &layout.topics {
-            let is_excluded = self.excluded.as_ref().is_some_and(|it| it.matches(name));
-            let matches = self.topics.matches(name)
-                && !is_excluded
-                && !topic.is_internal
-                && !name.starts_with("__");
+            let matches = self.topics.matches(name) && !topic.is_internal && name != AUDIT_TOPIC;
             let local_id = image.topics.get(name).map(|it| it.id);
             match image.mirrors.topics.get(name) {
                 Some(known) if !known.phase.follows_source() && known.mirror == *mirror => {}
                 Some(known) if Some(known.id) == local_id && known.mirror == *mirror => {
-                    selected.extend(layout.original(name, known.source_id).map(|_| &**name));
+                    // A stop freezes the topic's configs and its partition count.
+                    let is_stopped = known.is_stopped();
+                    selected.extend(
+                        layout
+                            .original(name, known.source_id)
+                            .filter(|_| !is_stopped)
+                            .map(|_| &**name),
+                    );
                 }
-                _ if !matches || topic.error_code != 0 || topic.partitions.is_empty() => {}
+                _ if !matches => {}
+                _ if !self.topics.selects(name) => {
+                    let message =
+                        format!("topic {name} is mirrored only if --topics spells out its name");
+                    report.add(FindingKind::Warning, Some(name), message);
+                }
+                _ if topic.error_code != 0 || topic.partitions.is_empty() => {
+                    report.fail(
+                        Some(name),
+                        problems::unavailable(format!("the source does not describe topic {name}")),
+                    );
+                }
                 Some(known) if known.mirror != *mirror => {
-                    found.push(problems::conflict(
-                        format!("topic {name} belongs to mirror {}", known.mirror),
-                        EXCLUDE,
-                    ));
+                    report.fail(
+                        Some(name),
+                        problems::conflict(
+                            format!("topic {name} belongs to mirror {}", known.mirror),
+                            EXCLUDE,
+                        ),
+                    );
                 }
-                _ if local_id.is_some() => found.push(problems::conflict(
-                    format!("topic {name} is not mirrored, because a local topic has that name"),
-                    &format!("delete the local topic, or {EXCLUDE}"),
-                )),
+                _ if local_id.is_some() => report.fail(
+                    Some(name),
+                    problems::conflict(
+                        format!(
+                            "topic {name} is not mirrored, because a local topic has that name"
+                        ),
+                        &format!("delete the local topic, or {EXCLUDE}"),
+                    ),
+                ),
                 _ => selected.push(name),
             }
         }
         if selected.is_empty()
-            && found.is_empty()
+            && report.problems.is_empty()
             && image.mirrors.topics_of(mirror).next().is_none()
         {
-            found.push(problems::conflict(
-                format!(
-                    "no source topic matches `{}`",
-                    self.link.mirror.settings.topics
+            report.fail(
+                None,
+                problems::conflict(
+                    format!(
+                        "no source topic matches `{}`",
+                        self.link.mirror.settings.topics
+                    ),
+                    "check the pattern, and that the mirror's principal has Read on the topics",
                 ),
-                "check the pattern, and that the mirror's principal has Read on the topics",
-            ));
+            );
         }
         selected
     }
@@ -100,7 +178,8 @@ impl Control<'_> {
         &self,
         layout: &Layout,
         new: Vec<(&str, u32, Configs)>,
-    ) -> Result<Vec<Problem>, Problem> {
+        report: &mut Report,
+    ) -> Result<(), Problem> {
         let broker = &self.link.broker;
         let image = broker.metadata.image();
         let unlisted: Vec<_> = (new.iter())
@@ -143,15 +222,16 @@ impl Control<'_> {
             .metadata
             .create_each(topics.clone(), false, SUBMIT_TIMEOUT)
             .await;
-        let outcomes = topics.iter().zip(outcomes);
-        Ok(outcomes
-            .filter_map(|(topic, outcome)| Some(refused(&topic.name, &outcome.err()?)))
-            .collect())
+        for (topic, outcome) in topics.iter().zip(outcomes) {
+            if let Err(error) = outcome {
+                report.fail(Some(&topic.name), refused(&topic.name, &error));
+            }
+        }
+        Ok(())
     }
 
-    async fn follow(&self, topic: &Topic, total: u32, mut changes: Configs) -> Result<(), Refusal> {
+    async fn follow(&self, topic: &Topic, total: u32, changes: Configs) -> Result<(), Refusal> {
         let metadata = &self.link.broker.metadata;
-        changes.retain(|(name, value)| topic.configs.get(name) != value.as_ref());
         if !changes.is_empty() {
             let change = MirrorChange::Configure(topic.id, changes);
             self.link.change(change).await?;

@@ -47,9 +47,10 @@ fn first(records: &[u8], offset: i64) -> Result<Option<Batch<'_>>, Problem> {
     let fault = |fault: &str| problems::invalid_batch(offset, fault);
     let size = BATCH_LENGTH.of(records).max(0) as usize + LENGTH_OVERHEAD;
     match MAGIC.of(records) {
+        0 | 1 if size > records.len() && size <= FETCH_BYTES_MAX => return Ok(None),
         magic @ (0 | 1) => {
             return Err(fault(&format!(
-                "has the unsupported message format v{magic}"
+                "is corrupt, or too large to convert from message format v{magic}"
             )));
         }
         2 if size > FETCH_BYTES_MAX => {
@@ -78,6 +79,13 @@ fn first(records: &[u8], offset: i64) -> Result<Option<Batch<'_>>, Problem> {
 /// Whether the source still has the batch that was imported last, or a compacted form of it.
 pub(super) fn is_same(imported: &Fingerprint, found: &Fingerprint, is_compacted: bool) -> bool {
     let place = |it: &Fingerprint| (it.base_offset, it.end_offset, it.leader_epoch);
+    // In the old formats, compaction also moves the first offset of a compressed message.
+    if is_compacted
+        && (imported.leader_epoch, found.leader_epoch) == (-1, -1)
+        && found.record_count != imported.record_count
+    {
+        return found.end_offset == imported.end_offset;
+    }
     // A log cleaner removes records, or only adds a delete horizon.
     let is_cleaned = found.record_count != imported.record_count
         || (is_compacted && found.timestamp == imported.timestamp);

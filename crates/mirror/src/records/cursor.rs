@@ -16,8 +16,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 
 use super::{batches, markers};
-use crate::problems;
 use crate::source::{self, Bound, Remote};
+use crate::{Mirroring, problems};
 
 /// A local leader and its source partition.
 #[derive(Clone)]
@@ -95,6 +95,7 @@ impl Cursor {
     /// A compacted source can have removed the markers that were written before the time `horizon`.
     pub(super) async fn advance(
         &mut self,
+        broker: &Mirroring,
         leader: &Connection,
         Assigned {
             replica, remote, ..
@@ -104,6 +105,17 @@ impl Cursor {
         is_idle: bool,
     ) -> Result<Option<Step>, Problem> {
         let is_compacted = horizon.is_some();
+        if self
+            .unconfirmed
+            .is_some_and(|it| (0..it.leader_epoch).contains(&remote.leader_epoch))
+            && !remote.topic_id.is_nil()
+            && data.high_watermark < self.next
+        {
+            // A deposed leader lacks the newest records, which must not stop the copy permanently.
+            return Err(problems::unavailable(
+                "the source's leader has an older epoch than the copy",
+            ));
+        }
         match ResponseError::try_from_code(data.error_code) {
             None if data.high_watermark >= self.next
                 && data.log_start_offset <= self.next.max(self.start) => {}
@@ -130,7 +142,21 @@ impl Cursor {
                 }
                 (self.unconfirmed, new) = (None, &new[1..]);
             }
-            (Some(_), Some(_)) => self.confirm_by_epoch(leader, remote).await?,
+            (Some(_), Some(_)) => {
+                self.confirm_by_epoch(leader, remote).await?;
+                let copied =
+                    data.log_start_offset.max(replica.view.local_start_offset())..self.next;
+                if remote.topic_id.is_nil()
+                    && !copied.is_empty()
+                    && !broker
+                        .has_common_records((leader, remote), replica, copied)
+                        .await?
+                {
+                    return Err(problems::diverged(
+                        "the source's oldest records are not in the copy, so it may have been recreated",
+                    ));
+                }
+            }
             // Compaction may have removed the batch. Only a later batch would prove that.
             (Some(_), None) if is_idle && is_compacted => return Ok(Some(Step::default())),
             (Some(_), None) => return fault.map_or(Ok(None), Err),

@@ -41,6 +41,13 @@ struct Tracked {
     /// When it last received records. The source fills a response in the order of the request.
     served_at: Option<Instant>,
     empty_responses: u32,
+    is_stopped: bool,
+}
+
+impl Tracked {
+    fn is_due(&self) -> bool {
+        !self.is_stopped && self.backoff.is_over()
+    }
 }
 
 struct Fetcher {
@@ -114,6 +121,7 @@ impl Fetcher {
                 backoff: Backoff::default(),
                 served_at: None,
                 empty_responses: 0,
+                is_stopped: false,
             });
             self.partitions.insert(group, tracked);
         }
@@ -126,7 +134,14 @@ impl Fetcher {
         match &outcome {
             Ok(()) => tracked.backoff = Backoff::default(),
             Err(problem) => {
-                tracked.cursor = None;
+                if let Some((cursor, stop)) = tracked.cursor.take().zip(problems::to_stop(problem))
+                {
+                    self.shared.link.progress.hold(
+                        &tracked.assigned.replica,
+                        stop,
+                        Some(cursor.next),
+                    );
+                }
                 tracked.backoff.fail();
                 if problem.kind != ProblemKind::Local {
                     self.shared.is_layout_stale.store(true, Ordering::Relaxed);
@@ -144,7 +159,15 @@ impl Fetcher {
         if self.fetch_at > Instant::now() {
             sleep_until(self.fetch_at).await;
         }
-        if !self.partitions.values().any(|it| it.backoff.is_over()) {
+        let image = self.shared.link.broker.metadata.image();
+        for tracked in self.partitions.values_mut() {
+            tracked.is_stopped = self
+                .shared
+                .link
+                .is_stopped(&image, &tracked.assigned.replica);
+            tracked.cursor.take_if(|_| tracked.is_stopped);
+        }
+        if !self.partitions.values().any(Tracked::is_due) {
             sleep(TICK).await;
             return Ok(Default::default());
         }
@@ -203,7 +226,7 @@ impl Fetcher {
     async fn place_cursors(&mut self, leader: &Connection) -> Result<(), Problem> {
         let (mut groups, mut remotes) = (Vec::new(), Vec::new());
         for (group, tracked) in &mut self.partitions {
-            if tracked.cursor.is_none() && tracked.backoff.is_over() {
+            if tracked.cursor.is_none() && tracked.is_due() {
                 tracked.cursor = Cursor::at_end(&tracked.assigned.replica);
                 if tracked.cursor.is_none() {
                     groups.push(*group);
@@ -235,14 +258,26 @@ impl Fetcher {
         data: Option<PartitionData>,
         is_idle: bool,
     ) -> Option<(Arc<Partition>, Step)> {
-        let (data, tracked, link) = (data?, self.partitions.get_mut(&group)?, &self.shared.link);
+        let mut data = data?;
+        if let Err(problem) = self.shared.link.broker.convert(&mut data).await {
+            self.report(group, Err(problem));
+            return None;
+        }
+        let (tracked, link) = (self.partitions.get_mut(&group)?, &self.shared.link);
         let (cursor, assigned @ Assigned { replica, .. }) =
             (tracked.cursor.as_mut()?, &tracked.assigned);
         let registry = link.broker.partitions.registry();
         let compaction = registry.by_name(&replica.topic)?.settings.compaction;
         let horizon = compaction.map(|it| link.broker.partitions.now_ms() - it.delete_retention_ms);
         let step = cursor
-            .advance(self.connection.as_ref()?, assigned, &data, horizon, is_idle)
+            .advance(
+                &link.broker,
+                self.connection.as_ref()?,
+                assigned,
+                &data,
+                horizon,
+                is_idle,
+            )
             .await;
         let is_behind = data.high_watermark > cursor.next;
         // Zero lag is reported only for a confirmed copy.

@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drave_client::Cluster;
-use drave_metadata::mirror_api::Problem;
+use drave_metadata::mirror_api::{Problem, ProblemKind};
+use drave_metadata::state::mirrors::Stop;
 use drave_partition::Partition;
 use drave_raft::GroupId;
 use tokio::sync::watch;
@@ -25,7 +26,7 @@ use uuid::Uuid;
 
 use self::cursor::Assigned;
 use self::pace::{Backoff, RateLimit};
-use crate::source::{self, Layout};
+use crate::source::Layout;
 use crate::{Link, TICK};
 
 /// The source's metadata is requested at least this often.
@@ -50,7 +51,7 @@ type Fetchers = BTreeMap<i32, (watch::Sender<Vec<Assigned>>, JoinSet<()>)>;
 
 pub(crate) async fn run(link: Arc<Link>) {
     let source = loop {
-        match source::client(&link.name, &link.mirror) {
+        match link.broker.client(&link.name, &link.mirror).await {
             Ok(source) => break source,
             Err(problem) => report(&link, &survey(&link).0, &problem),
         }
@@ -137,6 +138,7 @@ async fn assign(shared: &Arc<Shared>, led: &Led, fetchers: &mut Fetchers) -> boo
         }
     };
     let (mut by_leader, mut is_complete) = (BTreeMap::<i32, Vec<Assigned>>::new(), true);
+    let (image, mut deleted) = (shared.link.broker.metadata.image(), BTreeMap::new());
     for (replica, epoch, source_id) in led.values().cloned() {
         match layout.find(
             &replica.topic,
@@ -150,6 +152,28 @@ async fn assign(shared: &Arc<Shared>, led: &Led, fetchers: &mut Fetchers) -> boo
                 remote,
             }),
             Err(problem) => {
+                // Without a topic id, nothing would distinguish a new topic of that name.
+                if problem.kind == ProblemKind::SourceDeleted
+                    && source_id.is_nil()
+                    && !shared.link.is_stopped(&image, &replica)
+                {
+                    if !deleted.contains_key(&replica.topic) {
+                        let is_deleted = layout
+                            .confirm_deletion(&shared.source, &replica.topic)
+                            .await;
+                        deleted.insert(replica.topic.clone(), is_deleted);
+                    }
+                    if deleted[&replica.topic] {
+                        let message = format!(
+                            "the source topic was deleted, and the copy ends at offset {}",
+                            replica.view.log_end()
+                        );
+                        shared
+                            .link
+                            .progress
+                            .hold(&replica, Stop::Diverged(message), None);
+                    }
+                }
                 shared.link.progress.set_problem(&replica, Some(problem));
                 is_complete = false;
             }

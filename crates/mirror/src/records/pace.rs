@@ -16,7 +16,7 @@ use tokio::time::Instant;
 pub(crate) struct Budget(Arc<usize>);
 
 impl Budget {
-    /// A fetcher's connection retains up to four responses, and one more is being committed.
+    /// A fetcher holds a response and the entries of two, which a format conversion can enlarge.
     const RESPONSES: usize = 5;
 
     pub(crate) fn of(config: &Config) -> Budget {

@@ -100,7 +100,19 @@ pub(crate) async fn run(partitions: Arc<Partitions>) {
         let has_space_users = Arc::strong_count(&space_users) > 1;
         let mut due = Vec::new();
         for topic in partitions.registry().topics() {
-            let configs = topic.settings.compaction.filter(|_| may_order);
+            // The configs of a stopped mirror are frozen, and its source may no longer be compacted.
+            let is_stopped = || {
+                partitions
+                    .image()
+                    .mirrors
+                    .topics
+                    .get(&topic.topic.name)
+                    .is_some_and(|it| it.is_stopped())
+            };
+            let configs = topic
+                .settings
+                .compaction
+                .filter(|_| may_order && !is_stopped());
             let groups = match topic.settings.compaction {
                 Some(_) => &Selection::All,
                 None => &uncompacted,

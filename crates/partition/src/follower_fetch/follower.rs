@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use drave_base::limits::REPORTED_READERS_BYTES_MAX;
 use drave_metadata::peer_calls;
@@ -11,6 +12,9 @@ use tokio::time::Instant;
 use super::messages::{LAG_MAX, LEASE_DURATION, Progress, RenewLeases, Renewal};
 use crate::registry::PartitionSlot;
 use crate::{Partition, Partitions};
+
+/// Covers a declined renewal, the recheck of a waiting fetch, and a consumer's next fetch.
+const REDIRECT_TIME: Duration = Duration::from_millis(1_250);
 
 /// The last lease that a replica has received.
 #[derive(Default)]
@@ -41,6 +45,9 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
         &partitions.raft,
         partitions,
         |partitions, from, RenewLeases(renewals)| async move {
+            if partitions.declines_leases.load(Ordering::Relaxed) {
+                return Vec::new();
+            }
             let now_ms = partitions.now_ms();
             let mut readers_bytes = 0;
             let responses = renewals.iter().map(|renewal| {
@@ -59,6 +66,26 @@ pub(crate) fn serve(partitions: &Arc<Partitions>) {
 }
 
 impl Partitions {
+    /// Sends the consumers of this broker's followers back to the leaders, before a shutdown. Some
+    /// clients keep retrying a follower that has only closed their connection.
+    pub async fn release_read_leases(&self) {
+        self.declines_leases.store(true, Ordering::Relaxed);
+        let (registry, mut has_served) = (self.registry(), false);
+        for replica in registry
+            .topics()
+            .flat_map(|it| &it.partitions)
+            .filter_map(|it| it.replica())
+        {
+            if let Some(lease) = replica.read_lease.0.lock().unpoisoned().as_mut() {
+                has_served |= lease.expires.take() > Some(Instant::now());
+                lease.has_failed = true;
+            }
+        }
+        if has_served {
+            tokio::time::sleep(REDIRECT_TIME).await;
+        }
+    }
+
     /// Returns this broker's follower and its leader epoch, if it may serve a consumer in `rack`.
     pub fn serving_follower(
         &self,

@@ -12,4 +12,5 @@
 pub(crate) mod apply;
 pub mod entries;
 pub mod leader;
+mod preview;
 pub mod state;

@@ -3,10 +3,10 @@
 //! Passwords, salts and token secrets are omitted. The values of unknown configs are omitted too,
 //! because some Kafka configs are passwords.
 
-use drave_auth::audit::event::text;
+use drave_auth::audit::event::{acl_text, text};
 use drave_auth::scram::Mechanism;
 use drave_base::log_levels;
-use drave_metadata::state::acls::{Acl, Operation, ResourceType};
+use drave_metadata::state::acls::{Operation, ResourceType};
 use drave_metadata::state::group_configs;
 use drave_metadata::state::image::{Image, Topic};
 use drave_metadata::state::topic_configs::{check_broker_config, check_topic_config};
@@ -292,17 +292,6 @@ changing! {
 fn token_id<'a>(image: &'a Image, secret: &[u8]) -> &'a str {
     let token = image.tokens.by_secret(secret);
     token.map_or("", |token| &token.id)
-}
-
-fn acl_text(acl: &Acl) -> String {
-    let (permission, operation) = (acl.permission.name(), acl.operation.name());
-    let (of, pattern, name) = (
-        acl.resource_type.name(),
-        acl.pattern.name(),
-        text(&acl.name),
-    );
-    let (principal, host) = (text(&acl.principal), text(&acl.host));
-    format!("{permission} {operation} on {of} {pattern} {name} to {principal} from {host}")
 }
 
 /// The value of a config, if it is one that the broker would take.

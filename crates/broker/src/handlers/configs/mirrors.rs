@@ -41,20 +41,35 @@ pub(super) fn message<T: DeserializeOwned>(tags: &Tags) -> Result<T, Refusal> {
 /// Describes a change for the audit log, without credentials.
 pub(crate) fn audited(tags: &Tags) -> Value {
     match message(tags) {
-        Ok(Action::Create { settings, .. }) => json!({ "create": settings }),
+        Ok(Action::Create { settings, .. }) => json!({ "create": settings.redacted() }),
         Ok(Action::Update {
             settings,
             credentials,
-        }) => json!({ "update": settings, "new_credentials": credentials.is_some() }),
+        }) => json!({ "update": settings.redacted(), "new_credentials": credentials.is_some() }),
         Ok(
             action @ (Action::Pause
             | Action::Resume
             | Action::Delete
+            | Action::Arm { .. }
+            | Action::Resync { .. }
+            | Action::DeleteWithTopics { .. }
             | Action::Promote { .. }
             | Action::PromoteNow { .. }),
         ) => json!(action),
         Err(_) => Value::Null,
     }
+}
+
+/// Whether the principal has Delete on the topics whose records a change discards.
+pub(crate) fn may_discard(context: &Context, tags: &Tags) -> bool {
+    let topics = match message(tags) {
+        Ok(Action::DeleteWithTopics { topics }) => topics,
+        Ok(Action::Resync { topic, .. }) => vec![topic],
+        _ => Vec::new(),
+    };
+    topics
+        .iter()
+        .all(|it| context.rights.may(Operation::Delete, Resource::Topic(it)))
 }
 
 /// Returns the JSON response to a query.
@@ -94,5 +109,5 @@ pub(super) async fn query(
             serde_json::to_vec(&verified.await?)
         }
     };
-    Ok(response.expect("the responses contain no maps").into())
+    Ok(response.expect("all map keys are numbers").into())
 }

@@ -18,7 +18,7 @@ use kafka_protocol::messages::{
 use super::super::context::Context;
 use super::{Authorize, CLUSTER_DENIED, GROUP_DENIED, TOPIC_DENIED, Verdict, message, take_denied};
 use crate::handlers::configs::alter_configs::{BROKER, GROUP, TOPIC};
-use crate::handlers::configs::remote;
+use crate::handlers::configs::{mirrors, remote};
 
 /// The resource whose rights are asked, and the error if they are missing.
 fn resource(of: i8, name: &str) -> (Resource<'_>, i16) {
@@ -105,6 +105,8 @@ impl Authorize for IncrementalAlterConfigsRequest {
     fn guard(&mut self, context: &Context) -> Verdict<IncrementalAlterConfigsResponse> {
         let denied = take_denied(&mut self.resources, |it| {
             may_alter(context, it.resource_type, &it.resource_name)
+                && (it.resource_type != MIRROR
+                    || mirrors::may_discard(context, &it.unknown_tagged_fields))
         });
         let denied = denied.into_iter().map(|it| {
             let (_, code) = resource(it.resource_type, &it.resource_name);

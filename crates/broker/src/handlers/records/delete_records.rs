@@ -76,6 +76,11 @@ async fn delete(
     if offset <= replica.view.log_start_offset() {
         return Ok(replica.view.log_start_offset());
     }
+    // Only its source trims a mirrored topic.
+    let phase = registry.by_name(topic).and_then(|it| it.mirror_phase);
+    if phase.is_some_and(|it| it.follows_source()) {
+        return Err(ResponseError::PolicyViolation);
+    }
     // The topic's cleanup.policy may have changed.
     let confirming = partitions.confirm(replica.decide(Trim { offset }, registry.image()));
     let trim = match tokio::time::timeout(timeout, confirming).await {

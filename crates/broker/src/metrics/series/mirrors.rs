@@ -34,7 +34,7 @@ pub(super) const SERIES: &[Series] = &[
         kind: MetricType::Gauge,
         labels: &["mirror"],
         help: "Problems in copying topics, configs, group offsets and ACLs. Only the controller \
-               counts them, until all of the mirror's topics are promoted.",
+               counts them. After the last promotion, it counts only writes to the source.",
         samples: |now| per_mirror(now, |it| Some(Value::Gauge(it.problems as i64))),
     },
     Series {

@@ -21,6 +21,19 @@ use crate::history::{ReadRecord, records_of};
 pub(super) fn check_phases(scenario: &Scenario) -> Result<bool> {
     let (brokers, mut model) = (scenario.cluster.brokers(), scenario.model());
     for place in PLACES {
+        for broker in &brokers {
+            if let Some((group, epoch)) = broker
+                .group(place.0, place.1)
+                .zip(broker.serving_epoch(place.0, place.1))
+            {
+                let known = model.epochs.entry(place).or_default();
+                ensure!(
+                    group.0 <= known.0 || epoch > known.1,
+                    "a new copy of {place:?} reuses leader epoch {epoch}"
+                );
+                *known = (group.0, epoch).max(*known);
+            }
+        }
         let starts = brokers
             .iter()
             .filter_map(|it| it.log_start_offset(place.0, place.1));
@@ -82,7 +95,7 @@ pub(super) fn check_replica(
     *copied = end.max(*copied);
     ensure!(end <= log.end, "the copy ends at {end}, after the source");
     ensure!(
-        place == EXPIRING || start <= log.start,
+        (place == EXPIRING && model.import_ends.contains_key(&place)) || start <= log.start,
         "the copy starts at {start}, and the source at {}",
         log.start
     );

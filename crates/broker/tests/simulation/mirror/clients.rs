@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use drave_client::str_bytes;
-use drave_metadata::mirror_api::{Action, Description, Query};
+use drave_metadata::mirror_api::{Action, Description, Query, TopicStatus};
 use drave_metadata::state::mirrors::{Credentials, Phase, Settings, Verdict};
 use drave_protocol::extensions::{MIRROR, RESOURCE_MESSAGE};
 use futures_util::future::{try_join, try_join_all};
@@ -23,10 +23,10 @@ use tracing::{debug, info};
 use uuid::Uuid;
 
 use super::checker::check_committed;
-use super::model::{GROUP, Scenario, TOPICS, places};
+use super::model::{GROUP, PLACES, Scenario, TOPICS, places};
 use super::source::BOOTSTRAP;
 use crate::client::{Client, To, topic_name};
-use crate::cluster::{EXPIRING, Place};
+use crate::cluster::{EXPIRING, Place, TRIMMED};
 use crate::consumer;
 use crate::producer::{Outgoing, Producer};
 
@@ -56,8 +56,10 @@ pub(super) async fn prepare(scenario: Arc<Scenario>) -> Result<[Producer; 2]> {
 }
 
 /// Creates the mirror, and waits until it has copied the records that the source has now.
+/// The source's retention overtakes the first copy of one partition.
 pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
     let client = &mut Client::new(&scenario.cluster);
+    let withheld = scenario.withhold();
     let ends: Vec<_> = scenario
         .model()
         .logs
@@ -76,12 +78,73 @@ pub(super) async fn create(scenario: Arc<Scenario>) -> Result<()> {
         },
     )
     .await?;
+    wait_until_copied(client, TRIMMED, withheld).await?;
+    scenario.overtake();
     wait_for(client, |mirror| {
         let copied = &scenario.model().copied;
         let has_all = ends
             .iter()
             .all(|(place, end)| copied.get(place) >= Some(end));
         (has_all && mirror.topics.len() == TOPICS.len()).then_some(())
+    })
+    .await
+}
+
+/// Checks that a copy that has caught up stops when it is overtaken. Then resyncs it, and another
+/// partition.
+pub(super) async fn resync(scenario: Arc<Scenario>) -> Result<()> {
+    let client = &mut Client::new(&scenario.cluster);
+    let copy = |mirror| {
+        topic_of(mirror, TRIMMED)?
+            .state
+            .copies
+            .get(&TRIMMED.1)
+            .cloned()
+    };
+    let before = wait_for(client, |it| copy(it).filter(|it| !it.is_first)).await?;
+    ensure!(
+        before.restarts > 0,
+        "the restart of the first copy is not reported"
+    );
+    wait_until_copied(client, TRIMMED, scenario.withhold()).await?;
+    scenario.overtake();
+    let after = wait_for(client, |it| {
+        copy(it).filter(|it| it.stop.is_some() || it.restarts > before.restarts)
+    })
+    .await?;
+    ensure!(
+        after.stop.is_some(),
+        "a copy that had caught up was discarded"
+    );
+    for place in [
+        TRIMMED,
+        PLACES[scenario.cluster.random(0..PLACES.len() as u64) as usize],
+    ] {
+        let action = Action::Resync {
+            topic: place.0.to_owned(),
+            partitions: vec![place.1],
+        };
+        // It is refused while the source is down.
+        while act(client, &action).await.is_err() {
+            sleep(POLL).await;
+        }
+        let end = scenario.model().logs[&place].end;
+        wait_until_copied(client, place, end + 1).await?;
+    }
+    Ok(())
+}
+
+fn topic_of(mirror: Description, place: Place) -> Option<TopicStatus> {
+    mirror.topics.into_iter().find(|it| it.name == place.0)
+}
+
+async fn wait_until_copied(client: &mut Client, place: Place, end: i64) -> Result<()> {
+    wait_for(client, |it| {
+        (topic_of(it, place)?.partitions[place.1 as usize]
+            .as_ref()?
+            .end_offset
+            >= end)
+            .then_some(())
     })
     .await
 }
@@ -100,7 +163,13 @@ pub(super) async fn promote_early(scenario: Arc<Scenario>) -> Result<()> {
 pub(super) async fn promote(scenario: Arc<Scenario>, producer: Producer) -> Result<()> {
     scenario.model().is_drained = true;
     let promotion = async {
-        while let Verdict::Refused { .. } = request_promotion(&scenario).await? {}
+        while let Verdict::Refused { reason } = request_promotion(&scenario).await? {
+            if reason.contains("unread records") {
+                let mut model = scenario.model();
+                let log = model.logs.get_mut(&EXPIRING).unwrap();
+                log.group_offset = log.stable();
+            }
+        }
         Ok(())
     };
     try_join(

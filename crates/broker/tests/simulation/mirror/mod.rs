@@ -79,6 +79,7 @@ impl Migration<'_> {
         let [first, second] = self.stage("startup", 0, clients::prepare(scenario.clone()))?;
         let faults_ms = cluster.random(0..2) * 4_000;
         self.stage("catch-up", faults_ms, clients::create(scenario.clone()))?;
+        self.stage("resync", 5_000, clients::resync(scenario.clone()))?;
         self.disk_lost_ms =
             (cluster.random(0..2) == 0).then(|| now_ms() + cluster.random(0..15_000));
         self.stage("mirroring", 6_000, clients::promote_early(scenario.clone()))?;

@@ -11,7 +11,7 @@ use crate::history::RecordId;
 
 pub(super) const GROUP: &str = "readers";
 /// Each topic with one of its configs. All but the ledger have transactions. The source never
-/// applies retention, so the copy of the expiring topic deletes records first.
+/// applies retention, so the expiring topic loses records only after its promotion.
 pub(super) const TOPICS: [(&str, (&str, &str)); 4] = [
     (LEDGER, ("retention.ms", "-1")),
     (STATE, ("cleanup.policy", "compact")),
@@ -50,6 +50,8 @@ pub(super) struct Model {
     pub copied: BTreeMap<Place, i64>,
     /// The highest log start offset of any replica.
     pub log_starts: BTreeMap<Place, i64>,
+    /// The Raft group of the newest copy, and the highest leader epoch.
+    pub epochs: BTreeMap<Place, (u64, i32)>,
     pub import_ends: BTreeMap<Place, i64>,
     /// The records that new producers have written, with their acknowledged offsets.
     pub produced: BTreeMap<Place, Vec<(i64, RecordId)>>,
@@ -92,6 +94,22 @@ impl Scenario {
                 log.start = self.between(log.start, log.group_offset);
             }
         }
+    }
+
+    /// Makes the source withhold the next records of the trimmed topic. Returns their offset.
+    pub(super) fn withhold(&self) -> i64 {
+        self.work();
+        let end = self.model().logs[&TRIMMED].end;
+        self.model().logs.get_mut(&TRIMMED).unwrap().withheld_from = Some(end);
+        (0..3).for_each(|_| self.work());
+        end
+    }
+
+    /// Deletes the withheld records, sometimes except the last one.
+    pub(super) fn overtake(&self) {
+        let mut model = self.model();
+        let log = model.logs.get_mut(&TRIMMED).unwrap();
+        (log.start, log.withheld_from) = (log.end - self.cluster.random(0..2) as i64, None);
     }
 
     /// Runs one step of the source's clients on each partition.

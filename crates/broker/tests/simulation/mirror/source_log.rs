@@ -46,6 +46,8 @@ pub(super) struct SourceLog {
     pub end: i64,
     /// The offset that the consumer group has committed.
     pub group_offset: i64,
+    /// Responses omit the batches from this offset on, so that the mirror falls behind.
+    pub withheld_from: Option<i64>,
     /// By offset.
     pub written: BTreeMap<i64, Written>,
     /// Every form of every batch: its base offset, and its bytes after the leader epoch.
@@ -89,7 +91,11 @@ impl SourceLog {
 
     /// Returns a whole first batch. The last one can be incomplete, as in Kafka.
     pub(super) fn read(&self, offset: i64, bytes_max: usize) -> Bytes {
-        let mut batches = self.batches.range(offset..).map(|(_, it)| &it.bytes);
+        let end = self.withheld_from.unwrap_or(i64::MAX);
+        let mut batches = self
+            .batches
+            .range(offset.min(end)..end)
+            .map(|(_, it)| &it.bytes);
         let mut bytes = batches.next().cloned().unwrap_or_default();
         for batch in batches {
             let free = bytes_max.saturating_sub(bytes.len());

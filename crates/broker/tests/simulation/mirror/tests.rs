@@ -29,7 +29,9 @@ fn a_migration_is_deterministic() {
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
     /// Each planted bug, with a part of the violation that it causes.
-    const PLANTED_BUGS: [(&str, &str); 3] = [
+    const PLANTED_BUGS: [(&str, &str); 5] = [
+        ("reset-epoch-at-resync", "reuses leader epoch"),
+        ("restart-complete-copy", "was discarded"),
         ("check-imported-sequences", "the catch-up does not finish"),
         ("copy-source-epochs", "the committed leader epoch"),
         ("keep-imported-producers", "a new producer"),

@@ -40,6 +40,11 @@ pub(super) async fn create(
         Err(refusal) => return Some(refusal.message),
     };
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    if let Some(name) = metadata.image().mirrors.followed(names.iter()).first() {
+        return Some(format!(
+            "Topic {name} matches a mirror, and is not created automatically."
+        ));
+    }
     let used = names.iter().zip(&topics);
     let used = used.map(|(name, topic)| (&**name, topic.partitions.count()));
     let used = used.collect();

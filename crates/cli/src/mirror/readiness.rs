@@ -1,0 +1,181 @@
+//! Waits until the controller finds a mirror ready, while the source may still be written to.
+//!
+//! The partitions of a busy source never have zero lag and no open transaction at the same instant.
+//! Each partition must therefore reach a recent end offset, and each open transaction must end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use drave_admin::inspect::mirrors::{State, Summary, faults, following, late_writes};
+use drave_metadata::mirror_api::{Description, Finding, FindingKind};
+use tokio::time::Instant;
+
+use super::session::{Selection, Session, progress_bar, show_lag};
+use crate::output::print_message;
+
+/// An error names this many obstacles.
+const SHOWN_MAX: usize = 5;
+
+/// The controller has found an obstacle to a promotion.
+#[derive(Debug, thiserror::Error)]
+#[error("mirror {0} is not ready: {1}")]
+pub(super) struct NotReady(String, String);
+
+/// Whether an event of this age has happened after `time`.
+pub(super) fn is_after(ms_ago: Option<u64>, time: Instant) -> bool {
+    ms_ago.is_some_and(|ms| Duration::from_millis(ms) <= time.elapsed())
+}
+
+pub(super) fn findings(mirror: &Description) -> &[Finding] {
+    mirror.readiness.as_ref().map_or(&[], |it| &it.findings)
+}
+
+/// The messages of one kind about the selected topics.
+pub(super) fn messages(
+    mirror: &Description,
+    selection: &Selection,
+    kind: FindingKind,
+) -> BTreeSet<String> {
+    let found = findings(mirror)
+        .iter()
+        .filter(|it| it.kind == kind && it.concerns(|it| selection.matches(it)));
+    found.map(|it| it.message.clone()).collect()
+}
+
+/// The obstacles of selected source topics that have no copy.
+pub(super) fn left_out<'a>(mirror: &'a Description, selection: &Selection) -> Vec<&'a Finding> {
+    let is_left_out =
+        |topic: &str| selection.matches(topic) && mirror.topics.iter().all(|it| it.name != topic);
+    findings(mirror)
+        .iter()
+        .filter(|it| {
+            it.kind != FindingKind::Warning && it.topic.as_deref().is_some_and(is_left_out)
+        })
+        .collect()
+}
+
+fn is_checked_after(mirror: &Description, time: Instant) -> bool {
+    is_after(
+        mirror
+            .readiness
+            .as_ref()
+            .map_or(mirror.synced_ms_ago, |it| it.checked_ms_ago),
+        time,
+    )
+}
+
+fn not_ready(mirror: &Description, reasons: impl IntoIterator<Item = String>) -> NotReady {
+    NotReady(
+        mirror.name.clone(),
+        Vec::from_iter(reasons.into_iter().take(SHOWN_MAX)).join("; "),
+    )
+}
+
+/// Fails if waiting does not help.
+fn check(mirror: &Description, selection: &Selection, started: Instant) -> anyhow::Result<()> {
+    let name = &mirror.name;
+    ensure!(
+        Summary::of(mirror).state != State::Paused,
+        "mirror {name} is paused: run `drave mirror resume {name}`"
+    );
+    let mut reasons = BTreeSet::new();
+    if Summary::of(mirror).state == State::Promoted {
+        reasons.extend(late_writes(mirror).map(ToString::to_string));
+    } else if mirror.readiness.is_none() {
+        reasons.extend(
+            faults(mirror)
+                .iter()
+                .filter(|it| it.problem.kind.stops())
+                .map(ToString::to_string),
+        );
+    } else if is_checked_after(mirror, started) {
+        reasons = messages(mirror, selection, FindingKind::Blocked);
+    }
+    ensure!(reasons.is_empty(), not_ready(mirror, reasons));
+    Ok(())
+}
+
+pub(super) async fn wait(session: &Session, selection: &Selection) -> anyhow::Result<Description> {
+    let started = Instant::now();
+    catch_up(session, selection, started).await?;
+    let (caught_up, mut awaited) = (Instant::now(), None);
+    let mut deadline = caught_up + session.timeout;
+    let ready = session.poll(|mirror| {
+        check(mirror, selection, started)?;
+        let mut reasons = BTreeSet::from(["the controller has not finished its check".to_owned()]);
+        if is_checked_after(mirror, caught_up) {
+            reasons = messages(mirror, selection, FindingKind::Pending);
+        }
+        if reasons.is_empty() {
+            let open = messages(mirror, selection, FindingKind::Transaction);
+            let awaited = awaited.get_or_insert_with(|| {
+                deadline = Instant::now() + session.timeout;
+                open.clone()
+            });
+            reasons = &*awaited & &open;
+        }
+        let is_ready = reasons.is_empty()
+            || (Summary::of(mirror).state == State::Promoted
+                && (mirror.paused || is_checked_after(mirror, started)));
+        ensure!(
+            is_ready || Instant::now() < deadline,
+            not_ready(mirror, reasons)
+        );
+        Ok(is_ready)
+    });
+    let mirror = ready.await?;
+    if mirror.readiness.is_none() {
+        print_message(
+            "warning",
+            "only the lag was checked: upgrade the brokers for a full readiness check",
+        );
+    }
+    Ok(mirror)
+}
+
+/// Waits until every partition has the records that its source had at the previous poll.
+async fn catch_up(
+    session: &Session,
+    selection: &Selection,
+    started: Instant,
+) -> anyhow::Result<()> {
+    let (bar, mut targets) = (progress_bar(), BTreeMap::new());
+    let (mut copied_max, mut progressed) = (0, started);
+    let caught_up = session.poll(|mirror| {
+        check(mirror, selection, started)?;
+        let (summary, faults) = (Summary::of(mirror), faults(mirror));
+        show_lag(&bar, summary.lag);
+        let mut is_done =
+            is_checked_after(mirror, started) && (faults.is_empty() || !mirror.topics.is_empty());
+        let mut copied = 0;
+        for topic in following(mirror).filter(|it| selection.matches(&it.name)) {
+            for (index, status) in topic.partitions.iter().enumerate() {
+                let status = status.clone().unwrap_or_default();
+                let is_current =
+                    status.problem.is_none() && is_after(status.contact_ms_ago, started);
+                let target = status.source_end_offset.filter(|_| is_current);
+                let previous = targets
+                    .insert((topic.name.clone(), index), target)
+                    .flatten();
+                is_done &= previous.is_some_and(|end| status.end_offset >= end);
+                copied += i128::from(status.end_offset);
+            }
+        }
+        if copied > copied_max {
+            (copied_max, progressed) = (copied, Instant::now());
+        }
+        if !is_done && progressed.elapsed() >= session.timeout {
+            let why = faults
+                .first()
+                .map_or(format!("the lag is {}", summary.lag), ToString::to_string);
+            let seconds = session.timeout.as_secs_f64();
+            bail!(not_ready(
+                mirror,
+                [format!("it has made no progress for {seconds} s: {why}")]
+            ));
+        }
+        Ok(is_done || summary.state == State::Promoted)
+    });
+    caught_up.await.map(drop)
+}

@@ -1,0 +1,69 @@
+//! Limits for a client that runs inside a broker, and does not trust the cluster that it reads.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Smaller responses are not counted, so that they never wait behind records.
+const UNCOUNTED_BYTES: usize = 64 << 10;
+/// The memory of a decoded response, per integer in it.
+const DECODED_BYTES_PER_INTEGER: usize = 32;
+
+/// The addresses and the memory that some clients may use together.
+pub struct Restrictions {
+    /// Decides on every `HOST:PORT`, including those that the cluster advertises.
+    pub(super) check_address: Box<CheckAddress>,
+    bytes_max: usize,
+    free_bytes: Arc<Semaphore>,
+}
+
+type CheckAddress = dyn Fn(&str) -> std::io::Result<()> + Send + Sync;
+
+/// A response that counts against the budget until its last slice is dropped.
+pub(super) struct Counted {
+    pub bytes: Bytes,
+    pub _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Restrictions {
+    /// Limits all responses in memory to `bytes_max`. A response waits in its socket until it fits.
+    pub fn new(bytes_max: usize, check_address: Box<CheckAddress>) -> Arc<Restrictions> {
+        Arc::new(Restrictions {
+            check_address,
+            bytes_max,
+            free_bytes: Arc::new(Semaphore::new(bytes_max)),
+        })
+    }
+
+    pub(super) fn integers_max(&self) -> usize {
+        self.bytes_max / DECODED_BYTES_PER_INTEGER
+    }
+
+    pub(super) async fn admit(
+        &self,
+        bytes: usize,
+    ) -> std::io::Result<Option<OwnedSemaphorePermit>> {
+        if bytes <= UNCOUNTED_BYTES {
+            return Ok(None);
+        }
+        if bytes > self.bytes_max {
+            return Err(std::io::Error::other(format!(
+                "a response of {bytes} bytes exceeds the memory budget of {} bytes",
+                self.bytes_max
+            )));
+        }
+        Ok(self
+            .free_bytes
+            .clone()
+            .acquire_many_owned(bytes as u32)
+            .await
+            .ok())
+    }
+}

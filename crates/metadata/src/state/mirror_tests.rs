@@ -1,0 +1,295 @@
+//! Stops, restarts, conditional deletions and ACL owners in the metadata machine.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use drave_raft::{Applied, ReplicaId, StateMachine};
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use super::command::{Command, Reply, TopicToCreate};
+use super::feature_level::FeatureLevel;
+use super::image::Image;
+use super::machine::MetadataMachine;
+use super::mirror_changes::MirrorChange;
+use super::mirror_copies::{CopyEvent, CopyId};
+use super::mirrors::{Credentials, Phase, Settings, Stop, TopicFilter};
+
+const TOPIC: &str = "orders";
+const ID: Uuid = Uuid::from_u128(7);
+
+/// The mirrors 1 and 2. The first has a topic with three partitions, and no source topic id.
+struct Bench {
+    machine: MetadataMachine,
+    image: watch::Receiver<Arc<Image>>,
+}
+
+impl Bench {
+    fn at_level(level: u16) -> Bench {
+        let (sender, image) = watch::channel(Arc::default());
+        let mut bench = Bench {
+            machine: MetadataMachine::new(sender),
+            image,
+        };
+        bench.apply(Command::RaiseFeatureLevel(FeatureLevel(level)));
+        for (mirror, topics) in [(1, "orders.*"), (2, "none")] {
+            let settings = Settings {
+                topics: topics.to_owned(),
+                ..Settings::default()
+            };
+            bench.change(
+                mirror,
+                MirrorChange::Create(settings, Credentials::default()),
+            );
+        }
+        bench.create(TOPIC, ID);
+        bench
+    }
+
+    fn create(&mut self, name: &str, id: Uuid) {
+        self.change(
+            1,
+            MirrorChange::Reserve(vec![(name.to_owned(), id, Uuid::nil())]),
+        );
+        let placements = vec![
+            vec![ReplicaId {
+                broker: 1,
+                directory: 1
+            }];
+            3
+        ];
+        self.apply(Command::CreateTopics(vec![TopicToCreate {
+            name: name.to_owned(),
+            id,
+            placements,
+            configs: Vec::new(),
+        }]));
+    }
+
+    /// Also passes the state through a checkpoint.
+    fn apply(&mut self, command: Command) -> bool {
+        let index = self.image().applied_index + 1;
+        let reply = self.machine.apply(
+            Applied {
+                index,
+                term: 1,
+                stamp: 0,
+            },
+            command,
+        );
+        self.machine.applied_batch();
+        self.machine
+            .restore(index, &self.machine.checkpoint())
+            .unwrap();
+        !matches!(reply, Reply::Refused(_))
+    }
+
+    fn change(&mut self, mirror: u128, change: MirrorChange) -> bool {
+        self.apply(Command::Mirror {
+            name: mirror.to_string(),
+            id: Uuid::from_u128(mirror),
+            change: Box::new(change),
+        })
+    }
+
+    fn observe(&mut self, copy: &CopyId, event: CopyEvent) {
+        self.change(1, MirrorChange::Observe(vec![(copy.clone(), event)]));
+    }
+
+    fn promote(&mut self) {
+        self.change(1, MirrorChange::Force(vec![TOPIC.to_owned()]));
+        self.change(1, MirrorChange::Complete([ID].into(), 0));
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.image.borrow().clone()
+    }
+
+    fn copies(&self) -> [CopyId; 3] {
+        [0, 1, 2].map(|index| CopyId {
+            topic: TOPIC.to_owned(),
+            index,
+            group: self.image().topics[TOPIC].partitions[index as usize].group,
+            term: 5,
+        })
+    }
+
+    fn stopped(&self) -> [bool; 3] {
+        [0, 1, 2].map(|index| {
+            self.image().mirrors.topics[TOPIC]
+                .state
+                .stop(index)
+                .is_some()
+        })
+    }
+
+    fn acls(&self) -> BTreeSet<Acl> {
+        self.image().acls.iter().collect()
+    }
+
+    fn alter_acls(&mut self, add: &str, remove: &str) {
+        self.apply(Command::AlterAcls {
+            add: Vec::from_iter(grants(add)),
+            remove: Vec::from_iter(grants(remove)),
+        });
+    }
+}
+
+fn grants(topics: &str) -> BTreeSet<Acl> {
+    let grant = |name: &str| Acl {
+        resource_type: ResourceType::Topic,
+        pattern: PatternType::Literal,
+        name: name.to_owned(),
+        principal: "User:bob".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission: Permission::Allow,
+    };
+    topics.split_whitespace().map(grant).collect()
+}
+
+fn overtaken() -> CopyEvent {
+    CopyEvent::Stopped(Stop::RecordsDeleted(String::new()))
+}
+
+fn resync(copy: &CopyId) -> MirrorChange {
+    MirrorChange::Resync {
+        copies: vec![copy.clone()],
+        source_id: Uuid::nil(),
+        configs: Vec::new(),
+    }
+}
+
+#[test]
+fn only_a_first_copy_restarts_and_only_once_for_one_event() {
+    let mut bench = Bench::at_level(11);
+    let before = bench.copies();
+    bench.observe(&before[0], CopyEvent::CaughtUp);
+    for index in [0, 1, 1] {
+        bench.observe(&before[index], overtaken());
+    }
+    assert_eq!(bench.stopped(), [true, false, false]);
+    assert_eq!(
+        bench.copies().map(|it| it.group - before[0].group),
+        [0, 3, 2]
+    );
+    assert!(bench.image().mirrors.first_term(TOPIC, 1) > before[1].term);
+}
+
+#[test]
+fn a_copy_from_before_the_upgrade_stops_instead_of_restarting() {
+    let mut bench = Bench::at_level(10);
+    bench.change(1, MirrorChange::SetAcls(grants("a b")));
+    bench.alter_acls("a", "b");
+    assert_eq!(bench.image().mirrors.states(), Default::default());
+    bench.apply(Command::RaiseFeatureLevel(FeatureLevel(11)));
+    let before = bench.copies();
+    bench.observe(&before[2], overtaken());
+    assert_eq!(
+        (bench.stopped(), bench.copies()),
+        ([false, false, true], before)
+    );
+}
+
+#[test]
+fn without_topic_ids_a_divergence_stops_every_partition() {
+    let mut bench = Bench::at_level(11);
+    let before = bench.copies();
+    bench.observe(
+        &before[0],
+        CopyEvent::Stopped(Stop::Diverged(String::new())),
+    );
+    bench.observe(&before[2], overtaken());
+    assert!(!bench.change(1, resync(&before[1])));
+    assert_eq!(bench.stopped(), [true; 3]);
+}
+
+#[test]
+fn no_late_command_discards_a_promoted_topic() {
+    let mut bench = Bench::at_level(11);
+    bench.create("orders-2", Uuid::max());
+    let before = bench.copies();
+    bench.promote();
+    bench.observe(&before[0], overtaken());
+    assert!(!bench.change(1, resync(&before[0])));
+    assert!(!bench.change(
+        1,
+        MirrorChange::DeleteWithTopics(vec!["orders-2".into(), TOPIC.into()])
+    ));
+    assert_eq!(bench.image().topics.len(), 2);
+    assert!(bench.change(1, MirrorChange::DeleteWithTopics(vec!["orders-2".into()])));
+    assert_eq!((bench.image().topics.len(), bench.copies()), (1, before));
+}
+
+#[test]
+fn an_armed_promotion_applies_only_to_the_copies_that_were_checked() {
+    let mut bench = Bench::at_level(11);
+    let decide = |bench: &mut Bench, quiet_ms, copies: [CopyId; 3]| {
+        bench.change(1, MirrorChange::Arm(vec![TOPIC.into()], quiet_ms));
+        bench.change(
+            1,
+            MirrorChange::PromoteArmed(vec![(TOPIC.into(), copies.map(|it| it.group).into())]),
+        );
+        bench.image().mirrors.topics[TOPIC].phase
+    };
+    let before = bench.copies();
+    bench.change(1, resync(&before[0]));
+    let now = bench.copies();
+    assert_eq!(decide(&mut bench, Some(1), before), Phase::Mirroring);
+    assert_eq!(decide(&mut bench, None, now.clone()), Phase::Mirroring);
+    assert_eq!(decide(&mut bench, Some(1), now), Phase::Promoting);
+}
+
+#[test]
+fn an_acl_exists_while_it_has_an_owner() {
+    let mut bench = Bench::at_level(11);
+    let all = MirrorChange::SetAcls(grants("earlier later revoked shared own"));
+    bench.alter_acls("earlier", "");
+    bench.change(1, all.clone());
+    bench.change(2, MirrorChange::SetAcls(grants("earlier shared")));
+    bench.alter_acls("later", "revoked");
+    bench.change(1, all);
+    assert_eq!(bench.acls(), grants("earlier later shared own"));
+    bench.change(1, MirrorChange::DeleteWithTopics(vec![TOPIC.into()]));
+    assert_eq!(bench.acls(), grants("earlier later shared"));
+    bench.change(2, MirrorChange::SetAcls(grants("")));
+    assert_eq!(bench.acls(), grants("earlier later"));
+}
+
+#[test]
+fn the_grants_for_promoted_topics_outlive_the_mirror() {
+    let mut bench = Bench::at_level(11);
+    bench.change(1, MirrorChange::SetAcls(grants("orders other *")));
+    bench.promote();
+    assert!(bench.change(1, MirrorChange::Delete));
+    assert_eq!(bench.acls(), grants("orders *"));
+}
+
+#[test]
+fn the_name_of_a_deleted_copy_stays_followed() {
+    let mut bench = Bench::at_level(11);
+    let names = ["orders-2", "orders-3", "other"].map(String::from);
+    let followed = |bench: &Bench| Vec::from_iter(bench.image().mirrors.followed(names.iter()));
+    assert_eq!(followed(&bench), names[..2]);
+    bench.create("orders-2", Uuid::max());
+    bench.promote();
+    bench.apply(Command::DeleteTopic { id: Uuid::max() });
+    assert_eq!(followed(&bench), names[..1]);
+}
+
+#[test]
+fn a_name_with_two_underscores_must_be_spelled_out() {
+    for (topics, expected) in [
+        ("", false),
+        ("__.*", false),
+        ("__a.b", true),
+        (r"(.*|__a\.b)", true),
+    ] {
+        let filter = TopicFilter::of(&Settings {
+            topics: topics.into(),
+            ..Settings::default()
+        });
+        assert_eq!(filter.unwrap().selects("__a.b"), expected, "{topics}");
+    }
+}

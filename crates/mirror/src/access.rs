@@ -1,0 +1,188 @@
+//! Decides where a mirror may connect, and with which credentials.
+//!
+//! A named secret is a client properties file in `mirror.secrets.dir`. It lists its own
+//! `bootstrap.servers`, so that the creator of a mirror cannot have it sent to another server.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use drave_auth::client_properties::{self, Properties};
+use drave_base::java_properties;
+use drave_base::limits::MIRROR_RESPONSES_BYTES_MIN;
+use drave_client::{Restrictions, Security};
+use drave_config::Config;
+use drave_config::memory::Memory;
+use drave_metadata::mirror_api::Problem;
+use drave_metadata::state::mirrors::{Credentials, Settings};
+use drave_metadata::state::names::topic_name_fault;
+use drave_raft::HostPort;
+
+use crate::{Mirroring, problems};
+
+const TOKEN_ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
+const NOT_ALLOWED: &str = "the address is not in the broker's mirror.allowed.addresses";
+
+/// The limits that all mirrors of a broker share.
+pub(crate) fn restrictions(config: &Config) -> Arc<Restrictions> {
+    let bytes_max = (Memory::of(config).queued / 2).max(MIRROR_RESPONSES_BYTES_MIN);
+    let list = config.mirror_allowed_addresses.clone();
+    let check = move |address: &str| {
+        is_allowed(list.as_deref(), address)
+            .then_some(())
+            .ok_or_else(|| io::Error::other(NOT_ALLOWED))
+    };
+    Restrictions::new(bytes_max, Box::new(check))
+}
+
+/// Compares names, without resolving them.
+fn is_allowed(list: Option<&str>, address: &str) -> bool {
+    let (Some(list), Ok(address)) = (list, address.trim().to_lowercase().parse::<HostPort>())
+    else {
+        return list.is_none();
+    };
+    let list = list.to_lowercase();
+    list.split(',')
+        .filter_map(|it| it.trim().rsplit_once(':'))
+        .any(|(host, port)| {
+            let domain = host.strip_prefix('*').filter(|it| it.starts_with('.'));
+            (port == "*" || port.parse() == Ok(address.port))
+                && (host.trim_matches(['[', ']']) == address.host
+                    || domain.is_some_and(|it| address.host.ends_with(it)))
+        })
+}
+
+/// The `HOST:PORT` of a URL.
+fn authority(url: &str) -> String {
+    let (scheme, rest) = url.trim().split_once("://").unwrap_or_default();
+    match rest.split(['/', '?', '#']).next().unwrap_or_default() {
+        address if address.parse::<HostPort>().is_ok() => address.to_owned(),
+        host if scheme.eq_ignore_ascii_case("https") => format!("{host}:443"),
+        host => format!("{host}:80"),
+    }
+}
+
+/// Blocks. No error quotes the file.
+fn read_secret(directory: Option<&str>, name: &str) -> Result<Properties, Problem> {
+    if topic_name_fault(name).is_some() {
+        return Err(problems::secret("the name is not a plain file name"));
+    }
+    let directory = directory.ok_or_else(|| problems::secret("mirror.secrets.dir is not set"))?;
+    let bytes = std::fs::read(Path::new(directory).join(name)).map_err(problems::secret)?;
+    let parsed = java_properties::parse(&bytes)
+        .map_err(|_| problems::secret("it is not a properties file"))?;
+    Ok(parsed
+        .into_iter()
+        .map(|it| (it.key, it.value.trim().to_owned()))
+        .collect())
+}
+
+impl Mirroring {
+    /// Returns the stored client properties, or reads the named ones.
+    pub(crate) async fn properties(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Properties, Problem> {
+        let Some(name) = credentials.secret().map(str::to_owned) else {
+            return Ok(credentials.0.clone());
+        };
+        let directory = self.config.mirror_secrets_dir.clone();
+        let read = self
+            .partitions
+            .run_blocking(move || Ok(read_secret(directory.as_deref(), &name)));
+        read.await.map_err(problems::local)?
+    }
+
+    pub(crate) async fn security(
+        &self,
+        settings: &Settings,
+        credentials: &Credentials,
+    ) -> Result<Security, Problem> {
+        if !settings.has_valid_addresses() {
+            return Err(problems::conflict(
+                "a source address is not HOST:PORT",
+                "correct --from, and pass credentials with --mirror-config",
+            ));
+        }
+        let properties = self.properties(credentials).await?;
+        let endpoint = properties.get(TOKEN_ENDPOINT).map(|it| authority(it));
+        let (list, mut servers) = (
+            self.config.mirror_allowed_addresses.as_deref(),
+            settings.bootstrap.split(','),
+        );
+        let refused = servers.clone().find(|it| !is_allowed(list, it));
+        let endpoint = endpoint
+            .filter(|it| !is_allowed(list, it))
+            .map(|_| TOKEN_ENDPOINT);
+        if let Some(refused) = refused.or(endpoint) {
+            return Err(problems::conflict(
+                format!("{refused}: {NOT_ALLOWED}"),
+                "add it on every broker",
+            ));
+        }
+        let security = if credentials.secret().is_some() {
+            let own = properties
+                .get("bootstrap.servers")
+                .map_or("", String::as_str);
+            if let Some(other) = servers.find(|it| !is_allowed(Some(own), it)) {
+                return Err(problems::secret(format!(
+                    "its bootstrap.servers lacks {other}"
+                )));
+            }
+            let read = self.partitions.run_blocking(move || {
+                let literal =
+                    |all: &Properties, name: &str| Ok(all.get(name).cloned().unwrap_or_default());
+                Ok(client_properties::local_security(&properties, &literal))
+            });
+            read.await
+                .map_err(problems::local)?
+                .map_err(|error| problems::secret(format!("{error:#}")))?
+        } else {
+            client_properties::security(&properties)
+                .map_err(|error| problems::authentication(format!("{error:#}")))?
+        };
+        Ok(security.restricted(self.restrictions.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_addresses_are_allowed() {
+        let list = Some("Kafka.test:9092, *.old.test:*,[::1]:443,malformed");
+        for address in [
+            "kafka.test:9092",
+            "b1.OLD.test:1",
+            &authority("https://[::1]/token"),
+        ] {
+            assert!(is_allowed(list, address), "{address}");
+        }
+        let disguised = authority("https://a.old.test:1@other.test/");
+        for address in [
+            "kafka.test:9093",
+            "bold.test:1",
+            "a.old.test.other:1",
+            "malformed",
+            &disguised,
+        ] {
+            assert!(
+                !is_allowed(list, address) && is_allowed(None, address),
+                "{address}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_secret_name_cannot_leave_its_directory() {
+        for name in ["../a", "/a", "..", "a/b", ""] {
+            assert!(
+                read_secret(Some("secrets"), name)
+                    .unwrap_err()
+                    .message
+                    .contains("plain")
+            );
+        }
+    }
+}

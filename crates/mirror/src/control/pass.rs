@@ -1,0 +1,236 @@
+//! One pass: copies everything except records, and collects the facts for [`readiness`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use drave_metadata::mirror_api::{FindingKind, Problem, TopicStatus};
+use drave_metadata::state::feature_level::MIRROR_COPIES;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::Control;
+use super::readiness::{self, Bounds, Facts};
+use super::report::{Report, SourceBounds};
+use crate::preview::{self, Preview};
+use crate::source::{self, Bound, Layout, Remote};
+use crate::{Place, problems};
+
+impl Control<'_> {
+    /// Runs a pass and publishes its outcome. A topic in `closing` can be promoted if the report
+    /// has no obstacle for it: its group offsets are final, and its source has not grown since.
+    pub(super) async fn pass(&mut self, closing: &BTreeSet<String>) -> Report {
+        let (started, mut report) = (Instant::now(), Report::default());
+        if let Err(problem) = self.try_pass(closing, &mut report).await {
+            report.fail(None, problem);
+        }
+        readiness::shorten(&mut report.findings);
+        super::publish(self.link, started, &report);
+        report
+    }
+
+    async fn try_pass(
+        &mut self,
+        closing: &BTreeSet<String>,
+        report: &mut Report,
+    ) -> Result<(), Problem> {
+        let layout = self.layout().await?;
+        self.copy_topics(&layout, report).await?;
+        if let Err(problem) = self.copy_acls(report).await {
+            report.fail(None, problem);
+        }
+        let asked_at = Instant::now();
+        let topics = self
+            .link
+            .broker
+            .gather(&self.link.name)
+            .await
+            .map_err(problems::local)?
+            .topics;
+        self.confirm_configs(&topics, asked_at, report).await;
+        report.bounds = self.source_bounds(&layout, &topics).await;
+        let (mut topics, promoted): (Vec<_>, Vec<_>) =
+            topics.into_iter().partition(|it| it.phase.follows_source());
+        report.problems.extend(
+            promoted
+                .iter()
+                .filter_map(|it| late_writes(it, &layout, &report.bounds)),
+        );
+        self.copy_offsets(&layout, &topics, closing, report).await;
+        self.judge(&layout, &topics, report).await;
+        topics.retain(|it| closing.contains(&it.name));
+        let ends = |it: &Result<Bounds, Problem>| it.as_ref().ok().map(|it| (it.stable, it.end));
+        for (place, now) in self.source_bounds(&layout, &topics).await {
+            if ends(&now) != ends(&report.bounds[&place]) {
+                let message = format!(
+                    "{}-{} has changed in the source during the last copy",
+                    place.0, place.1
+                );
+                report.add(FindingKind::Lag, Some(&place.0), message);
+            }
+        }
+        Ok(())
+    }
+
+    async fn judge(&mut self, layout: &Layout, topics: &[TopicStatus], report: &mut Report) {
+        let positions = |place: &Place| report.positions.get(place).map_or(&[][..], Vec::as_slice);
+        let (mut needed, mut open) = (Vec::new(), BTreeMap::new());
+        for (place, bounds) in &report.bounds {
+            let Ok(bounds) = bounds else { continue };
+            needed
+                .extend(readiness::needs_preview(*bounds, positions(place)).then(|| place.clone()));
+            if bounds.stable < bounds.end {
+                let known = self
+                    .open_since
+                    .remove(place)
+                    .filter(|it| it.0 == bounds.stable);
+                open.insert(
+                    place.clone(),
+                    known.unwrap_or((bounds.stable, Instant::now())),
+                );
+            }
+        }
+        self.open_since = open;
+        let mut previews = BTreeMap::new();
+        for (place, preview) in preview::gather(&self.link.broker, needed).await {
+            previews.extend(
+                self.complete_preview(layout, &place, preview, &report.bounds)
+                    .await
+                    .map(|it| (place, it)),
+            );
+        }
+        let image = self.link.broker.metadata.image();
+        let has_previews = image.feature_level >= MIRROR_COPIES;
+        for topic in topics {
+            // Retention is judged by the configs that the topic will have.
+            let is_outdated = image
+                .topics
+                .get(&topic.name)
+                .is_some_and(|it| self.unconfirmed.contains_key(&it.id));
+            for (index, status) in (0..).zip(&topic.partitions) {
+                let place = (topic.name.clone(), index);
+                let preview = previews.get(&place);
+                let source = report.bounds[&place].as_ref();
+                let facts = Facts {
+                    source: source.map(|it| Bounds {
+                        start: preview.map_or(it.start, |it| it.1),
+                        ..*it
+                    }),
+                    status: status.as_ref(),
+                    copy: topic.state.copies.get(&index),
+                    preview: preview.map(|it| it.0),
+                    has_previews,
+                    open_for: self
+                        .open_since
+                        .get(&place)
+                        .map(|it| it.1.elapsed())
+                        .unwrap_or_default(),
+                    positions: if is_outdated { &[] } else { positions(&place) },
+                };
+                report
+                    .findings
+                    .extend(readiness::of_partition(&topic.name, index, &facts));
+            }
+        }
+    }
+
+    /// Looks up the expiry of tiered records in the source's time index. Also returns the source's
+    /// log start offset, which the copy can have followed since `bounds` were read.
+    async fn complete_preview(
+        &self,
+        layout: &Layout,
+        place: &Place,
+        mut preview: Preview,
+        bounds: &SourceBounds,
+    ) -> Option<(Preview, i64)> {
+        let mut start = bounds.get(place)?.as_ref().ok()?.start;
+        if preview.remote_cutoff.is_some() || preview.log_start_offset > start {
+            let remote = self.remote(layout, place, 0).ok()?;
+            let leader = self.source.broker(remote.leader).await.ok()?;
+            if let Some(cutoff) = preview.remote_cutoff {
+                let offset = source::offset(&leader, &remote, Bound::Time(cutoff))
+                    .await
+                    .ok()?;
+                preview.retained_from = preview.retained_from.max(offset);
+            }
+            start = source::offset(&leader, &remote, Bound::Start).await.ok()?;
+        }
+        Some((preview, start))
+    }
+
+    fn remote(&self, layout: &Layout, (topic, index): &Place, end: i64) -> Result<Remote, Problem> {
+        let image = self.link.broker.metadata.image();
+        let source_id = image.mirrors.topics.get(topic).map(|it| it.source_id);
+        layout.find(topic, source_id.unwrap_or_default(), *index, end)
+    }
+
+    /// Has an entry for every partition of the topics.
+    async fn source_bounds(&self, layout: &Layout, topics: &[TopicStatus]) -> SourceBounds {
+        let (mut all, mut by_leader) = (SourceBounds::new(), BTreeMap::<i32, Vec<Remote>>::new());
+        for topic in topics {
+            for (index, status) in (0..).zip(&topic.partitions) {
+                let place = (topic.name.clone(), index);
+                match self.remote(
+                    layout,
+                    &place,
+                    status.as_ref().map_or(0, |it| it.end_offset),
+                ) {
+                    Ok(remote) => by_leader.entry(remote.leader).or_default().push(remote),
+                    Err(problem) => drop(all.insert(place, Err(problem))),
+                }
+            }
+        }
+        let requests = Vec::from_iter(
+            by_leader
+                .iter()
+                .map(|(leader, remotes)| self.leader_bounds(*leader, remotes)),
+        );
+        let responses = join_all(requests).await;
+        for (remotes, listed) in by_leader.into_values().zip(responses) {
+            let listed = listed.unwrap_or_else(|problem| vec![Err(problem); remotes.len()]);
+            all.extend(
+                remotes
+                    .into_iter()
+                    .map(|it| (it.topic, it.index))
+                    .zip(listed),
+            );
+        }
+        all
+    }
+
+    async fn leader_bounds(
+        &self,
+        leader: i32,
+        remotes: &[Remote],
+    ) -> Result<Vec<Result<Bounds, Problem>>, Problem> {
+        let leader = self.source.broker(leader).await.map_err(problems::of)?;
+        let remotes = Vec::from_iter(remotes);
+        let start = source::offsets(&leader, &remotes, Bound::Start).await?;
+        // In this order, a concurrent write does not look like an open transaction.
+        let end = source::offsets(&leader, &remotes, Bound::End).await?;
+        let stable = source::offsets(&leader, &remotes, Bound::Stable).await?;
+        let bounds = start
+            .into_iter()
+            .zip(stable)
+            .zip(end)
+            .map(|((start, stable), end)| {
+                let stable = stable?;
+                Ok(Bounds {
+                    start: start?,
+                    stable,
+                    end: end?.max(stable),
+                })
+            });
+        Ok(bounds.collect())
+    }
+}
+
+/// Reports the first partition of a promoted topic whose source has grown beyond the copy.
+fn late_writes(topic: &TopicStatus, layout: &Layout, bounds: &SourceBounds) -> Option<Problem> {
+    if layout.topics.get(&topic.name)?.partitions.len() > topic.partitions.len() {
+        return Some(problems::more_partitions(&topic.name));
+    }
+    (0..).zip(&topic.partitions).find_map(|(index, status)| {
+        let end = status.as_ref().filter(|it| it.import_ended)?.end_offset;
+        let source = bounds.get(&(topic.name.clone(), index))?.as_ref().ok()?;
+        (source.end > end).then(|| problems::late_writes(&topic.name, index, end))
+    })
+}

@@ -1,0 +1,127 @@
+//! Asks partition leaders what a promotion would find in their logs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::topic_configs::TopicSettings;
+use drave_raft::FormatError;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::{Mirroring, Place};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Sent between brokers.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Preview {
+    pub log_start_offset: i64,
+    /// Retention would delete the records before this offset.
+    pub retained_from: i64,
+    /// Retention would also delete the records in remote storage that are older than this time.
+    pub remote_cutoff: Option<i64>,
+    /// The age of the first record of the oldest open transaction.
+    pub transaction_age_ms: Option<i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    /// The leader must have the configs up to this entry.
+    metadata_index: u64,
+    places: Vec<Place>,
+}
+
+impl PeerRequest for Request {
+    /// Omits the partitions that the broker does not lead, or cannot read.
+    type Response = BTreeMap<Place, Preview>;
+    const SERVICE: Service = Service::MirrorPreview;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        BTreeMap::new()
+    }
+}
+
+pub(crate) fn serve(broker: &Arc<Mirroring>) {
+    peer_calls::serve(
+        &broker.raft,
+        broker,
+        |broker, _, request: Request| async move {
+            let mut previews = BTreeMap::new();
+            if broker
+                .groups
+                .wait_for_image(request.metadata_index)
+                .await
+                .is_ok()
+            {
+                for place in request.places {
+                    previews.extend(local(&broker, &place).await.map(|it| (place, it)));
+                }
+            }
+            previews
+        },
+    );
+}
+
+async fn local(broker: &Mirroring, (topic, index): &Place) -> Option<Preview> {
+    let (replica, _) = broker
+        .partitions
+        .registry()
+        .by_name(topic)?
+        .partition(*index)?
+        .leader()
+        .ok()?;
+    let (image, now_ms) = (broker.metadata.image(), broker.partitions.now_ms());
+    let settings = TopicSettings::of(image.topics.get(topic)?, &image, &broker.config);
+    let preview = broker.partitions.run_blocking(move || {
+        let log_start_offset = replica.view.log_start_offset();
+        let is_tiered = log_start_offset < replica.view.local_start_offset();
+        let began_at = replica.oldest_transaction_time().filter(|it| *it >= 0);
+        Ok(Preview {
+            log_start_offset,
+            retained_from: replica.start_after_retention(&settings)?,
+            remote_cutoff: settings
+                .retention_ms
+                .map(|ms| now_ms - ms)
+                .filter(|at| is_tiered && *at > 0),
+            transaction_age_ms: began_at.map(|at| now_ms - at),
+        })
+    });
+    preview.await.ok()
+}
+
+/// Omits the partitions whose leader does not respond.
+pub(crate) async fn gather(broker: &Mirroring, places: Vec<Place>) -> BTreeMap<Place, Preview> {
+    let (registry, metadata_index) = (
+        broker.partitions.registry(),
+        broker.metadata.image().applied_index,
+    );
+    let mut by_leader: BTreeMap<u32, Vec<Place>> = BTreeMap::new();
+    for place in places {
+        let slot = registry
+            .by_name(&place.0)
+            .and_then(|it| it.partition(place.1));
+        if let Some(led) = slot.and_then(|it| broker.raft.leadership(it.group)) {
+            by_leader.entry(led.leader.broker).or_default().push(place);
+        }
+    }
+    let calls = by_leader.into_iter().map(|(leader, places)| async move {
+        peer_calls::call(
+            &broker.raft,
+            leader,
+            &Request {
+                metadata_index,
+                places,
+            },
+            CALL_TIMEOUT,
+        )
+        .await
+    });
+    join_all(calls)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
+}
