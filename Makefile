@@ -12,7 +12,7 @@ NODES ?= 3
 PACKAGES ?= target/packages
 ENGINE ?= docker
 
-.PHONY: up build tools test test-long compat kafka-suite differential soak ageing programs migration remote trials console monitoring lint docs bench install fresh packages container
+.PHONY: up build tools test test-long compat kafka-suite differential soak ageing programs migration remote restores trials console monitoring lint docs bench install fresh packages container
 
 up: build
 	@$(DRAVE) up --nodes $(NODES) --data $(DATA)
@@ -66,6 +66,10 @@ migration: build
 remote: build
 	@DRAVE=$(DRAVE) tests/remote/run
 	@DRAVE=$(DRAVE) tests/disaster/run
+
+# Checks the counts of an exactly-once application after each of RESTORES=10 restores under load.
+restores: build
+	@DRAVE=$(DRAVE) tests/disaster/restores --restores $(or $(RESTORES),10)
 
 # What docs/SECURING.md promises, tried for an hour: revocation, hostile clients, TLS scanners, secrets, fuzzing; some of it with TRIALS='guards fuzz'.
 trials: build

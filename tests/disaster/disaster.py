@@ -173,12 +173,8 @@ def run_streams_to_end(cluster: Cluster, state: Path) -> None:
         wait_for("the Streams applications", lambda: all(map(has_ended, STREAMS_OUTPUTS)))
 
 
-def check_streams_recover(cluster: Cluster, disaster: Disaster) -> None:
-    """Counts continue from the restored changelog, and include each record at least once.
-
-    The backup is not an atomic snapshot: its group offsets are older than its records. Each of the
-    two sub-topologies can therefore process the records of the last interval again.
-    """
+def check_streams_recover(cluster: Cluster) -> None:
+    """Counts continue from the restored changelog, and include each record exactly once."""
     topics = Producer(clients.config(cluster)).list_topics(timeout=TIMEOUT_SECONDS).topics
     changelogs = sorted(it for it in topics if it.endswith("-changelog"))
     states = [
@@ -188,8 +184,6 @@ def check_streams_recover(cluster: Cluster, disaster: Disaster) -> None:
     old_output = read(cluster, STREAMS_OUTPUTS)
     run_streams_to_end(cluster, cluster.directory / "state")
     expected = Counter(it.key for it in read(cluster, [STREAMS_INPUT]).values())
-    times = [it.time for at, it in disaster.records.items() if at.topic == STREAMS_INPUT]
-    excess_max = 2 * sum(it >= disaster.deadline for it in times)
     for topic, state in zip(STREAMS_OUTPUTS, states, strict=True):
         recovered = state.total()
         assert recovered > 0, f"the changelog of {topic} is empty"
@@ -198,10 +192,8 @@ def check_streams_recover(cluster: Cluster, disaster: Disaster) -> None:
                 state[record.key] += 1
                 assert record.value == b"%d" % state[record.key], f"wrong count at {at}: {record}"
         assert not expected - state, f"{topic} has not counted {expected - state}"
-        excess = (state - expected).total()
-        assert excess <= excess_max, f"{topic} has counted {excess} records again"
-        outcome = f"at-least-once, {excess} too high" if excess else "exact in this run"
-        log(f"{topic}: recovered {recovered} of {expected.total()} counts; the sum is {outcome}")
+        assert not state - expected, f"{topic} has counted {state - expected} again"
+        log(f"{topic}: recovered {recovered} of {expected.total()} counts; the sum is exact")
 
 
 def main() -> None:
@@ -228,7 +220,7 @@ def main() -> None:
             check_records(cluster, disaster)
             check_new_producers(cluster)
             check_groups_resume(cluster, disaster)
-            check_streams_recover(cluster, disaster)
+            check_streams_recover(cluster)
             archive.check(cluster, written)
             cluster.run("remote", "check")
             wait_for("three healthy brokers", lambda: cluster.run("cluster", "health"))

@@ -93,6 +93,10 @@ pub const REMOTE_RUN_BYTES_MAX: usize = 8 * REMOTE_BLOCK_BYTES_MAX;
 pub const LOCAL_HEADROOM_BYTES_MAX: i64 = 512 * MIB as i64;
 /// A catalog of the bucket, compressed or not.
 pub const REMOTE_CATALOG_BYTES_MAX: usize = 1024 * MIB;
+/// A smaller catalog is always written in full.
+pub const REMOTE_CATALOG_BASE_BYTES_MIN: usize = scaled!(16 * KIB, KIB);
+/// The gaps that a restore lists for one partition. The last one covers all further gaps.
+pub const RESTORE_GAPS_MAX: usize = 32;
 /// The JSON objects of a bucket, a credentials file, or a request about remote storage.
 pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
 

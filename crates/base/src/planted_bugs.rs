@@ -61,6 +61,8 @@ pub const COMMIT_LATE_UPLOAD: PlantedBug = PlantedBug::named("commit-late-upload
 pub const REPACK_KEEPS_STAMPS: PlantedBug = PlantedBug::named("repack-keeps-stamps");
 /// The collector deletes a sparse object when it requests the repack.
 pub const DELETE_BEFORE_REPACK: PlantedBug = PlantedBug::named("delete-before-repack");
+/// A backup reads its consistent point while transactions commit.
+pub const SKIP_COMMIT_PAUSE: PlantedBug = PlantedBug::named("skip-commit-pause");
 /// A listing of the bucket alone selects the newest catalog.
 pub const TRUST_LISTING: PlantedBug = PlantedBug::named("trust-listing");
 
@@ -137,6 +139,7 @@ pub fn check() -> anyhow::Result<()> {
         COMMIT_LATE_UPLOAD,
         REPACK_KEEPS_STAMPS,
         DELETE_BEFORE_REPACK,
+        SKIP_COMMIT_PAUSE,
         TRUST_LISTING,
     ];
     let all = [&bugs[..], &last_step::ALL].concat();

@@ -13,6 +13,7 @@ use drave_kafka_server::{Connection, Dispatch, Dispatched};
 use drave_metadata::state::feature_level::KNOWN;
 use drave_metadata::state::image::{Endpoint, PARTITION_GROUP_MIN};
 use drave_metadata::state::mirrors::Phase;
+use drave_metadata::state::remote::CatalogRef;
 use drave_metadata::state::remote::Step;
 use drave_partition::Partition;
 use drave_partition::disk::Disk;
@@ -278,6 +279,11 @@ impl SimulatedBroker {
         let (id, metadata) = (self.broker.config.node_id, &self.broker.metadata);
         let step = metadata.image().remote.active_restore()?.step;
         (metadata.controller() == Some(id)).then_some((id, step))
+    }
+
+    /// The catalog and the time from which `drave remote status` computes the backup's lag.
+    pub fn backup_claim(&self) -> Option<CatalogRef> {
+        self.broker.metadata.image().remote.catalog
     }
 
     fn open_replica(&self, topic: &str, partition: i32) -> anyhow::Result<Arc<Partition>> {

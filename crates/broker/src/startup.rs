@@ -125,6 +125,7 @@ pub(crate) async fn assemble(
         metadata.clone(),
         groups.clone(),
         partitions.clone(),
+        audit.clone(),
         connector,
     );
     let lag_ms_max = Duration::from_millis(config.replica_lag_time_max_ms);

@@ -536,6 +536,12 @@ settings! {
     "remote.backup.enable" remote_backup_enable: bool = true => alterable;
     /// Maximum lag of the backup while the object store keeps up.
     "remote.backup.interval.ms" remote_backup_interval_ms: u64 = 60_000, min 200 => alterable;
+    /// Longest time for which a backup delays transaction commits to read a consistent point. With
+    /// 0, a restore can have parts of the last transactions.
+    "remote.backup.commit.pause.max.ms" remote_backup_commit_pause_max_ms: u32 = 1_000 => alterable;
+    /// Time for which records that retention or DeleteRecords has deleted stay in the backup, for
+    /// point-in-time restores.
+    "remote.backup.history.ms" remote_backup_history_ms: u64 = 0 => alterable;
     /// Time for which a deleted topic stays in the bucket and can be restored.
     "remote.deleted.topic.retention.ms" remote_deleted_topic_retention_ms: u64 = 86_400_000 => alterable;
     /// Directory of the client properties files that a mirror may name with --mirror-secret.

@@ -73,6 +73,12 @@ pub enum Service {
     RemoteRepack = 40,
     /// Makes a broker upload the records of missing objects again.
     RemoteRepair = 41,
+    /// Pauses and resumes transaction commits for a backup.
+    RemoteCommits = 44,
+    /// Reads the log ends of a backup's consistent point.
+    RemoteEnds = 45,
+    /// As `RemoteManifests`, with the partitions' last transaction markers.
+    RemoteReports = 46,
     /// Queries whether a broker has an unreadable table.
     UnreadableTables = 35,
     /// Fetches the controller's latest readiness check of a mirror.

@@ -21,6 +21,8 @@ pub enum Action {
     },
     /// Begins a restore, unless the current or last one has the same request.
     Restore(crate::restore_api::Request),
+    /// The same with options. A release that lacks them refuses the action.
+    RestoreWith(crate::restore_api::Request, crate::restore_api::Options),
     /// Cancels the restore that is in progress.
     CancelRestore,
 }
@@ -92,7 +94,7 @@ impl Backup {
             if self.exists {
                 format!("the backup is {lag} s behind (remote.backup.interval.ms={interval})")
             } else {
-                format!("no backup has been written after {lag} s")
+                format!("no backup has been completed after {lag} s")
             }
         })
     }

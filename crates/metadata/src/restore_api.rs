@@ -4,12 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::mirror_api::OpenTransaction;
 pub use crate::state::remote::{Request, Step};
+pub use crate::state::restore_gaps::{Cause, Gap, Options};
 
 /// The current or last restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
     /// The request that began it.
     pub request: Request,
+    /// The losses that the operator has accepted.
+    #[serde(default)]
+    pub options: Options,
     /// The URL of the source bucket.
     pub url: String,
     /// Whether the source bucket belongs to this cluster, for example by adoption.
@@ -35,8 +39,12 @@ pub struct PartitionProgress {
     pub partition: i32,
     /// The offset after the last record of the backup.
     pub backup_end_offset: i64,
-    /// The restore has the records from before this time, in ms since 1970, if backup was on.
+    /// The restore has the records from before this time, in ms since 1970. `None` if backup was
+    /// off, or if the partition has gaps.
     pub complete_at_ms: Option<i64>,
+    /// The records that cannot be restored.
+    #[serde(default)]
+    pub gaps: Vec<Gap>,
     /// `None` while no leader responds.
     pub restored: Option<Restored>,
 }
@@ -67,7 +75,8 @@ pub struct Backup {
     pub url: String,
     /// The cluster that wrote the catalog.
     pub cluster_id: String,
-    /// It has everything from before this time, in ms since 1970. `None` if backup was off.
+    /// It has everything from before this time, in ms since 1970. `None` if backup was off, or if
+    /// its first upload had not finished.
     pub complete_at_ms: Option<i64>,
     /// By name.
     pub topics: Vec<BackupTopic>,

@@ -14,6 +14,7 @@ extern crate drave_simulation as tokio;
 
 pub mod append;
 mod appenders;
+pub mod backup_pin;
 pub(crate) mod command;
 pub mod compaction;
 pub mod confirmations;
@@ -128,6 +129,8 @@ pub struct Partition {
     pub traffic: Traffic,
     /// Clients that fetch.
     pub readers: Readers,
+    /// Set while a backup uploads a consistent point.
+    pub backup_pin: backup_pin::BackupPin,
     read_grants: follower_fetch::Grants,
     read_lease: follower_fetch::HeldLease,
     unread_times: unread::Times,
@@ -168,6 +171,7 @@ impl Partition {
             obsolete: obsolete::Obsolete::default(),
             compaction: compaction::progress::Progress::default(),
             readers: Readers::default(),
+            backup_pin: backup_pin::BackupPin::default(),
             read_grants: follower_fetch::Grants::default(),
             read_lease: follower_fetch::HeldLease::default(),
             unread_times: unread::Times::default(),

@@ -83,13 +83,16 @@ impl Bucket {
         self.images.borrow().clone()
     }
 
-    /// Opens a store with the broker's endpoint and credentials.
+    /// Opens a store with the broker's endpoint and credentials. The URL can name another region.
     pub(crate) async fn open(&self, url: &str) -> Result<Store, RemoteError> {
         if let Some(store) = self.stores.lock().unpoisoned().get(url) {
             return Ok(store.clone());
         }
-        let (connector, config, wanted) =
-            (self.connector.clone(), self.config.clone(), url.to_owned());
+        let ((wanted, region), mut config) = (format::split_region(url), self.config.clone());
+        if let Some(region) = region {
+            Arc::make_mut(&mut config).remote_log_storage_region = Some(region.to_owned());
+        }
+        let (connector, wanted) = (self.connector.clone(), wanted.to_owned());
         let backend = blocking::run(IS_SIMULATED, move || connector(&wanted, &config)).await;
         let backend = backend.map_err(|_| ReadError::Stopping)??;
         let store = Store::new(backend, &self.config, self.statistics.clone());
@@ -360,22 +363,32 @@ pub(crate) async fn catalog_before(
 }
 
 pub(crate) async fn read_catalog(store: &Store, id: CatalogId) -> Result<Catalog, RemoteError> {
-    let key = Key::Catalog(id).to_string();
-    match decode_catalog(id, store.get(&key, REMOTE_CATALOG_BYTES_MAX).await?).await {
+    match fetch_catalog(store, id, false).await {
         // Callers give up on a corrupt catalog.
-        Err(RemoteError::Corrupt(_)) => {
-            decode_catalog(
-                id,
-                get_confirmed(store, &key, REMOTE_CATALOG_BYTES_MAX).await?,
-            )
-            .await
-        }
+        Err(RemoteError::Corrupt(_)) => fetch_catalog(store, id, true).await,
         outcome => outcome,
     }
 }
 
-async fn decode_catalog(id: CatalogId, bytes: Bytes) -> Result<Catalog, RemoteError> {
-    let decoded = blocking::run(IS_SIMULATED, move || Catalog::decode(id, &bytes)).await;
+async fn fetch_catalog(
+    store: &Store,
+    id: CatalogId,
+    confirms: bool,
+) -> Result<Catalog, RemoteError> {
+    let get = |id| async move {
+        let key = Key::Catalog(id).to_string();
+        if confirms {
+            get_confirmed(store, &key, REMOTE_CATALOG_BYTES_MAX).await
+        } else {
+            store.get(&key, REMOTE_CATALOG_BYTES_MAX).await
+        }
+    };
+    let object = get(id).await?;
+    let base = match Catalog::base_of(&object) {
+        Some(base) => get(base).await?,
+        None => Bytes::new(),
+    };
+    let decoded = blocking::run(IS_SIMULATED, move || Catalog::decode(id, &object, &base)).await;
     decoded.map_err(|_| ReadError::Stopping)?
 }
 

@@ -54,6 +54,11 @@ pub enum RemoteError {
         "{0} has no cluster.json: check that the URL is right, and that all brokers reach the same bucket"
     )]
     Unmarked(String),
+    /// No cut has succeeded.
+    #[error(
+        "the backup has no consistent point: bring all partitions online, or raise remote.backup.commit.pause.max.ms"
+    )]
+    NoPoint,
     /// The bucket is ahead of the cluster's metadata.
     #[error(
         "the bucket has catalog {0}, which this cluster has not written: a copy of the cluster uses the bucket, or the cluster was rolled back"

@@ -9,7 +9,7 @@ use drave_raft::codec;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The version of all formats in the bucket.
+/// The version of all formats in the bucket. Catalogs also have a later one.
 pub const VERSION: u8 = 1;
 /// The key of the [`Marker`].
 pub const MARKER_KEY: &str = "cluster.json";
@@ -81,6 +81,20 @@ impl Key {
 /// The [`ObjectId::origin`] of a cluster's objects.
 pub fn origin_of(cluster_id: Uuid) -> u64 {
     cluster_id.as_u64_pair().1
+}
+
+/// Separates the region from a source such as `s3://BUCKET/PREFIX?region=eu-west-1`.
+pub fn split_region(url: &str) -> (&str, Option<&str>) {
+    let is_code = |it: &str| {
+        (1..64).contains(&it.len())
+            && it
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || it == b'-')
+    };
+    match url.split_once("?region=") {
+        Some((url, region)) if url.starts_with("s3://") && is_code(region) => (url, Some(region)),
+        _ => (url, None),
+    }
 }
 
 /// The content of a node of level 0.

@@ -42,6 +42,7 @@ mod waste;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drave_auth::audit::recorder::Recorder;
 use drave_config::Config;
 use drave_groups::Groups;
 use drave_metadata::state::command::Command;
@@ -75,6 +76,7 @@ pub struct Remote {
     metadata: Arc<Metadata>,
     groups: Arc<Groups>,
     partitions: Arc<Partitions>,
+    audit: Arc<Recorder>,
     flush: upload::FlushRequest,
     collect_soon: collector::SearchRequest,
     repacks: upload::repack::Requests,
@@ -95,6 +97,7 @@ impl Remote {
         metadata: Arc<Metadata>,
         groups: Arc<Groups>,
         partitions: Arc<Partitions>,
+        audit: Arc<Recorder>,
         connector: Connector,
     ) -> (Arc<Remote>, JoinHandle<()>) {
         let bucket = Bucket::new(config, metadata.watch(), connector);
@@ -105,6 +108,7 @@ impl Remote {
             metadata,
             groups,
             partitions,
+            audit,
             flush: upload::FlushRequest::default(),
             collect_soon: collector::SearchRequest::default(),
             repacks: upload::repack::Requests::default(),
@@ -116,6 +120,7 @@ impl Remote {
             time_reads: record_times::TimeReads::default(),
             backup_wait: status::BackupWait::default(),
         });
+        backup::cut::serve(&remote);
         backup::leaders::serve(&remote);
         backup::offsets::serve(&remote);
         restore::progress::serve(&remote);

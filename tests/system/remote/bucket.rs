@@ -59,7 +59,9 @@ impl Bucket {
             "{CATALOG_FOLDER}/{}",
             file.file_name().display()
         ))? {
-            Key::Catalog(id) => Some(Catalog::decode(id, &fs::read(file.path()).ok()?).unwrap()),
+            Key::Catalog(id) => {
+                Some(Catalog::decode(id, &fs::read(file.path()).ok()?, &[]).unwrap())
+            }
             Key::Data(_) => None,
         };
         let files = fs::read_dir(self.0.join(CATALOG_FOLDER)).unwrap();

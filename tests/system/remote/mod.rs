@@ -8,6 +8,7 @@ mod operations;
 mod reads;
 mod replicas;
 mod restore;
+mod restore_gaps;
 mod restore_topic;
 mod retention;
 mod settings;

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 
 use drave_metadata::remote_api::Status;
-use drave_metadata::restore_api::Progress;
+use drave_metadata::restore_api::{Backup, Progress};
+use drave_remote::catalog::PartitionBackup;
 
 use super::TRANSACTION_TIMEOUT_MS;
 use super::bucket::Bucket;
@@ -13,15 +16,24 @@ use super::topic::{EARLIEST, EARLIEST_LOCAL, LARGE_BYTES, LATEST};
 use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::damage::flip;
 use crate::cluster::groups::{commit, committed};
-use crate::cluster::isolation::read_committed;
+use crate::cluster::isolation::{read_committed, read_committed_from};
 use crate::cluster::kafka::{code, eventually, fetch};
 use crate::cluster::keyed::{KeyedBatch, newest, pair, read};
+use crate::cluster::moves::{start_move, wait_moved};
 use crate::cluster::transactions::{Producer, Protocol};
 use crate::mirror::operator::{finish, spawn};
 use crate::mirror::{append, assert_mentions, exists, produce_error};
 
+#[track_caller]
+pub(super) fn assert_contains(text: &str, phrases: &[&str]) {
+    assert!(
+        phrases.iter().all(|it| text.contains(it)),
+        "{phrases:?}: {text}"
+    );
+}
+
 /// Kills a cluster as soon as it reports a complete backup. Returns the command that restores it.
-fn lose(source: &mut Site) -> String {
+pub(super) fn lose(source: &mut Site) -> String {
     source.wait_backup();
     source.kill();
     format!("remote restore --yes --from {}", source.bucket.url())
@@ -359,4 +371,171 @@ fn a_restore_is_refused_for_a_used_cluster_an_empty_bucket_and_a_newer_format() 
     fs::write(source.bucket.0.join("cluster.json"), r#"{"format":99}"#).unwrap();
     assert_mentions(&site.fails(&restore), &["format", "99"]);
     assert!(!exists(&site.kafka, "orders"));
+}
+
+#[test]
+fn an_adoption_names_the_deleted_topics_and_restarts_their_retention() {
+    let mut source = Site::start(&[]);
+    source.create("orders", &[]).write(1);
+    source.wait_backup();
+    source.kafka.delete("orders");
+    let (restore, lost_ms) = (lose(&mut source), now_ms());
+    let site = Site::start_on(&source.bucket);
+    assert_contains(
+        &site.run(&format!("{restore} --adopt")),
+        &["skipped: orders"],
+    );
+    site.wait_backup();
+    let topics = site.json::<Backup>("remote list").unwrap().topics;
+    assert!(topics[0].deleted_at_ms > Some(lost_ms));
+}
+
+#[test]
+fn a_transaction_is_restored_with_its_offsets_or_not_at_all() {
+    let mut source = Site::prepared(3, &[]);
+    source.restart();
+    let names = [
+        source.tiered("online", &[]).name,
+        source
+            .create("offline", &[("min.insync.replicas", "1")])
+            .name,
+    ];
+    start_move(&source.kafka, names[1], 1, &[3]);
+    wait_moved(&source.kafka, names[1]);
+    let mut producer = Producer::start(&source.kafka, Protocol::Two, "id", TRANSACTION_TIMEOUT_MS);
+    for offset in [1, 2] {
+        for name in names {
+            assert_eq!(
+                producer.produce(name, 0, &"a".repeat(LARGE_BYTES)),
+                code::NONE
+            );
+        }
+        assert_eq!(
+            producer.commit_offset("group", names[0], offset),
+            code::NONE
+        );
+        if offset == 2 {
+            source.wait_backup();
+            source.cluster.node_mut(3).kill();
+        }
+        assert_eq!(producer.end(true), code::NONE);
+    }
+    // The offline partition never gets its marker, and does not hold back the other one.
+    source.topic(names[0]).wait_offset(LATEST, 4);
+    source
+        .kafka
+        .produce(names[0], 0, Batch::of(&[("key", "plain")]).encode());
+    // The point still needs the deleted records, which the group had not consumed then.
+    source.topic(names[0]).wait_uploaded();
+    assert_eq!(source.kafka.delete_before(names[0], 2).0, code::NONE);
+    let has_all = |it: &PartitionBackup| {
+        it.manifest.start_offset == 2 && it.manifest.stable.end(0) == 5 && it.offsets[0].offset == 2
+    };
+    eventually("the newest records and offsets in a catalog", || {
+        let mut topics = source
+            .bucket
+            .catalogs()
+            .into_iter()
+            .flat_map(|it| it.topics.into_values());
+        topics.find(|it| has_all(&it.partitions[0]))
+    });
+    source.kill();
+    for (flags, start, offset) in [("", 0, 1), ("--latest", 2, 2)] {
+        let site = Site::start(&[]);
+        let report = site.run(&format!(
+            "remote restore --from {} {flags}",
+            source.bucket.url()
+        ));
+        assert_eq!(report.contains("not a consistent point"), !flags.is_empty());
+        // Either the first or the second transaction, and the plain record.
+        assert_eq!(site.topic(names[0]).offset(EARLIEST), start);
+        assert_eq!(
+            read_committed_from(&site.kafka, names[0], start, 1).len(),
+            2
+        );
+        assert_eq!(read_committed(&site.kafka, names[1]).len(), 1);
+        assert_eq!(committed(&site.kafka, names[0], "group").0, offset);
+    }
+}
+
+#[test]
+fn restored_users_and_acls_are_audited_without_their_credentials() {
+    let mut source = Site::start(ACLS);
+    source.add_alice();
+    let restore = lose(&mut source);
+    assert_contains(&Site::start(&[]).fails(&restore), &["authorizer=off"]);
+    let site = Site::start(
+        &[
+            ACLS,
+            &["--audit-topic-enable=true", "--audit-failure-policy=reject"],
+        ]
+        .concat(),
+    );
+    site.run(&restore);
+    let events = eventually("the last audit event", || {
+        let events = site.run("consume __audit --from-beginning --timeout-ms 2000");
+        (events.matches("producer_byte_rate").count() >= 2).then_some(events)
+    });
+    for event in [r#""change_requested""#, r#""change""#] {
+        for detail in [
+            r#""USER""#,
+            r#""after":{"set":"SCRAM-SHA-512"}"#,
+            "WRITE on TOPIC",
+            "producer_byte_rate",
+        ] {
+            let parts = [event, detail, r#""api":"Restore""#, "alice"];
+            assert!(
+                events
+                    .lines()
+                    .any(|line| parts.iter().all(|it| line.contains(it))),
+                "{parts:?}: {events}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_source_is_read_in_the_region_of_its_url() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut site = Site::prepared(
+        1,
+        &[
+            "--remote-log-storage-url=s3://own",
+            "--remote-log-storage-region=us-east-2",
+        ],
+    );
+    let credentials = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &credentials,
+        "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test-secret\n",
+    )
+    .unwrap();
+    site.set_flag(
+        "remote-log-storage-credentials-file",
+        credentials.path().to_str().unwrap(),
+    );
+    site.set_flag(
+        "remote-log-storage-endpoint",
+        &format!("http://{}", server.local_addr().unwrap()),
+    );
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            drop(sender.send(String::from_iter(lines.take_while(|it| !it.is_empty()))));
+            drop(stream.write_all(
+                b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+            ));
+        }
+    });
+    site.restart();
+    site.fails("remote restore --from s3://other/prefix/?region=eu-west-1");
+    let request = requests
+        .try_iter()
+        .find(|it| it.contains("/other/prefix/cluster.json"));
+    assert_contains(&request.unwrap(), &["/eu-west-1/s3/"]);
+    assert_contains(
+        &site.fails("remote list --from s3://other?region=a.b/c"),
+        &["parameters"],
+    );
 }

@@ -3,11 +3,15 @@
 //! The cluster completes a restore without the client, so the command can be interrupted and
 //! repeated.
 
+use std::time::Duration;
+
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use drave_admin::inspect::times;
 use drave_metadata::remote_api::{Action, Query};
-use drave_metadata::restore_api::{Backup, PartitionProgress, Progress, Request, Restored, Step};
+use drave_metadata::restore_api::{
+    Backup, Options, PartitionProgress, Progress, Request, Restored, Step,
+};
 use indicatif::HumanBytes;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -19,11 +23,14 @@ use crate::unsafe_change::UnsafeChange;
 
 const CONTINUES: &str = "the restore continues in the cluster: repeat the command to follow it, or \
                          run `drave remote restore --cancel`";
+/// Lets the brokers notice a repaired object before the command reports its gap.
+const GAPS_WAIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `drave remote list`.
 #[derive(Args)]
 pub struct ListArgs {
-    /// The bucket to list; default: the cluster's remote.log.storage.url
+    /// The bucket to list, on S3 optionally with ?region=REGION; default:
+    /// the cluster's remote.log.storage.url
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     #[command(flatten)]
@@ -33,7 +40,8 @@ pub struct ListArgs {
 /// Arguments of `drave remote restore`.
 #[derive(Args)]
 pub struct RestoreArgs {
-    /// The bucket to restore from; default: the cluster's remote.log.storage.url
+    /// The bucket to restore from, on S3 optionally with ?region=REGION; default:
+    /// the cluster's remote.log.storage.url
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// Restore only this topic; default: everything, into a cluster without topics
@@ -57,6 +65,13 @@ pub struct RestoreArgs {
     /// Also copy the old records of tiered topics, which otherwise stay in the source bucket
     #[arg(long)]
     download: bool,
+    /// Restore all other records if some are missing, and list the gaps
+    #[arg(long)]
+    skip_missing: bool,
+    /// Also restore the transactions and group offsets from after the last consistent point; a
+    /// transaction can then be restored in part
+    #[arg(long, conflicts_with = "topic")]
+    latest: bool,
     /// Take the bucket over from the original cluster, which must be stopped permanently
     #[arg(long, conflicts_with = "topic")]
     adopt: bool,
@@ -64,7 +79,7 @@ pub struct RestoreArgs {
     #[arg(long)]
     yes: bool,
     /// Stop the restore that is in progress, and delete its topics
-    #[arg(long, conflicts_with_all = ["from", "topic", "download", "adopt"])]
+    #[arg(long, conflicts_with_all = ["from", "topic", "download", "adopt", "skip_missing", "latest"])]
     cancel: bool,
     #[command(flatten)]
     remote: RemoteArgs,
@@ -78,7 +93,7 @@ pub(super) async fn list(args: ListArgs) -> anyhow::Result<()> {
     }
     let extent = match backup.complete_at_ms {
         Some(ms) => format!("complete up to {}", times::utc(ms)),
-        None => "only tiered topics, because backup is off".to_owned(),
+        None => "incomplete, because backup is off or its uploads have not caught up".to_owned(),
     };
     let rows = backup.topics.into_iter().map(|it| {
         vec![
@@ -129,7 +144,16 @@ pub(super) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
         download: args.download,
         adopt: args.adopt,
     };
-    session.act(Action::Restore(request.clone())).await?;
+    let options = Options {
+        skip_missing: args.skip_missing,
+        latest: args.latest,
+    };
+    let action = if options == Options::default() {
+        Action::Restore(request.clone())
+    } else {
+        Action::RestoreWith(request.clone(), options)
+    };
+    session.act(action).await?;
     let mut progress = follow(&session)
         .await
         .inspect_err(|_| print_message("note", CONTINUES))?;
@@ -206,11 +230,38 @@ async fn follow(session: &Session) -> anyhow::Result<Progress> {
         if !progress.step.is_active() && (problem.is_none() || is_stalled) {
             return Ok(progress);
         }
+        if (is_stalled || (is_blocked(&progress) && since.elapsed() >= GAPS_WAIT))
+            && !progress.options.skip_missing
+            && let Some(gaps) = list_gaps(&progress)
+        {
+            bail!(
+                "the backup lacks these records:{gaps}\nRepair the objects, or repeat the command with --skip-missing."
+            );
+        }
         if let Some(problem) = problem.filter(|_| is_stalled) {
             bail!("the restore is stalled: {problem}");
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Whether each partition is copied or waits at a gap. The controller cancels a point-in-time
+/// restore in that state.
+fn is_blocked(progress: &Progress) -> bool {
+    let is_copied = |it: &PartitionProgress| it.restored.as_ref().is_some_and(|it| it.is_copied);
+    progress.request.until_ms.is_none()
+        && progress
+            .partitions
+            .iter()
+            .all(|it| is_copied(it) || !it.gaps.is_empty())
+}
+
+/// One line for each gap, if there are any.
+fn list_gaps(progress: &Progress) -> Option<String> {
+    let lines = progress.partitions.iter().flat_map(|it| {
+        (it.gaps.iter()).map(|gap| format!("\n  {}-{}: {gap}.", it.topic, it.partition))
+    });
+    Some(lines.collect::<String>()).filter(|it| !it.is_empty())
 }
 
 fn problem_of(it: &PartitionProgress) -> Option<String> {
@@ -244,7 +295,10 @@ fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
                 .as_ref()
                 .map_or_else(|| ["?"; 4].map(String::from), cells),
         );
-        row.push(time(it.complete_at_ms));
+        row.push(match it.gaps.len() {
+            0 => time(it.complete_at_ms),
+            gaps => count(gaps, "gap"),
+        });
         row
     });
     let header = [
@@ -273,6 +327,9 @@ fn print_report(session: &Session, progress: &Progress) -> anyhow::Result<()> {
         count(topics, "topic"),
         progress.url
     ))?;
+    if let Some(gaps) = list_gaps(progress) {
+        print_message("warning", &format!("these records are missing:{gaps}"));
+    }
     for warning in &progress.warnings {
         print_message("warning", warning);
     }

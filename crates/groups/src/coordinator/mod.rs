@@ -15,6 +15,7 @@
 mod admin;
 mod assigned;
 mod classic;
+pub mod commit_pause;
 mod join_pause;
 mod lead;
 mod locked;
@@ -71,6 +72,7 @@ pub struct Coordinator {
     queued: Notify,
     /// The number of [`JoinPause`]s of each share group.
     join_pauses: Mutex<HashMap<String, usize>>,
+    commit_gate: commit_pause::CommitGate,
     /// Zero of [`Millis`].
     epoch: Instant,
 }
@@ -97,6 +99,7 @@ impl Coordinator {
             rescheduled: Notify::new(),
             queued: Notify::new(),
             join_pauses: Mutex::default(),
+            commit_gate: commit_pause::CommitGate::default(),
             epoch: Instant::now(),
         })
     }

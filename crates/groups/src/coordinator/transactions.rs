@@ -31,6 +31,7 @@ impl Coordinator {
         if !self.has_room_for(id, &record, bytes_max) {
             return Err(self.refuse_full(id, ResponseError::PolicyViolation));
         }
+        let _admitted = self.commit_gate.admit(record.state).await;
         let store = StoreTransaction {
             transactional_id: id.to_owned(),
             record,

@@ -51,6 +51,8 @@ mod version {
     pub(super) const ANSWERED: u8 = 13;
     /// The state that mirrors have from feature level 11 on.
     pub(super) const MIRROR_STATES: u8 = 14;
+    /// The options and gaps of a restore.
+    pub(super) const RESTORE_LOSSES: u8 = 15;
 }
 
 /// Configs by name of their owner.
@@ -101,6 +103,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
     let roles: BTreeMap<_, _> = image.roles.configs().iter().collect();
     let mirror_states = image.mirrors.states();
     let version = match image.feature_level {
+        _ if image.remote.losses != Default::default() => version::RESTORE_LOSSES,
         _ if mirror_states != Default::default() => version::MIRROR_STATES,
         _ if !state.answered.is_empty() => version::ANSWERED,
         _ if image.remote != Arc::default() => version::REMOTE,
@@ -129,6 +132,7 @@ pub(crate) fn encode(state: &State) -> Bytes {
         .field(version::REMOTE, &image.remote)
         .field(version::ANSWERED, &state.answered)
         .field(version::MIRROR_STATES, &mirror_states)
+        .field(version::RESTORE_LOSSES, &image.remote.losses)
         .finish()
 }
 
@@ -140,7 +144,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
         image.clients = Clients::restore(&mut image.broker_configs);
         return Ok(state);
     }
-    let mut fields = FieldsReader::new(version::STATE..=version::MIRROR_STATES, bytes)?;
+    let mut fields = FieldsReader::new(version::STATE..=version::RESTORE_LOSSES, bytes)?;
     let mut state: State = fields.first()?;
     let image = Arc::make_mut(&mut state.image);
     image.feature_level = fields.field(version::LEVEL)?.unwrap_or_default();
@@ -169,6 +173,8 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<State, FormatError> {
     image
         .mirrors
         .restore_states(fields.field(version::MIRROR_STATES)?.unwrap_or_default());
+    Arc::make_mut(&mut image.remote).losses =
+        fields.field(version::RESTORE_LOSSES)?.unwrap_or_default();
     fields.finish()?;
     image.clients = Clients::restore(&mut image.broker_configs);
     Ok(state)

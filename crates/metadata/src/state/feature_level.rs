@@ -21,7 +21,7 @@
 //! | 8 | expiry of the offsets of unsubscribed topics; partial compaction rounds; packs in the data directory |
 //! | 9 | mirrors, and imported batches in partitions |
 //! | 10 | tiered storage, backup and restore |
-//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors |
+//! | 11 | disabled group protocols; markers that name their transaction; shared topic lists, assignment epochs, downgrades and per-commit retention in groups; repacking and repair of remote objects; tickets, initial partition counts and disabled lock renewal in share groups; durable stops, resyncs, armed promotions, ACL owners and named secrets of mirrors; catalogs of version 2; the gaps of a restore |
 
 use drave_raft::Levels;
 use serde::{Deserialize, Serialize};
@@ -84,6 +84,8 @@ pub(crate) const RECOVERY_LAG: FeatureLevel = FeatureLevel(11);
 pub const MIRRORS: FeatureLevel = FeatureLevel(9);
 /// From this level on the metadata has the state of each mirrored partition, and the owners of ACLs.
 pub const MIRROR_COPIES: FeatureLevel = FeatureLevel(11);
+/// From this level on catalogs have version 2, and a restore records its gaps.
+pub const CONSISTENT_BACKUPS: FeatureLevel = FeatureLevel(11);
 /// From this level on brokers use remote storage.
 pub const REMOTE_STORAGE: FeatureLevel = FeatureLevel(10);
 /// From this level on the controller applies a retried request once, and commands can be conditional.

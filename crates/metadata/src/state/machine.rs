@@ -191,7 +191,8 @@ impl MetadataMachine {
 
     fn change_remote(&mut self, change: RemoteChange) -> Result<(), RemoteRefusal> {
         let image = &self.state.image;
-        if let RemoteChange::BeginRestore(previous, restore) = &change
+        if let RemoteChange::BeginRestore(previous, restore)
+        | RemoteChange::BeginRestoreWith(previous, restore, _) = &change
             && image.remote.restore_id() == *previous
         {
             let (count, topics) =

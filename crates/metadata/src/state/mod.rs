@@ -26,6 +26,7 @@ pub mod mirrors;
 pub(crate) mod moves;
 pub mod names;
 pub mod remote;
+pub mod restore_gaps;
 pub mod roles;
 pub(crate) mod shared_map;
 pub mod stored_image;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::state::names::collision_key;
+use crate::state::restore_gaps::{Gap, Losses, Options};
 
 /// The cluster's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -25,6 +26,9 @@ pub struct RemoteState {
     pub restored_from: Option<Source>,
     /// The current or last restore.
     pub restore: Option<Arc<Restore>>,
+    /// The options and gaps of that restore. A checkpoint has a separate field for them.
+    #[serde(skip)]
+    pub losses: Losses,
 }
 
 /// Identifies a catalog in a bucket.
@@ -42,7 +46,7 @@ pub struct CatalogRef {
     /// Determines its key.
     pub id: CatalogId,
     /// The backup has everything that was acknowledged before this time, in ms since 1970. `None`
-    /// if backup is off.
+    /// if backup is off, or until its first upload is complete.
     pub complete_at_ms: Option<i64>,
 }
 
@@ -130,7 +134,7 @@ pub struct Restore {
     pub topics: BTreeMap<String, RestoredTopic>,
     /// The differences from the original that the operator must know.
     pub warnings: Vec<String>,
-    /// Why the adoption was refused.
+    /// Why the adoption or the point-in-time restore was refused.
     pub objection: Option<String>,
 }
 
@@ -170,6 +174,21 @@ pub enum RemoteChange {
     CancelRestore(Uuid, Option<String>),
     /// The bucket of [`RemoteState::restored_from`] has this cluster's marker.
     Adopt,
+    /// As `BeginRestore`, with options. This and the following changes need feature level 11.
+    BeginRestoreWith(Option<Uuid>, Arc<Restore>, Options),
+    /// Lets the restore with this id continue after its gaps.
+    SkipMissing(Uuid),
+    /// Replaces the gaps of a partition, unless another leader has changed them.
+    SetGaps {
+        /// The id of the restore.
+        restore: Uuid,
+        /// The partition's Raft group.
+        group: u64,
+        /// The gaps that the leader has read.
+        before: Vec<Gap>,
+        /// The new gaps.
+        after: Vec<Gap>,
+    },
 }
 
 /// Why a change is refused.
@@ -187,6 +206,9 @@ pub enum RemoteRefusal {
     /// This topic has the name of a restored topic, or one that collides with it.
     #[error("topic {0} already exists: delete it, or choose another name with --as")]
     Exists(String),
+    /// The change was computed from other gaps.
+    #[error("the gaps of the partition have changed")]
+    GapsChanged,
 }
 
 impl RemoteState {
@@ -227,6 +249,15 @@ impl RemoteState {
         }
     }
 
+    /// The recorded gaps of a restored partition.
+    pub fn gaps(&self, group: u64) -> &[Gap] {
+        self.losses.gaps.get(&group).map_or(&[], |it| it)
+    }
+
+    fn is_active(&self, id: Uuid) -> bool {
+        self.active_restore().is_some_and(|it| it.id == id)
+    }
+
     fn restore_mut(&mut self, id: Uuid) -> Option<&mut Restore> {
         self.restore
             .as_mut()
@@ -238,7 +269,11 @@ impl RemoteState {
         &mut self,
         previous: Option<Uuid>,
         mut restore: Arc<Restore>,
+        options: Options,
     ) -> Result<(), RemoteRefusal> {
+        if self.restore_id() == Some(restore.id) {
+            return Ok(());
+        }
         if self.restore_id() != previous || self.active_restore().is_some() {
             return Err(RemoteRefusal::Restoring);
         }
@@ -254,6 +289,10 @@ impl RemoteState {
             .new_sources
             .retain(|origin, url| self.sources.insert(*origin, url.clone()).is_none());
         self.restore = Some(restore);
+        self.losses = Losses {
+            options,
+            ..Losses::default()
+        };
         Ok(())
     }
 
@@ -308,8 +347,24 @@ impl RemoteState {
                 }
                 self.catalog = Some(next);
             }
-            RemoteChange::BeginRestore(_, restore) if self.restore_id() == Some(restore.id) => {}
-            RemoteChange::BeginRestore(previous, restore) => self.begin(previous, restore)?,
+            RemoteChange::BeginRestore(previous, restore) => {
+                self.begin(previous, restore, Options::default())?
+            }
+            RemoteChange::BeginRestoreWith(previous, restore, options) => {
+                self.begin(previous, restore, options)?
+            }
+            RemoteChange::SkipMissing(id) => self.losses.options.skip_missing |= self.is_active(id),
+            RemoteChange::SetGaps {
+                restore,
+                group,
+                before,
+                after,
+            } => {
+                if !self.is_active(restore) || ![&*before, &*after].contains(&self.gaps(group)) {
+                    return Err(RemoteRefusal::GapsChanged);
+                }
+                self.losses.gaps.insert(group, after.into());
+            }
             RemoteChange::AdvanceRestore(id, step) => self.advance(id, step),
             RemoteChange::CancelRestore(id, objection) => self.cancel(id, objection),
             RemoteChange::Adopt => self.adopt(),

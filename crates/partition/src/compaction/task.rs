@@ -301,6 +301,7 @@ async fn order(
             wants_dry_run.store(true, Ordering::Relaxed);
             return Ok(());
         };
+        replica.backup_pin.wait().await;
         let Some(due) = confirm_order(partitions, replica, due, configs).await else {
             return Ok(());
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use drave_base::scaled;
 use drave_metadata::peer_calls::{self, PeerRequest, Service};
+use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_partition::Partition;
 use drave_partition::tiers::manifest::{ChainKind, Manifest};
 use drave_raft::{FormatError, GroupId, Selection};
@@ -27,6 +28,18 @@ pub(crate) struct Report {
     pub manifest: Arc<Manifest>,
     /// Its high watermark during the flush, if it was the leader then.
     pub high_watermark: Option<i64>,
+    pub epoch: i32,
+    /// Unknown below feature level 11.
+    pub markers: Markers,
+}
+
+/// The transaction markers in a log. Sent between brokers.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Markers {
+    /// The offset after the last marker from this cluster's coordinators, or 0.
+    pub end: i64,
+    /// The markers before this offset are from a mirror or a restore.
+    pub imported_end: i64,
 }
 
 /// Uploads the records of all partitions that a broker leads, and waits for that.
@@ -60,6 +73,22 @@ impl PeerRequest for Manifests {
     }
 }
 
+/// As [`Manifests`], from feature level 11 on.
+#[derive(Serialize, Deserialize)]
+struct Reports(Vec<u64>);
+
+/// A partition's group and leader epoch, manifest and markers.
+type Confirmed = ((u64, i32), Arc<Manifest>, Markers);
+
+impl PeerRequest for Reports {
+    type Response = Vec<Confirmed>;
+    const SERVICE: Service = Service::RemoteReports;
+
+    fn refuse(_: Option<FormatError>) -> Self::Response {
+        Vec::new()
+    }
+}
+
 pub(crate) fn serve(remote: &Arc<Remote>) {
     peer_calls::serve(&remote.raft, remote, |remote, _, request| {
         flush(remote, request)
@@ -68,22 +97,52 @@ pub(crate) fn serve(remote: &Arc<Remote>) {
         &remote.raft,
         remote,
         |remote, _, Manifests { groups }| async move {
-            let groups = Selection::Only(groups.into_iter().map(GroupId).collect());
-            let led = remote.partitions.registry().led(&groups);
-            let reports: Vec<_> = led
-                .into_iter()
-                .map(|(_, replica)| confirmed_manifest(replica))
-                .collect();
-            join_all(reports).await.into_iter().flatten().collect()
+            let reports = confirm_all(remote, groups).await.into_iter();
+            reports.map(|(key, manifest, _)| (key, manifest)).collect()
         },
     );
+    peer_calls::serve(&remote.raft, remote, |remote, _, Reports(groups)| {
+        confirm_all(remote, groups)
+    });
 }
 
-async fn confirmed_manifest(replica: Arc<Partition>) -> Option<((u64, i32), Arc<Manifest>)> {
+async fn confirm_all(remote: Arc<Remote>, groups: Vec<u64>) -> Vec<Confirmed> {
+    let groups = Selection::Only(groups.into_iter().map(GroupId).collect());
+    let led = remote.partitions.registry().led(&groups);
+    let reports: Vec<_> = led.into_iter().map(|(_, it)| confirm(it)).collect();
+    join_all(reports).await.into_iter().flatten().collect()
+}
+
+async fn confirm(replica: Arc<Partition>) -> Option<Confirmed> {
     let epoch = replica.serving_epoch()?;
     replica.confirm_leadership(QUORUM_TIMEOUT).await.ok()?;
-    let manifest = replica.view.read().current_manifest();
-    (replica.serving_epoch() == Some(epoch)).then_some(((replica.group().0, epoch), manifest))
+    let shared = replica.view.read();
+    let ended = shared.import.as_ref().map(|it| it.ended.as_ref());
+    let imported_end = ended.map_or(0, |it| it.map_or(i64::MAX, |it| it.offset));
+    let ends = shared
+        .producers
+        .describe()
+        .map(|it| it.transactions.marker_offset + 1);
+    let end = ends.max().filter(|it| *it > imported_end).unwrap_or(0);
+    let report = (
+        (replica.group().0, epoch),
+        shared.current_manifest(),
+        Markers { end, imported_end },
+    );
+    drop(shared);
+    (replica.serving_epoch() == Some(epoch)).then_some(report)
+}
+
+async fn request(remote: &Remote, broker: u32, groups: Vec<u64>) -> Option<Vec<Confirmed>> {
+    if remote.metadata.image().feature_level >= CONSISTENT_BACKUPS {
+        return peer_calls::call(&remote.raft, broker, &Reports(groups), CALL_TIMEOUT)
+            .await
+            .ok();
+    }
+    let manifests =
+        peer_calls::call(&remote.raft, broker, &Manifests { groups }, CALL_TIMEOUT).await;
+    let report = |(key, manifest)| (key, manifest, Markers::default());
+    Some(manifests.ok()?.into_iter().map(report).collect())
 }
 
 /// A partition with its leader epoch and high watermark.
@@ -163,19 +222,17 @@ async fn gather_from(
     };
     let mut reports = Vec::new();
     for page in groups.chunks(PAGE_PARTITIONS) {
-        let request = Manifests {
-            groups: page.to_vec(),
-        };
-        let Ok(manifests) = peer_calls::call(&remote.raft, broker, &request, CALL_TIMEOUT).await
-        else {
+        let Some(manifests) = request(remote, broker, page.to_vec()).await else {
             break;
         };
-        for (key, manifest) in manifests {
+        for (key, manifest, markers) in manifests {
             reports.push((
                 key.0,
                 Report {
                     manifest,
                     high_watermark: ends.get(&key).copied(),
+                    epoch: key.1,
+                    markers,
                 },
             ));
         }

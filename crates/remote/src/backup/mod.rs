@@ -2,9 +2,9 @@
 //!
 //! A round takes these steps, twice per `remote.backup.interval.ms`:
 //!
-//! 1. It reads the metadata and the group offsets.
-//! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for a
-//!    catalog with all records from before them, or a restored application would skip input whose
+//! 1. It reads the metadata and the group offsets, if possible as a [`cut`].
+//! 2. The [`leaders`] upload their newest records and report their manifests. Offsets wait for up to
+//!    2 intervals for the records from before them, or a restored application would skip input whose
 //!    output is lost. Deleted input can make the leaders upload again: see [`purges`].
 //! 3. It uploads the catalog, makes it the successor of the previous one in the metadata, and
 //!    points `latest.json` to it.
@@ -12,8 +12,11 @@
 //! A partition without a leader keeps its previous entry, and so does a recently deleted topic.
 //! Topics that are being restored are left out.
 
+pub(crate) mod cut;
+mod entries;
 pub(crate) mod leaders;
 pub(crate) mod offsets;
+mod points;
 mod purges;
 pub(crate) mod state;
 
@@ -22,21 +25,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drave_metadata::broker::confirmation::{Decision, Premise};
-use drave_metadata::state::image::{Image, Topic};
+use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::state::image::Image;
 use drave_metadata::state::remote::{CatalogId, CatalogRef, RemoteChange};
 use drave_metadata::state::topic_configs::TopicSettings;
 use drave_metadata::state::topic_configs::tiering::is_tiered;
 use drave_object_store::Store;
-use drave_partition::tiers::manifest::ChainKind;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 use uuid::Uuid;
 
+use self::cut::{Cut, Round};
+use self::entries::{Times, has_lost_records, keep_predecessors, partition_entries};
 use self::leaders::Report;
 use self::offsets::Offsets;
 use crate::bucket::{catalog_before, newest_catalog, read_catalog, read_latest, write_json};
-use crate::catalog::{Catalog, PartitionBackup, TopicBackup};
+use crate::catalog::encoding::Base;
+use crate::catalog::{Catalog, PartitionBackup, TopicBackup, Transactions};
 use crate::error::RemoteError;
 use crate::format::{Key, LATEST_KEY, origin_of};
 use crate::problems::Activity;
@@ -49,6 +55,12 @@ const DAMAGED_READS_MAX: u32 = 8;
 const EARLY_ROUNDS_MAX: u32 = 4;
 /// The longest wait for uploads, and the longest pause after an incomplete round.
 const WAIT_MAX: Duration = Duration::from_secs(15);
+/// The base is read back once in this many rounds. The others check only its size.
+const BASE_READ_ROUNDS: u64 = 16;
+/// A backup that lacks a consistent point for this long is reported as a problem.
+const POINT_WAIT: Duration = Duration::from_secs(60);
+/// A pin outlasts the wait for uploads by this time, for the round's other requests.
+const PIN_MARGIN: Duration = Duration::from_secs(5);
 
 /// A catalog that was published.
 pub(crate) struct Published {
@@ -63,6 +75,8 @@ struct Previous {
     damaged_reads: u32,
     /// Offsets that are newer than the records of some partition.
     pending: Option<Offsets>,
+    pending_cut: Option<Cut>,
+    base: Option<Base>,
 }
 
 /// Runs one round at a time, during one term of the controller.
@@ -82,13 +96,26 @@ impl Publisher {
     pub(crate) async fn run(&self) {
         let bucket = &self.remote.bucket;
         let mut incomplete: u32 = 0;
+        let mut lacks_point_since = None;
         loop {
             let (started, has_backup) = (Instant::now(), bucket.settings().remote_backup_enable);
             let outcome = self.publish().await;
-            bucket.problems.report(Activity::Backup, &outcome);
+            let lacks_point = outcome.as_ref().is_ok_and(|it| {
+                it.catalog.transactions == Transactions::Unknown
+                    && it.catalog.complete_at_ms().is_some()
+                    && self.commit_pause(&self.remote.metadata.image()).is_some()
+            });
+            lacks_point_since = lacks_point.then(|| lacks_point_since.unwrap_or(started));
+            if lacks_point_since.is_some_and(|it: Instant| it.elapsed() > POINT_WAIT) {
+                bucket
+                    .problems
+                    .report(Activity::Backup, &Err::<(), _>(RemoteError::NoPoint));
+            } else {
+                bucket.problems.report(Activity::Backup, &outcome);
+            }
             let catalog = outcome.ok().map(|it| it.catalog);
             if let Some(it) = &catalog {
-                let is_complete = !has_backup || it.complete_at_ms() == it.taken_at_ms;
+                let is_complete = !has_backup || it.complete_at_ms() == Some(it.taken_at_ms);
                 incomplete = if is_complete {
                     0
                 } else {
@@ -173,37 +200,45 @@ impl Publisher {
             origins: image.remote.adopted.clone(),
             interval_ms: self.interval().as_millis() as u64,
             cluster: None,
+            transactions: Transactions::Unknown,
+            base: None,
         };
         catalog.origins.insert(origin_of(image.cluster_id));
         let mut topics = Vec::from_iter(image.topics.values());
         topics.retain(|it| !image.remote.is_restoring(&it.name, it.id));
-        let (previous, mut offsets) = (previous.as_deref(), None);
-        if has_backup {
-            offsets = Some(Offsets::read(remote, &image, &topics, now_ms).await);
-            let known_at_ms = previous.map_or(now_ms - 1, Catalog::offsets_at_ms);
-            catalog.cluster = Some(state::capture(&image, known_at_ms));
-        }
-        let unreported = self
-            .add_topics(&mut catalog, &image, topics, previous, offsets.as_ref())
-            .await;
-        for offsets in known.pending.take().into_iter().chain(offsets) {
-            if offsets.at_ms <= catalog.records_at_ms() {
-                offsets.store(&mut catalog, &remote.metadata.image());
-            } else {
-                known.pending.get_or_insert(offsets);
-            }
-        }
+        let previous = previous.as_deref();
+        let round = Round {
+            remote,
+            image: &image,
+            topics: &topics,
+            previous,
+            at_ms: now_ms,
+        };
+        let unreported = if has_backup {
+            self.add_backup(&mut catalog, &round, &mut known).await
+        } else {
+            (known.pending, known.pending_cut) = (None, None);
+            self.add_topics(&mut catalog, &round, None).await.1
+        };
         if let Some(previous) = previous {
             self.keep_deleted(&mut catalog, &image, previous);
         }
-        let (id, catalog) = (catalog.id, Arc::new(catalog));
-        let encoded = catalog.clone();
-        let bytes = remote.compute(move || encoded.encode()).await?;
+        let (id, base) = (catalog.id, known.intact_base(&store).await);
+        let level = image.feature_level;
+        let encoded = remote.compute(move || {
+            let object = if level >= CONSISTENT_BACKUPS {
+                catalog.encode(base)
+            } else {
+                (catalog.encode_v1(), None)
+            };
+            (Arc::new(catalog), object)
+        });
+        let (catalog, (bytes, base)) = encoded.await?;
         let store = remote.bucket.owned().await?;
         store
             .put(&Key::Catalog(id).to_string(), vec![bytes])
             .await?;
-        let complete_at_ms = has_backup.then(|| catalog.complete_at_ms());
+        let complete_at_ms = catalog.complete_at_ms();
         let complete_at_ms = (remote.has_lost_objects().then_some(LOST_AT_MS)).or(complete_at_ms);
         remote
             .change(RemoteChange::Publish(
@@ -211,7 +246,7 @@ impl Publisher {
                 CatalogRef { id, complete_at_ms },
             ))
             .await?;
-        (known.catalog, known.damaged_reads) = (Some(catalog.clone()), 0);
+        (known.catalog, known.base, known.damaged_reads) = (Some(catalog.clone()), base, 0);
         write_json(&remote.bucket.owned().await?, LATEST_KEY, &id).await?;
         Ok(Published {
             catalog,
@@ -219,31 +254,106 @@ impl Publisher {
         })
     }
 
-    /// Returns the number of partitions without a report.
+    /// The longest delay of a commit, if catalogs have consistent points.
+    fn commit_pause(&self, image: &Image) -> Option<Duration> {
+        let ms = self
+            .remote
+            .bucket
+            .settings()
+            .remote_backup_commit_pause_max_ms;
+        (ms > 0 && image.feature_level >= CONSISTENT_BACKUPS)
+            .then(|| Duration::from_millis(ms.into()))
+    }
+
+    /// The time for which a round waits for uploads.
+    fn flush_wait(&self) -> Duration {
+        WAIT_MAX.min(self.interval() / 4)
+    }
+
+    /// Adds the cluster's state, topics and offsets. Returns the number of unreported partitions.
+    async fn add_backup(
+        &self,
+        catalog: &mut Catalog,
+        round: &Round<'_>,
+        known: &mut Previous,
+    ) -> usize {
+        let pause = self.commit_pause(round.image);
+        let (offsets, cut) = if let Some(pause) = pause
+            && let Some((offsets, cut)) =
+                round.read_cut(pause, self.flush_wait() + PIN_MARGIN).await
+        {
+            (offsets, Some(cut))
+        } else {
+            (round.read_offsets().await, None)
+        };
+        let known_at_ms = round.previous.map_or(0, Catalog::offsets_at_ms);
+        catalog.cluster = Some(state::capture(round.image, known_at_ms));
+        let (reports, unreported) = self.add_topics(catalog, round, Some(&offsets)).await;
+        for offsets in known.pending.take().into_iter().chain([offsets]) {
+            if offsets.at_ms <= catalog.caught_up_at_ms() {
+                offsets.store(catalog, &self.remote.metadata.image());
+            } else {
+                known.pending.get_or_insert(offsets);
+            }
+        }
+        if pause.is_some() {
+            round.release().await;
+            let ids = round.topics.iter().flat_map(|topic| {
+                (0..)
+                    .zip(&topic.partitions)
+                    .map(|(index, it)| (topic.id, index, it.group))
+            });
+            let partitions = points::Partitions {
+                ids: ids.collect(),
+                reports: &reports,
+            };
+            partitions.choose(catalog, round.previous, cut, &mut known.pending_cut);
+        }
+        unreported
+    }
+
+    /// Returns the reports, and the number of partitions without one.
     async fn add_topics(
         &self,
         catalog: &mut Catalog,
-        image: &Image,
-        topics: Vec<&Arc<Topic>>,
-        previous: Option<&Catalog>,
+        round: &Round<'_>,
         offsets: Option<&Offsets>,
-    ) -> usize {
+    ) -> (BTreeMap<u64, Report>, usize) {
+        let Round {
+            image,
+            topics,
+            previous,
+            ..
+        } = *round;
         let has_backup = catalog.cluster.is_some();
         let placements = topics.iter().flat_map(|topic| &topic.partitions);
         let mut groups: Vec<u64> = placements.map(|it| it.group).collect();
         let (count, now_ms) = (groups.len(), catalog.taken_at_ms);
-        let flush = has_backup.then(|| WAIT_MAX.min(self.interval() / 4));
+        let flush = has_backup.then(|| self.flush_wait());
         let started = Instant::now();
         let mut reports = leaders::gather(&self.remote, groups.clone(), flush).await;
         // A leader may have changed during the flush.
         groups.retain(|it| !reports.contains_key(it));
         reports.extend(leaders::gather(&self.remote, groups, flush.map(|_| Duration::ZERO)).await);
         if let Some((offsets, wait)) = offsets.zip(flush) {
-            let unprocessed = offsets.unprocessed(&topics, previous);
+            let unprocessed = offsets.unprocessed(topics, previous);
             purges::flush_output(&self.remote, &mut reports, &unprocessed, started, wait).await;
         }
         let config = self.remote.bucket.settings();
         let defaults = Arc::new(state::topic_defaults(image, &config));
+        let has_history = has_backup && image.feature_level >= CONSISTENT_BACKUPS;
+        let times = Times {
+            begun_ms: now_ms,
+            reported_ms: self.remote.partitions.now_ms(),
+            history_ms: if has_history {
+                config
+                    .remote_backup_history_ms
+                    .try_into()
+                    .unwrap_or(i64::MAX)
+            } else {
+                0
+            },
+        };
         for topic in topics {
             let known = previous.and_then(|it| it.topics.get(&topic.id));
             let is_kept = has_backup || is_tiered(&topic.configs);
@@ -265,7 +375,7 @@ impl Publisher {
                     .first()
                     .map_or(1, |it| it.replicas.len() as u16),
                 deleted_at_ms: None,
-                partitions: partition_entries(topic, &reports, previous, now_ms),
+                partitions: partition_entries(image, topic, &reports, previous, &times),
                 defaults: defaults.clone(),
                 is_tiered: TopicSettings::of(topic, image, &config).remote.is_enabled(),
                 predecessor: None,
@@ -277,10 +387,12 @@ impl Publisher {
                 catalog.topics.insert(topic.id, entry);
             }
         }
-        count - reports.len()
+        let unreported = count - reports.len();
+        (reports, unreported)
     }
 
-    /// Adds the deleted topics that have not expired. A restore of one restarts its retention.
+    /// Adds the deleted topics that have not expired. A restore of one restarts its retention, and
+    /// an adoption restarts that of all.
     fn keep_deleted(&self, catalog: &mut Catalog, image: &Image, previous: &Catalog) {
         let (now_ms, settings) = (catalog.taken_at_ms, self.remote.bucket.settings());
         let state = self.remote.metadata.image().remote.clone();
@@ -289,9 +401,13 @@ impl Publisher {
             .into_iter()
             .flat_map(|it| it.topics.values());
         let restored: BTreeSet<Uuid> = restored.map(|it| it.source_id).collect();
+        let is_adopted = previous.cluster_id != catalog.cluster_id;
         for (id, topic) in &previous.topics {
             let is_in_use = restored.contains(id);
-            let at_ms = topic.deleted_at_ms.filter(|_| !is_in_use).unwrap_or(now_ms);
+            let at_ms = topic
+                .deleted_at_ms
+                .filter(|_| !is_in_use && !is_adopted)
+                .unwrap_or(now_ms);
             let expires_at_ms =
                 at_ms.saturating_add_unsigned(settings.remote_deleted_topic_retention_ms);
             if !image.topic_names.contains_key(id) && (is_in_use || now_ms < expires_at_ms) {
@@ -305,6 +421,27 @@ impl Publisher {
 }
 
 impl Previous {
+    /// Takes the base, unless its object is lost. A failed round thus also leads to a full catalog.
+    async fn intact_base(&mut self, store: &Store) -> Option<Base> {
+        let base = self.base.take()?;
+        let key = Key::Catalog(base.id).to_string();
+        let is_intact = if self
+            .catalog
+            .as_ref()?
+            .id
+            .sequence
+            .is_multiple_of(BASE_READ_ROUNDS)
+        {
+            store
+                .get(&key, base.bytes)
+                .await
+                .is_ok_and(|it| base.is_intact(&it))
+        } else {
+            store.size(&key).await == Ok(base.bytes as u64)
+        };
+        is_intact.then_some(base)
+    }
+
     async fn load(
         &mut self,
         store: &Store,
@@ -312,6 +449,7 @@ impl Previous {
     ) -> Result<Option<Arc<Catalog>>, RemoteError> {
         let Some(id) = id else { return Ok(None) };
         if self.catalog.as_ref().is_none_or(|it| it.id != id) {
+            self.base = None;
             self.catalog = match read_catalog(store, id).await {
                 Ok(catalog) => Some(Arc::new(catalog)),
                 Err(error) if error.is_damage() && self.damaged_reads >= DAMAGED_READS_MAX => {
@@ -326,93 +464,4 @@ impl Previous {
         }
         Ok(self.catalog.clone())
     }
-}
-
-/// After an adoption, keeps the original's entry of each topic until the restored topic is uploaded.
-fn keep_predecessors(catalog: &mut Catalog, previous: &Catalog) {
-    let (now_ms, offsets_at_ms) = (catalog.taken_at_ms, catalog.offsets_at_ms());
-    let originals: BTreeMap<&String, Uuid> = (previous.topics.iter())
-        .filter(|(_, it)| previous.cluster_id != catalog.cluster_id && it.deleted_at_ms.is_none())
-        .map(|(id, it)| (&it.name, previous.restorable(*id)))
-        .collect();
-    let mut kept = Vec::new();
-    for (id, topic) in catalog
-        .topics
-        .iter_mut()
-        .filter(|(_, it)| it.deleted_at_ms.is_none())
-    {
-        let known = previous.topics.get(id).and_then(|it| it.predecessor);
-        let new = originals.get(&topic.name).map(|id| (*id, now_ms));
-        let times = topic.partitions.iter().map(|it| it.complete_at_ms);
-        let complete_at_ms = times.fold(offsets_at_ms, i64::min);
-        topic.predecessor = known.or(new).filter(|(_, at_ms)| complete_at_ms < *at_ms);
-        kept.extend(
-            topic
-                .predecessor
-                .and_then(|(id, _)| previous.topics.get_key_value(&id)),
-        );
-    }
-    for (id, topic) in kept {
-        catalog.topics.insert(*id, topic.deleted_at(now_ms));
-    }
-}
-
-/// Whether a log ends before its backup, as it can after `drave recover`.
-fn has_lost_records(topic: &Topic, known: &TopicBackup, reports: &BTreeMap<u64, Report>) -> bool {
-    topic
-        .partitions
-        .iter()
-        .zip(&known.partitions)
-        .any(|(placement, known)| {
-            let end = known.manifest.end(ChainKind::Unstable);
-            reports.get(&placement.group).is_some_and(|it| {
-                it.manifest.end(ChainKind::Unstable) < end
-                    && it.high_watermark.is_none_or(|it| it < end)
-            })
-        })
-}
-
-fn partition_entries(
-    topic: &Topic,
-    reports: &BTreeMap<u64, Report>,
-    previous: Option<&Catalog>,
-    now_ms: i64,
-) -> Vec<PartitionBackup> {
-    let known = previous.and_then(|it| it.topics.get(&topic.id));
-    let partitions = topic
-        .partitions
-        .iter()
-        .enumerate()
-        .map(|(index, placement)| {
-            let entry = known.and_then(|it| it.partitions.get(index)).cloned();
-            let mut entry = entry.unwrap_or_else(|| PartitionBackup {
-                complete_at_ms: previous.map_or(now_ms - 1, |it| it.taken_at_ms),
-                ..PartitionBackup::default()
-            });
-            if let Some(report) = reports.get(&placement.group) {
-                // Uploads were rewound. Only the records' timestamps show how far.
-                if report.manifest.end(ChainKind::Unstable)
-                    < entry.manifest.end(ChainKind::Unstable)
-                {
-                    // The last node may be cut, and then has the time of records that it has lost.
-                    let whole = report.manifest.stable.nodes.iter().nth_back(1);
-                    let at_ms = whole.map_or(0, |it| it.retained_since_ms);
-                    entry.complete_at_ms = entry.complete_at_ms.min(at_ms);
-                }
-                entry.manifest = report.manifest.clone();
-                let targets = [
-                    entry.awaited.take(),
-                    report.high_watermark.map(|end| (end, now_ms)),
-                ];
-                for (end, at_ms) in targets.into_iter().flatten() {
-                    if entry.manifest.end(ChainKind::Unstable) >= end {
-                        entry.complete_at_ms = at_ms;
-                    } else {
-                        entry.awaited.get_or_insert((end, at_ms));
-                    }
-                }
-            }
-            entry
-        });
-    partitions.collect()
 }

@@ -106,6 +106,10 @@ impl Request {
                 }
             }
             Request::CreateShareGroup(group) => {
+                // The request is late, or this broker's metadata is. The controller retries.
+                if groups.image().remote.active_restore().is_none() {
+                    return Err(ResponseError::CoordinatorLoadInProgress);
+                }
                 match groups.coordinator(&group)?.create_share_group(&group).await {
                     Err(ResponseError::GroupIdNotFound) => {}
                     outcome => outcome?,
@@ -138,7 +142,7 @@ pub(super) struct Offsets {
     coordinators: usize,
     /// The positions of the coordinators that have not responded.
     unavailable: BTreeSet<usize>,
-    is_complete: bool,
+    pub is_complete: bool,
     /// The beginning of the round, in ms since 1970.
     pub at_ms: i64,
 }
@@ -182,6 +186,20 @@ impl Offsets {
         let partitions: usize = topics.iter().map(|it| it.partitions.len()).sum();
         all.is_complete = all.unavailable.is_empty() && all.shares.len() == partitions;
         all
+    }
+
+    /// The offsets of a partition's consumer groups and share groups.
+    pub(super) fn of(
+        &self,
+        topic: Uuid,
+        index: i32,
+        group: u64,
+    ) -> (Vec<GroupOffset>, Vec<(String, i64)>) {
+        let (committed, shares) = (self.committed.get(&(topic, index)), self.shares.get(&group));
+        (
+            committed.cloned().unwrap_or_default(),
+            shares.cloned().unwrap_or_default(),
+        )
     }
 
     /// Each partition's least committed offset, by Raft group. Ignores the groups that were already

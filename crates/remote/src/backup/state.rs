@@ -1,6 +1,6 @@
 //! Copies configs and security state between the metadata and a catalog. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drave_base::scaled;
 use drave_config::Config;
@@ -12,6 +12,8 @@ use drave_metadata::state::topic_configs::{CORDONED, FILL, broker_values, topic_
 use crate::catalog::{ClusterBackup, Configs, TopicBackup};
 
 const ACLS_PER_COMMAND: usize = scaled!(256, 4);
+/// A restore of a younger backup never extends `retention.ms`.
+const OLD_BACKUP_MS: i64 = 3_600_000;
 /// The topic configs that decide which records are kept, and where.
 const PINNED: [&str; 8] = [
     "cleanup.policy",
@@ -50,21 +52,46 @@ pub(crate) fn topic_defaults(image: &Image, config: &Config) -> Configs {
 }
 
 /// The overrides with which a topic keeps its records under other `defaults`.
-pub(crate) fn topic_configs(topic: &TopicBackup, defaults: &Configs) -> Vec<(String, String)> {
+pub(crate) fn topic_configs(
+    topic: &TopicBackup,
+    defaults: &Configs,
+    until_ms: Option<i64>,
+    now_ms: i64,
+) -> Vec<(String, String)> {
     let mut configs = Configs::clone(&topic.defaults);
     configs.retain(|name, value| defaults.get(name) != Some(value));
     configs.extend(topic.configs.clone());
     configs.retain(|name, _| !name.ends_with(".throttled.replicas"));
+    configs.extend(
+        extended_retention_ms(topic, now_ms).map(|it| ("retention.ms".to_owned(), it.to_string())),
+    );
+    if topic.has_history_since(until_ms) {
+        configs
+            .extend(["retention.bytes", "retention.ms"].map(|it| (it.to_owned(), "-1".to_owned())));
+    }
     configs.into_iter().collect()
+}
+
+/// Adds the age of an old backup to a topic's `retention.ms`, if more than 10% of that time has
+/// passed. The restored records would otherwise expire at once, and with them the only copy.
+pub(crate) fn extended_retention_ms(topic: &TopicBackup, now_ms: i64) -> Option<i64> {
+    let config = |name| topic.configs.get(name).or(topic.defaults.get(name));
+    let retention_ms: i64 = config("retention.ms")?.parse().ok()?;
+    let times = topic.partitions.iter().map(|it| it.complete_at_ms);
+    let age_ms = now_ms.saturating_sub(times.max().filter(|it| *it > 0)?);
+    let expires = retention_ms >= 0 && config("cleanup.policy")?.contains("delete");
+    (expires && age_ms > OLD_BACKUP_MS.max(retention_ms / 10))
+        .then(|| retention_ms.saturating_add(age_ms))
 }
 
 /// The commands that add what the image lacks, in stages. No stage grants a permission that a later
 /// one revokes. Existing values are kept, so that the operator's password stays valid.
 pub(crate) fn commands(backup: &ClusterBackup, image: &Image) -> [Vec<Command>; 5] {
     let existing = capture(image, 0);
+    let known = BTreeSet::from_iter(&existing.acls);
     let acls = |permission| {
         let mut acls = backup.acls.clone();
-        acls.retain(|it| it.permission == permission);
+        acls.retain(|it| it.permission == permission && !known.contains(it));
         let command = |add: &[_]| Command::AlterAcls {
             add: add.to_vec(),
             remove: Vec::new(),
@@ -112,4 +139,31 @@ fn missing(
         }
     }
     commands
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::samples::{NOW_MS, catalog};
+
+    #[test]
+    fn the_records_of_an_old_backup_keep_their_remaining_retention() {
+        let mut topic = catalog(1, 0..10).topics.pop_first().unwrap().1;
+        let ms = |hours: i64| (hours * OLD_BACKUP_MS).max(-1).to_string();
+        for (policy, hours, age, expected) in [
+            ("delete", 1, 1, 1),
+            ("delete", 20, 2, 20),
+            ("delete", 20, 3, 23),
+            ("delete", -1, 99, -1),
+            ("compact", 1, 99, 1),
+        ] {
+            topic.configs.insert("cleanup.policy".into(), policy.into());
+            topic.configs.insert("retention.ms".into(), ms(hours));
+            let now_ms = NOW_MS + age * OLD_BACKUP_MS;
+            assert_eq!(
+                topic_configs(&topic, &Configs::new(), None, now_ms)[1].1,
+                ms(expected)
+            );
+        }
+    }
 }

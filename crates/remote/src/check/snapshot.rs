@@ -82,7 +82,9 @@ impl Snapshot {
         let catalog = snapshot.newest_catalog(remote).await?;
         for (id, topic) in catalog.iter().flat_map(|it| &it.topics) {
             for (index, partition) in topic.partitions.iter().enumerate() {
-                snapshot.add((*id, index), &topic.name, &partition.manifest);
+                for manifest in partition.manifests() {
+                    snapshot.add((*id, index), &topic.name, manifest);
+                }
             }
         }
         let image = remote.metadata.image();

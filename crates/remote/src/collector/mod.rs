@@ -191,7 +191,7 @@ impl Collector<'_> {
         let published = self.publisher.publish().await?;
         let (before, after) = (&before.remote, remote.metadata.image().remote.clone());
         let in_use = after.active_restore().map(|it| it.source.catalog.id);
-        catalogs.retain(|it| it.sequence < published.catalog.id.sequence && Some(*it) != in_use);
+        catalogs.retain(|it| !published.catalog.needs(*it, in_use));
         let is_restoring =
             before.active_restore().is_some() || before.restore_id() != after.restore_id();
         if published.unreported > 0 && !is_restoring {
@@ -336,7 +336,9 @@ fn references_of(remote: &Remote, published: &Published) -> References {
             .unwrap_or(u32::MAX);
         for (index, partition) in entry.partitions.iter().enumerate() {
             let versions = references.0.entry((*id, index)).or_default();
-            versions.manifests.push(partition.manifest.clone());
+            versions
+                .manifests
+                .extend(partition.manifests().rev().cloned());
             versions.owner = topic
                 .and_then(|it| it.partitions.get(index))
                 .map(|it| Owner {

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::{RETRY_PAUSE, adoption, catalog_of, progress, refused, report, unavailable};
+use super::{RETRY_PAUSE, adoption, audit, catalog_of, progress, refused, report, unavailable};
 use crate::backup::offsets::{PAGE_OFFSETS, Request};
 use crate::backup::state;
 use crate::error::RemoteError;
@@ -22,6 +22,8 @@ use crate::{Remote, TICK};
 
 /// Commands that are in flight, and topics in one command.
 const BATCH_MAX: usize = 32;
+/// The gaps that an objection lists.
+const LISTED_GAPS_MAX: usize = 100;
 
 /// Repeats the step whenever this broker is the controller. Dropped when the step changes.
 pub(super) async fn run(remote: &Remote, restore: &Restore) {
@@ -61,6 +63,9 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         Step::Records | Step::Offsets => {
             let topics = image.restored_topics(restore);
             let mut reports = progress::gather(remote, &topics).await;
+            if let Some(objection) = incomplete_until(restore, &image, &reports) {
+                return cancel(Some(objection)).await;
+            }
             reports.retain(|_, it| it.has_ended || (it.is_copied && restore.step == Step::Records));
             if reports.len() < topics.iter().map(|it| it.partitions.len()).sum() {
                 return Ok(());
@@ -87,6 +92,40 @@ async fn step(remote: &Remote, restore: &Restore) -> Result<(), RemoteError> {
         .await
 }
 
+/// Lists the gaps of a point-in-time restore once no partition can continue. Such a restore is
+/// cancelled, because the operator's next step is usually another time.
+fn incomplete_until(
+    restore: &Restore,
+    image: &Image,
+    reports: &BTreeMap<u64, Restored>,
+) -> Option<String> {
+    if restore.request.until_ms.is_none() || image.remote.losses.options.skip_missing {
+        return None;
+    }
+    let mut lines = Vec::new();
+    for topic in image.restored_topics(restore) {
+        for (index, placement) in topic.partitions.iter().enumerate() {
+            let gaps = image.remote.gaps(placement.group);
+            if gaps.is_empty() && !reports.get(&placement.group)?.is_copied {
+                return None;
+            }
+            lines.extend(
+                gaps.iter()
+                    .map(|it| format!("\n  {}-{index}: {it}.", topic.name)),
+            );
+        }
+    }
+    if lines.len() > LISTED_GAPS_MAX {
+        let more = lines.drain(LISTED_GAPS_MAX..).count();
+        lines.push(format!("\n  and {more} more."));
+    }
+    (!lines.is_empty()).then(|| format!(
+        "nothing was restored, because records from before the chosen time would be missing:{}\n\
+         Choose another time, or accept the gaps with --skip-missing.",
+        lines.concat()
+    ))
+}
+
 async fn restore_state(
     remote: &Remote,
     restore: &Restore,
@@ -98,8 +137,7 @@ async fn restore_state(
     };
     for stage in state::commands(cluster, image) {
         for commands in stage.chunks(BATCH_MAX) {
-            let outcomes = join_all(commands.iter().map(|it| remote.metadata.submit(it.clone())));
-            outcomes.await.into_iter().try_for_each(done_or_refusal)?;
+            audit::submit(remote, commands).await?;
         }
     }
     Ok(())
@@ -121,7 +159,12 @@ async fn create_topics(
                 partitions: it.ends.len().min(PARTITIONS_PER_COMMAND_MAX) as u32,
                 replication_factor: it.replication_factor,
             },
-            configs: state::topic_configs(&catalog.topics[&it.source_id], &defaults),
+            configs: state::topic_configs(
+                &catalog.topics[&it.source_id],
+                &defaults,
+                restore.request.until_ms,
+                remote.partitions.now_ms(),
+            ),
         })
         .collect();
     for topics in missing.chunks(BATCH_MAX) {

@@ -4,19 +4,29 @@
 //! through its steps ([`control`]), and the partitions' leaders import the [`records`]. Every step
 //! can be repeated, so a restore survives the failure of any broker and of the client. Only an
 //! [`adoption`] writes to the source bucket.
+//!
+//! A leader records the gaps that its [`survey`] or its download finds in the metadata, and skips
+//! them only if the operator has accepted that.
 
 pub(crate) mod adoption;
+mod audit;
 mod control;
+mod gaps;
+mod markers;
 mod plan;
 pub(crate) mod progress;
 mod records;
+mod survey;
+mod until;
+mod walk;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_metadata::SUBMIT_TIMEOUT;
-use drave_metadata::restore_api::{Backup, Progress};
+use drave_metadata::restore_api::{Backup, Options, Progress};
 use drave_metadata::state::command::Refusal;
 use drave_metadata::state::feature_level::REMOTE_STORAGE;
 use drave_metadata::state::image::Image;
@@ -28,6 +38,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use tokio::time::Instant;
 use tracing::warn;
+use uuid::Uuid;
 
 use crate::Remote;
 use crate::bucket::read_catalog;
@@ -36,20 +47,28 @@ use crate::error::RemoteError;
 
 /// The pause after a failed attempt.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The clock of the original cluster or of a producer can be this far off.
+const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
 /// A broker's own state of the current step.
 #[derive(Default)]
 pub(crate) struct Local {
     /// Kept for all steps, because a running original deletes its old catalogs.
-    catalog: tokio::sync::Mutex<Option<Arc<Catalog>>>,
+    catalog: tokio::sync::Mutex<Option<(Uuid, Arc<Catalog>)>>,
+    /// The size of each object that a survey has found, by the first 8 bytes of its nonce.
+    found_objects: Mutex<BTreeMap<u64, u64>>,
     /// The last attempt of each partition, and of the controller under the metadata group.
     outcomes: Mutex<BTreeMap<GroupId, Result<(), RemoteError>>>,
 }
 
 impl Remote {
     /// Begins a restore. Repeating the request of the current or last restore has no effect.
-    pub fn begin_restore(&self, request: Request) -> BoxFuture<'_, Result<(), RemoteError>> {
-        Box::pin(plan::begin(self, request))
+    pub fn begin_restore(
+        &self,
+        request: Request,
+        options: Options,
+    ) -> BoxFuture<'_, Result<(), RemoteError>> {
+        Box::pin(plan::begin(self, request, options))
     }
 
     /// Describes the current or last restore.
@@ -76,10 +95,16 @@ impl Remote {
 /// Runs this broker's part of each step.
 pub(crate) async fn run(remote: Arc<Remote>) {
     let mut images = remote.metadata.watch();
-    let step_of = |image: &Image| image.remote.active_restore().map(|it| (it.id, it.step));
+    let step_of = |image: &Image| {
+        image
+            .remote
+            .active_restore()
+            .map(|it| (it.id, it.step, image.remote.losses.options))
+    };
     loop {
         let image = images.borrow_and_update().clone();
         remote.restore.outcomes.lock().unpoisoned().clear();
+        remote.restore.found_objects.lock().unpoisoned().clear();
         let work = async {
             if let Some(restore) = image.remote.active_restore() {
                 // Any broker can become a leader later. The steps report a failure.
@@ -102,15 +127,24 @@ pub(crate) async fn run(remote: Arc<Remote>) {
     }
 }
 
+/// A single topic joins live topics, which have its newest transactions.
+fn is_to_point(request: &Request, options: Options) -> bool {
+    request.topic.is_none() && !options.latest
+}
+
+/// The catalog, with the state of each partition that is to be restored.
 async fn catalog_of(remote: &Remote, restore: &Restore) -> Result<Arc<Catalog>, RemoteError> {
     let (source, mut known) = (&restore.source, remote.restore.catalog.lock().await);
-    if let Some(catalog) = known.as_ref().filter(|it| it.id == source.catalog.id) {
+    if let Some((_, catalog)) = known.as_ref().filter(|it| it.0 == restore.id) {
         return Ok(catalog.clone());
     }
     let store = remote.bucket.open(&source.url).await?;
-    Ok(known
-        .insert(Arc::new(read_catalog(&store, source.catalog.id).await?))
-        .clone())
+    let mut catalog = read_catalog(&store, source.catalog.id).await?;
+    catalog.rewind(is_to_point(
+        &restore.request,
+        remote.metadata.image().remote.losses.options,
+    ));
+    Ok(known.insert((restore.id, Arc::new(catalog))).1.clone())
 }
 
 /// Notes the outcome of an attempt, and returns whether it has succeeded.

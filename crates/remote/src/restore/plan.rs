@@ -1,16 +1,17 @@
 //! Validates a request, finds its catalog, and records the restore in the metadata.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drave_config::AuthorizerMode;
 use drave_config::authorization::mode_of;
 use drave_config::remote::Location;
+use drave_config::{AuthorizerMode, Config};
 use drave_metadata::audit_topic::{AUDIT_TOPIC, check_creation};
-use drave_metadata::restore_api::{Backup, BackupTopic};
+use drave_metadata::restore_api::{Backup, BackupTopic, Options};
+use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
 use drave_metadata::state::image::Image;
 use drave_metadata::state::names::{
-    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, summarize, topic_name_fault,
+    COORDINATOR_TOPICS, METADATA_TOPIC, kafka_uuid, topic_name_fault,
 };
 use drave_metadata::state::remote::{
     CatalogRef, RemoteChange, Request, Restore, RestoredTopic, Source, Step,
@@ -19,21 +20,25 @@ use drave_partition::tiers::manifest::ChainKind;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::{adoption, current_image, refused, unavailable};
+use super::{
+    CLOCK_SKEW_MS_MAX, adoption, current_image, is_to_point, refused, unavailable, warnings,
+};
 use crate::Remote;
 use crate::bucket::{confirm_owner, newest_catalog, read_catalog};
 use crate::catalog::{Catalog, PartitionBackup};
 use crate::error::RemoteError;
-use crate::format::origin_of;
+use crate::format::{origin_of, split_region};
 
 /// A plan is outdated if a catalog is published before it is committed.
 const ATTEMPTS_MAX: usize = 16;
 /// The shortest time without a catalog after which the original counts as stopped.
 const SILENCE_MS_MIN: u64 = 3_000;
-/// The original's clock can be this far behind.
-const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
-pub(super) async fn begin(remote: &Remote, mut request: Request) -> Result<(), RemoteError> {
+pub(super) async fn begin(
+    remote: &Remote,
+    mut request: Request,
+    options: Options,
+) -> Result<(), RemoteError> {
     let url = source_url(remote, request.from.as_deref())?;
     request.from = Some(url.clone());
     if request.topic.is_none()
@@ -49,7 +54,7 @@ pub(super) async fn begin(remote: &Remote, mut request: Request) -> Result<(), R
     let version = |it: &Image| (it.remote.catalog_id(), it.remote.restore_id());
     for _ in 0..ATTEMPTS_MAX {
         let image = current_image(remote).await?;
-        let outcome = attempt(remote, &image, &request, &url).await;
+        let outcome = attempt(remote, &image, &request, options, &url).await;
         if outcome.is_ok() || version(&*current_image(remote).await?) == version(&image) {
             return outcome;
         }
@@ -63,13 +68,27 @@ async fn attempt(
     remote: &Remote,
     image: &Image,
     request: &Request,
+    options: Options,
     url: &str,
 ) -> Result<(), RemoteError> {
     let state = &image.remote;
+    let has_options = options != Options::default();
+    if image.feature_level < CONSISTENT_BACKUPS && (has_options || split_region(url).1.is_some()) {
+        return Err(refused(
+            "--skip-missing, --latest and ?region= need a finalized upgrade: see `drave cluster upgrade`",
+        ));
+    }
+    let is_repeated =
+        |it: &Restore| it.request == *request && state.losses.options.latest == options.latest;
     if let Some(active) = state.active_restore() {
-        return (active.request == *request).then_some(()).ok_or_else(|| {
-            refused("another restore is in progress: wait for it, or run `drave remote restore --cancel`")
-        });
+        if !is_repeated(active) {
+            return Err(refused(
+                "another restore is in progress: wait for it, or run `drave remote restore --cancel`",
+            ));
+        } else if options.skip_missing {
+            remote.change(RemoteChange::SkipMissing(active.id)).await?;
+        }
+        return Ok(());
     }
     if request.adopt
         && let Some(source) = &state.restored_from
@@ -78,7 +97,7 @@ async fn attempt(
         return adopt_later(remote, image, source).await;
     }
     if let Some(last) = &state.restore
-        && last.request == *request
+        && is_repeated(last)
         && !image.restored_topics(last).is_empty()
     {
         return Ok(());
@@ -88,6 +107,9 @@ async fn attempt(
         return Err(refused(format!(
             "cannot adopt {url}: this cluster has already claimed a bucket"
         )));
+    }
+    if request.topic.is_none() {
+        check_authorizer(&remote.bucket.settings(), &catalog)?;
     }
     let mut restore = Restore {
         id: Uuid::new_v4(),
@@ -112,38 +134,36 @@ async fn attempt(
             .extend((!is_allowed).then(|| warning.to_owned()));
         is_allowed
     });
-    restore
-        .warnings
-        .extend(exposure(remote, &restore, &catalog).map(str::to_owned));
+    catalog.rewind(is_to_point(request, options));
     add_sources(&mut restore, image, &catalog)?;
     let selected = match &request.topic {
         Some(name) => vec![select_topic(remote, &mut restore, &catalog, name)?],
         None => select_all(remote, &mut restore, image, &catalog),
     };
     add_topics(&mut restore, image, &catalog, selected);
-    remote
-        .change(RemoteChange::BeginRestore(
-            state.restore_id(),
-            restore.into(),
-        ))
-        .await
+    warnings::add(remote, &mut restore, options, &catalog);
+    let (previous, restore) = (state.restore_id(), restore.into());
+    let change = if has_options {
+        RemoteChange::BeginRestoreWith(previous, restore, options)
+    } else {
+        RemoteChange::BeginRestore(previous, restore)
+    };
+    remote.change(change).await
 }
 
-/// Explains why the original's ACLs will not protect the records.
-fn exposure(remote: &Remote, restore: &Restore, catalog: &Catalog) -> Option<&'static str> {
-    catalog.cluster.as_ref()?.acls.first()?;
-    let request = &restore.request;
-    if mode_of(&remote.bucket.settings()) != AuthorizerMode::On {
-        Some(
-            "the backup has ACLs, but this cluster does not enforce ACLs: see the authorizer setting",
-        )
-    } else if request.new_name.is_some() || (request.topic.is_some() && !restore.source.is_own) {
-        Some(
-            "the original topic's ACLs are not copied: check the permissions with `drave acl list`",
-        )
-    } else {
-        None
+/// Without authentication, restored ACLs would lock out every client, including the operator.
+fn check_authorizer(config: &Config, catalog: &Catalog) -> Result<(), RemoteError> {
+    let has_acls = catalog
+        .cluster
+        .as_ref()
+        .is_some_and(|it| !it.acls.is_empty());
+    if has_acls && config.authorizer.is_none() && mode_of(config) != AuthorizerMode::On {
+        return Err(refused(
+            "the backup has ACLs, but this cluster does not authenticate clients: configure \
+             authentication, or set authorizer=off to restore the records without protection",
+        ));
     }
+    Ok(())
 }
 
 async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<(), RemoteError> {
@@ -170,8 +190,8 @@ async fn adopt_later(remote: &Remote, image: &Image, source: &Source) -> Result<
 
 fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError> {
     let own = remote.bucket.url()?;
-    let (url, scheme) = (
-        from.unwrap_or(own),
+    let ((url, region), scheme) = (
+        split_region(from.unwrap_or(own)),
         own.split(':').next().unwrap_or_default(),
     );
     Location::parse(url).map_err(|error| refused(format!("--from {error}")))?;
@@ -183,7 +203,8 @@ fn source_url(remote: &Remote, from: Option<&str>) -> Result<String, RemoteError
             "--from must have the scheme of remote.log.storage.url, {scheme}://"
         )));
     }
-    Ok(url.trim_end_matches('/').to_owned())
+    let url = url.trim_end_matches('/');
+    Ok(region.map_or_else(|| url.to_owned(), |it| format!("{url}?region={it}")))
 }
 
 /// Reads a bucket's newest catalog. The marker identifies the cluster's own bucket under any URL.
@@ -213,7 +234,7 @@ async fn locate(
         owner,
         catalog: CatalogRef {
             id,
-            complete_at_ms: catalog.cluster.is_some().then(|| catalog.complete_at_ms()),
+            complete_at_ms: catalog.complete_at_ms(),
         },
         origins: catalog.origins.clone(),
         silent_at_ms: written_by_ms.saturating_add_unsigned(silence_ms),
@@ -347,56 +368,14 @@ fn add_topics(
             "replication factors are reduced to the number of brokers, {brokers}"
         ));
     }
-    if catalog.cluster.is_none() {
-        let warning = "remote.backup.enable was false: the bucket has only the uploaded records of \
-                       tiered topics, and no ACLs, users or current group offsets";
-        restore.warnings.push(warning.to_owned());
-    }
-    let topics = selected.iter().map(|(_, id)| &catalog.topics[id]);
-    let lagging = topics
-        .clone()
-        .filter(|it| it.partitions.iter().any(|it| it.awaited.is_some()));
-    if let (1.., names) = summarize(lagging.map(|it| it.name.clone())) {
-        restore.warnings.push(format!("the upload of these topics had not caught up, so their newest records are missing: {names}"));
-    }
-    let ids: BTreeSet<Uuid> = selected.iter().map(|(_, id)| *id).collect();
-    let successors = (catalog.topics.iter())
-        .filter(|(_, it)| it.predecessor.is_some_and(|(id, _)| ids.contains(&id)));
-    if let (1.., names) =
-        summarize(successors.map(|(id, it)| format!("{} ({})", it.name, kafka_uuid(*id))))
-    {
-        restore.warnings.push(format!(
-            "the backup was incomplete since its adoption, so these topics have only the records \
-             from before it; restore the later ones with --topic-id: {names}"
-        ));
-    }
-    let compacted = topics.clone().filter(|it| {
-        it.partitions
-            .iter()
-            .any(|it| it.manifest.stable.synced.round > 0)
-    });
-    if let (1.., names) = summarize(compacted.map(|it| it.name.clone()))
-        && restore.request.until_ms.is_some()
-    {
-        restore.warnings.push(format!(
-            "compaction may have removed values that were overwritten after the chosen time: {names}"
-        ));
-    }
-    let urls: BTreeSet<String> = catalog.sources.values().cloned().collect();
-    if let (1.., urls) = summarize(urls)
-        && restore.may_attach
-        && topics.clone().any(|it| it.is_tiered)
-    {
-        restore.warnings.push(format!(
-            "attached records may depend on the sources of earlier restores: {urls}"
-        ));
-    }
     for (name, source_id) in selected {
         let topic = &catalog.topics[&source_id];
-        let ends = topic
-            .partitions
-            .iter()
-            .map(|it| (it.manifest.end(ChainKind::Unstable), it.complete_at_ms));
+        let ends = topic.partitions.iter().map(|it| {
+            (
+                it.manifest.end(ChainKind::Unstable),
+                catalog.cluster.as_ref().map_or(0, |_| it.complete_at_ms),
+            )
+        });
         let topic = RestoredTopic {
             id: Uuid::new_v4(),
             source_id,

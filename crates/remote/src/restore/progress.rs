@@ -101,6 +101,7 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
     let (source, topics) = (&restore.source, image.restored_topics(restore));
     let mut progress = Progress {
         request: restore.request.clone(),
+        options: image.remote.losses.options,
         url: source.url.clone(),
         owns_source: image.remote.owns(source),
         has_adopted: (image.remote.restored_from.as_ref()).is_some_and(|it| image.remote.owns(it)),
@@ -108,7 +109,7 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
         problem: restore
             .objection
             .clone()
-            .filter(|_| !image.remote.owns(source)),
+            .filter(|_| restore.step == Step::Cancelled || !image.remote.owns(source)),
         warnings: restore.warnings.clone(),
         partitions: Vec::new(),
     };
@@ -132,11 +133,13 @@ pub(super) async fn describe(remote: &Remote) -> Result<Option<Progress>, Remote
     for topic in topics {
         let ends = &restore.topics[&topic.name].ends;
         for ((partition, placement), (end, at_ms)) in (0..).zip(&topic.partitions).zip(ends) {
+            let gaps = image.remote.gaps(placement.group).to_vec();
             progress.partitions.push(PartitionProgress {
                 topic: topic.name.clone(),
                 partition,
                 backup_end_offset: *end,
-                complete_at_ms: source.catalog.complete_at_ms.map(|_| until_ms.min(*at_ms)),
+                complete_at_ms: (*at_ms > 0 && gaps.is_empty()).then(|| until_ms.min(*at_ms)),
+                gaps,
                 restored: reports.remove(&placement.group),
             });
         }

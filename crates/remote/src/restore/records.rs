@@ -4,33 +4,38 @@
 //! are copied, because the strict check of new producers lasts for a limited time after that.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drave_base::limits::{MIRROR_GAP_MAX, REMOTE_BLOCK_BYTES_MAX};
 use drave_config::memory::Memory;
-use drave_metadata::state::remote::{Restore, Step};
+use drave_metadata::restore_api::{Cause, Gap};
+use drave_metadata::state::feature_level::CONSISTENT_BACKUPS;
+use drave_metadata::state::remote::{RemoteChange, Restore, Step};
 use drave_partition::Partition;
 use drave_partition::import::entries::entries;
 use drave_partition::import::leader::ImportError;
 use drave_partition::irreversible::Trim;
 use drave_partition::share::stored::ShareChange;
 use drave_partition::tiers::chain::Node;
-use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use drave_partition::tiers::manifest::Manifest;
 use drave_protocol::batches::{Batch, Batches};
 use drave_protocol::gap;
 use drave_raft::Selection;
 use drave_storage::Unpoisoned;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, try_join_all};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{RETRY_PAUSE, catalog_of, refused, report, unavailable};
+use super::survey::{Subject, Survey};
+use super::walk::{Part, Walk, or_gap};
+use super::{RETRY_PAUSE, catalog_of, gaps, markers, refused, report, unavailable};
 use crate::bucket::Bucket;
-use crate::catalog::PartitionBackup;
 use crate::error::RemoteError;
+use crate::format::Block;
 use crate::upload::shape::mergeable;
 use crate::{Remote, TICK};
 
@@ -41,6 +46,8 @@ const PARTITIONS_MAX: usize = 16;
 /// The offsets of one window. This bounds the memory of its gap batches.
 const SPAN_MAX: i64 = 64 * MIRROR_GAP_MAX;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause between the surveys of a partition with gaps.
+const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs one task for each partition. Dropped when the step changes.
 pub(super) async fn run(remote: &Arc<Remote>, restore: &Arc<Restore>) {
@@ -86,6 +93,7 @@ impl Task {
         if self.replica.serving_epoch().is_none() {
             return Some(self.replica);
         }
+        let started = Instant::now();
         let outcome = match self.restore.step {
             _ if self.replica.has_import_ended() => Ok(()),
             Step::Records => self.copy().await,
@@ -95,7 +103,12 @@ impl Task {
         if report(&self.remote, self.replica.group(), outcome) {
             return None;
         }
-        sleep(RETRY_PAUSE).await;
+        let pause_max = if self.recorded_gaps().is_empty() {
+            RETRY_PAUSE
+        } else {
+            SURVEY_PAUSE_MAX
+        };
+        sleep((4 * started.elapsed()).clamp(RETRY_PAUSE, pause_max)).await;
         Some(self.replica)
     }
 
@@ -105,22 +118,39 @@ impl Task {
             catalog_of(&self.remote, &self.restore).await?,
         );
         let topic = &catalog.topics[&self.restore.topics[&*replica.topic].source_id];
-        let Some(PartitionBackup {
-            manifest,
-            share_offsets,
-            ..
-        }) = topic.partitions.get(replica.index as usize)
-        else {
+        let Some(backup) = topic.partitions.get(replica.index as usize) else {
             return Ok(());
         };
-        let offset = manifest.start_offset;
+        let mut recorded = self.recorded_gaps();
+        let subject = Subject {
+            backup,
+            is_deleted: topic.deleted_at_ms.is_some(),
+            has_backup: catalog.cluster.is_some(),
+            until_ms: self.restore.request.until_ms,
+            imported_end: replica.view.log_end(),
+            recorded: recorded.clone(),
+        };
+        let mut survey = subject.survey(&self.remote).await?;
+        if !survey.gaps.is_empty() {
+            self.record_gaps(&mut recorded, &survey.gaps).await?;
+        }
+        let (offset, point) = (survey.offsets.start, backup.point.as_ref());
         if topic.is_tiered && self.restore.may_attach && self.position().is_none() {
-            let nodes = attachable(&self.remote.bucket, manifest).await?;
+            let gaps = survey
+                .gaps
+                .iter()
+                .map(|it| it.offsets.start)
+                .filter(|it| *it >= offset);
+            let end = gaps.fold(point.map_or(i64::MAX, |it| it.stable_offset), i64::min);
+            let nodes = attachable(&self.remote.bucket, survey.manifests[0], offset..end).await?;
             if !nodes.is_empty() {
+                self.record_gaps(&mut recorded, &survey.gaps).await?;
                 replica.attach(offset, nodes).await.map_err(unavailable)?;
             }
         }
-        self.download(manifest).await?;
+        let point_end = point.map_or(i64::MAX, |it| it.end_offset);
+        self.download(&mut survey, &mut recorded, point_end).await?;
+        self.record_gaps(&mut recorded, &survey.gaps).await?;
         if offset > replica.view.log_start_offset() {
             let decision = replica.decide(Trim { offset }, &self.remote.metadata.image());
             let trim = self.remote.partitions.confirm(decision).await?;
@@ -129,7 +159,7 @@ impl Task {
                 .await
                 .map_err(unavailable)?;
         }
-        for (group, offset) in share_offsets {
+        for (group, offset) in &backup.share_offsets {
             let start_offset = replica.view.log_end().min(*offset);
             let reset = replica
                 .shares
@@ -149,44 +179,96 @@ impl Task {
         Some((shared.log.next_offset(), last.map_or(0, |it| it.crc)))
     }
 
-    async fn download(&self, manifest: &Manifest) -> Result<(), RemoteError> {
-        let (start, nodes) = (
-            manifest.start_offset,
-            manifest.stable.nodes.iter().chain(&manifest.unstable.nodes),
-        );
-        let mut walk = Walk {
-            bucket: &self.remote.bucket,
-            stack: nodes.rev().cloned().collect(),
-            offset: self.replica.view.log_end().max(start),
-            until_ms: self.restore.request.until_ms.unwrap_or(i64::MAX),
-        };
-        let mut blocks = walk.next().await?;
-        while !blocks.is_empty() {
-            let (is_cut, next) = join(self.import(&blocks, start), walk.next()).await;
-            if is_cut? {
-                return Ok(());
-            }
-            blocks = next?;
+    fn recorded_gaps(&self) -> Vec<Gap> {
+        self.remote
+            .metadata
+            .image()
+            .remote
+            .gaps(self.replica.group().0)
+            .to_vec()
+    }
+
+    /// Stores the gaps in the metadata. Fails if there are any that the operator has not accepted.
+    async fn record_gaps(&self, recorded: &mut Vec<Gap>, gaps: &[Gap]) -> Result<(), RemoteError> {
+        let image = self.remote.metadata.image();
+        let can_record = image.feature_level >= CONSISTENT_BACKUPS;
+        if can_record && recorded != gaps {
+            let change = RemoteChange::SetGaps {
+                restore: self.restore.id,
+                group: self.replica.group().0,
+                before: std::mem::replace(recorded, gaps.to_vec()),
+                after: gaps.to_vec(),
+            };
+            self.remote.change(change).await?;
+        }
+        // Before the upgrade is finalized, the other causes are warnings of the plan.
+        let blocking = gaps
+            .iter()
+            .find(|it| can_record || matches!(it.cause, Cause::Object(_)));
+        let blocking = blocking.filter(|_| !image.remote.losses.options.skip_missing);
+        blocking.map_or(Ok(()), |it| Err(refused(it.to_string())))
+    }
+
+    /// Imports the rest of the log, and aborts the transactions that commit from `point_end` on.
+    async fn download(
+        &self,
+        survey: &mut Survey<'_>,
+        recorded: &mut Vec<Gap>,
+        point_end: i64,
+    ) -> Result<(), RemoteError> {
+        let (bucket, Range { start, end }) = (&self.remote.bucket, survey.offsets.clone());
+        let from = self.replica.view.log_end().max(start);
+        let mut walk = Walk::new(bucket, &survey.manifests, from..end);
+        let (mut parts, mut aborted) = (read_window(bucket, &mut walk).await?, Vec::new());
+        while !parts.is_empty() {
+            let import = async {
+                let mut blocks = Vec::new();
+                for part in parts {
+                    match part {
+                        Ok(block) => {
+                            // A later attempt would take a repaired gap for a skipped one.
+                            let last = Batches::of(&block.batches).last();
+                            let end = last
+                                .map_or(0, |it| it.base_offset().saturating_add(it.offset_count()));
+                            if recorded.iter().any(|it| it.offsets.start < end) {
+                                self.record_gaps(recorded, &survey.gaps).await?;
+                            }
+                            aborted = block.aborted;
+                            blocks.push(markers::abort_from(point_end, block.batches));
+                        }
+                        Err(gap) => {
+                            if gaps::is_loss(&gap, point_end) {
+                                gaps::add(&mut survey.gaps, gap.clone());
+                            }
+                            self.record_gaps(recorded, &survey.gaps).await?;
+                            self.import(&blocks, start).await?;
+                            blocks = vec![markers::abort_open(
+                                &self.replica.view.read(),
+                                gap.offsets,
+                                &aborted,
+                            )];
+                        }
+                    }
+                }
+                self.import(&blocks, start).await
+            };
+            let (imported, next) = join(import, read_window(bucket, &mut walk)).await;
+            parts = imported.and(next)?;
         }
         // Begins the import of an empty partition, and covers final offsets without a batch.
         let mut rest = Vec::new();
-        let offsets = self.replica.view.log_end().max(start)..manifest.end(ChainKind::Unstable);
+        let offsets = self.replica.view.log_end().max(start)..end;
         if offsets.end - offsets.start > SPAN_MAX {
             return Err(RemoteError::Uncovered(offsets.start));
         }
         gap::fill(offsets, &mut rest);
-        self.import(&[rest.into()], start).await.map(drop)
+        self.import(&[rest.into()], start).await
     }
 
-    /// Appends the batches that the log lacks. Returns whether the point in time is reached.
-    async fn import(&self, blocks: &[Bytes], start: i64) -> Result<bool, RemoteError> {
+    /// Appends the batches that the log lacks.
+    async fn import(&self, blocks: &[Bytes], start: i64) -> Result<(), RemoteError> {
         let (replica, position) = (&self.replica, self.position());
-        let (batches, is_cut) = select(
-            blocks,
-            start,
-            position.map_or(0, |it| it.0),
-            self.restore.request.until_ms,
-        )?;
+        let batches = select(blocks, start, position.map_or(0, |it| it.0))?;
         // The log start offset can be within a batch.
         let first = batches
             .first()
@@ -221,7 +303,7 @@ impl Task {
                 .unpoisoned()
                 .remove(&replica.group());
         }
-        Ok(is_cut)
+        Ok(())
     }
 }
 
@@ -232,13 +314,8 @@ async fn commit(work: impl Future<Output = Result<(), ImportError>>) -> Result<(
         .map_err(unavailable)
 }
 
-/// The batches that continue a log at `next`, and whether a batch after `until_ms` follows them.
-fn select(
-    blocks: &[Bytes],
-    start: i64,
-    mut next: i64,
-    until_ms: Option<i64>,
-) -> Result<(Vec<Batch<'_>>, bool), RemoteError> {
+/// The batches that continue a log at `next`.
+fn select(blocks: &[Bytes], start: i64, mut next: i64) -> Result<Vec<Batch<'_>>, RemoteError> {
     let (mut batches, end_max) = (Vec::new(), next.max(start) + SPAN_MAX);
     for batch in blocks.iter().flat_map(|it| Batches::of(it)) {
         let (base, end) = (
@@ -254,33 +331,42 @@ fn select(
                 "the backup has an invalid batch at offset {next}"
             )));
         }
-        if until_ms.is_some_and(|it| batch.timestamp_max() > it) {
-            return Ok((batches, true));
-        }
         next = end;
         batches.push(batch);
     }
-    Ok((batches, false))
+    Ok(batches)
 }
 
-/// The nodes that can stay in the source bucket.
-async fn attachable(bucket: &Bucket, manifest: &Manifest) -> Result<Vec<Node>, RemoteError> {
+/// The nodes of `offsets` that can stay in the source bucket.
+async fn attachable(
+    bucket: &Bucket,
+    manifest: &Manifest,
+    offsets: Range<i64>,
+) -> Result<Vec<Node>, RemoteError> {
     let chain = &manifest.stable;
     if chain.first_round != chain.synced.round || !manifest.rebuilt.nodes.is_empty() {
         return Ok(Vec::new());
     }
     // A running original replaces its newest small blocks.
     let mut nodes = chain.nodes[..chain.nodes.len() - mergeable(&chain.nodes).len()].to_vec();
+    let overlaps = |it: &Node| it.offsets.end > offsets.start && it.offsets.start < offsets.end;
+    nodes.retain(overlaps);
+    // The download reports the unreadable nodes that are left out here.
     while let Some(last) = nodes.pop() {
         if last.level > 0 {
-            nodes.extend(bucket.page(&last).await?);
-            nodes.retain(|it| it.offsets.end > manifest.start_offset);
+            nodes.extend(or_gap(&last, bucket.page(&last).await)?.unwrap_or_default());
+            nodes.retain(overlaps);
             continue;
         }
         // An aborted transaction across the boundary would be listed twice, or lack its marker.
         // Consumers would then skip later transactions with its producer id.
-        let aborted = bucket.block(&last).await?.aborted;
-        if aborted.iter().all(|it| it.marker_offset < last.offsets.end) {
+        if last.offsets.end <= offsets.end
+            && let Ok(block) = or_gap(&last, bucket.block(&last).await)?
+            && block
+                .aborted
+                .iter()
+                .all(|it| it.marker_offset < last.offsets.end)
+        {
             nodes.push(last);
             break;
         }
@@ -288,40 +374,23 @@ async fn attachable(bucket: &Bucket, manifest: &Manifest) -> Result<Vec<Node>, R
     Ok(nodes)
 }
 
-/// Reads blocks in the order of their offsets.
-struct Walk<'a> {
-    bucket: &'a Bucket,
-    /// The next node is the last.
-    stack: Vec<Node>,
-    /// The end of the blocks so far.
-    offset: i64,
-    until_ms: i64,
-}
-
-impl Walk<'_> {
-    /// The batches of the next blocks, or none at the end.
-    async fn next(&mut self) -> Result<Vec<Bytes>, RemoteError> {
-        let (mut nodes, mut bytes) = (Vec::new(), 0);
-        while let Some(node) = self.stack.pop() {
-            if node.offsets.end <= self.offset {
-                continue;
-            } else if node.offsets.start > self.offset {
-                return Err(RemoteError::Uncovered(self.offset));
-            } else if node.level > 0 {
-                self.stack
-                    .extend(self.bucket.page(&node).await?.into_iter().rev());
-                continue;
-            }
-            (self.offset, bytes) = (node.offsets.end, bytes + node.bytes as usize);
-            // Damage after the point in time must not stall the restore.
-            let is_last = node.timestamp_max > self.until_ms
-                || bytes >= WINDOW_BLOCKS * REMOTE_BLOCK_BYTES_MAX;
-            nodes.push(node);
-            if is_last || nodes.len() == WINDOW_BLOCKS {
-                break;
-            }
+/// Reads the next blocks, or none at the end.
+async fn read_window(
+    bucket: &Bucket,
+    walk: &mut Walk<'_>,
+) -> Result<Vec<Part<Block>>, RemoteError> {
+    let bytes = (WINDOW_BLOCKS * REMOTE_BLOCK_BYTES_MAX) as u64;
+    let read = |part| async move {
+        match part {
+            Ok(node) => or_gap(&node, bucket.block(&node).await),
+            Err(gap) => Ok(Err(gap)),
         }
-        let blocks = join_all(nodes.iter().map(|it| self.bucket.block(it))).await;
-        blocks.into_iter().map(|it| Ok(it?.batches)).collect()
-    }
+    };
+    try_join_all(
+        walk.window(WINDOW_BLOCKS, bytes)
+            .await?
+            .into_iter()
+            .map(read),
+    )
+    .await
 }

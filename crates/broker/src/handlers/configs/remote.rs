@@ -7,6 +7,7 @@ use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::command::Refusal;
 use drave_protocol::extensions::RESOURCE_MESSAGE;
+use drave_remote::format::split_region;
 use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -39,8 +40,11 @@ pub(crate) fn audited(tags: &Tags) -> Value {
     /// An invalid URL can contain a password or a signature.
     fn redact(value: &mut Value) {
         match value {
-            Value::String(text) if text.contains(['@', '?']) => *value = json!("(redacted)"),
+            Value::String(text) if split_region(text).0.contains(['@', '?']) => {
+                *value = json!("(redacted)")
+            }
             Value::Object(fields) => fields.values_mut().for_each(redact),
+            Value::Array(items) => items.iter_mut().for_each(redact),
             _ => {}
         }
     }
@@ -52,7 +56,13 @@ pub(crate) fn audited(tags: &Tags) -> Value {
 /// Runs an action. The request's authorization has checked [`may_operate`].
 pub(super) async fn act(broker: &Broker, tags: &Tags) -> Result<(), Refusal> {
     match message(tags)? {
-        Action::Restore(request) => Ok(broker.remote.begin_restore(request).await?),
+        Action::Restore(request) => Ok(broker
+            .remote
+            .begin_restore(request, Default::default())
+            .await?),
+        Action::RestoreWith(request, options) => {
+            Ok(broker.remote.begin_restore(request, options).await?)
+        }
         Action::CancelRestore => Ok(broker.remote.cancel_restore().await?),
         Action::Check { id, quick } => broker.remote.begin_check(id, quick),
     }

@@ -81,6 +81,9 @@ async fn delete(
     if phase.is_some_and(|it| it.follows_source()) {
         return Err(ResponseError::PolicyViolation);
     }
+    // A backup must not make the request time out.
+    let unpinned = replica.backup_pin.wait_to_delete(offset);
+    tokio::time::timeout(timeout / 2, unpinned).await.ok();
     // The topic's cleanup.policy may have changed.
     let confirming = partitions.confirm(replica.decide(Trim { offset }, registry.image()));
     let trim = match tokio::time::timeout(timeout, confirming).await {

@@ -63,13 +63,19 @@ pub(super) fn read_catalog(bucket: &Bucket, key: &str) -> Option<Catalog> {
     let Key::Catalog(id) = Key::parse(key)? else {
         return None;
     };
-    Some(Catalog::decode(id, bucket.objects.get(key)?).expect("an intact catalog"))
+    let object = bucket.objects.get(key)?;
+    let base = match Catalog::base_of(object) {
+        Some(base) => bucket.objects.get(&Key::Catalog(base).to_string())?,
+        None => &Bytes::new(),
+    };
+    Some(Catalog::decode(id, object, base).expect("an intact catalog"))
 }
 
 pub(super) fn newest_catalog(scenario: &Scenario) -> Option<Catalog> {
     let (url, mut store) = (scenario.model().url, scenario.store());
     let bucket = store.bucket(url);
-    read_catalog(bucket, bucket.catalog_keys().last()?)
+    let catalog = read_catalog(bucket, bucket.catalog_keys().last()?);
+    Some(catalog.expect("the newest catalog has its base"))
 }
 
 pub(super) fn entry_of(catalog: &Catalog, place: Place) -> Option<&PartitionBackup> {

@@ -14,6 +14,7 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::{BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest};
 use tokio::time::sleep;
 
+use super::claims::Commit;
 use super::model::{BUSY, BY_SIZE, COMPACTED, LEDGER, PLACES, PURGED, QUIET, Scenario, Sent};
 use crate::client::{Client, To, topic_name};
 use crate::cluster::Place;
@@ -21,9 +22,11 @@ use crate::consumer::fetch;
 use crate::history::ReadRecord;
 use crate::producer::{Outgoing, Producer, Within};
 use crate::trace::now_ms;
-use crate::transactor::{Transactor, is_of_fenced};
+use crate::transactor::{Offsets, Transactor, is_of_fenced};
 
 pub(super) const GROUP: &str = "readers";
+/// Each transactional id commits offsets for the group of the same name.
+pub(super) const TRANSACTORS: [&str; 2] = ["short", "long"];
 pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 /// More than the headers of a record and of its batch.
@@ -34,8 +37,8 @@ const TRANSACTION_TIMEOUT_MS: u64 = 900_000;
 /// Runs all clients until writing ends.
 pub(super) async fn run(scenario: Arc<Scenario>) -> turmoil::Result {
     let mut clients: Vec<LocalBoxFuture<'static, Result<()>>> = vec![
-        Box::pin(transact(scenario.clone(), "short", 300)),
-        Box::pin(transact(scenario.clone(), "long", 3_000)),
+        Box::pin(transact(scenario.clone(), TRANSACTORS[0], 300)),
+        Box::pin(transact(scenario.clone(), TRANSACTORS[1], 3_000)),
         Box::pin(consume(scenario.clone())),
         Box::pin(commit_offsets(scenario.clone())),
     ];
@@ -167,10 +170,34 @@ async fn transact(scenario: Arc<Scenario>, id: &'static str, open_ms_max: u64) -
                 }
                 sleep(cluster.random_ms(0, open_ms_max / 3)).await;
             }
+            let offset = scenario.model().log(LEDGER).end();
+            let offsets = Offsets {
+                group: id,
+                generation: -1,
+                member_id: str_bytes(""),
+                instance_id: None,
+                offsets: vec![(0, offset)],
+            };
+            match transactor.commit_offsets(offsets).await {
+                Err(error) if is_of_fenced(error) => continue 'producers,
+                committed => committed.context("TxnOffsetCommit")?,
+            }
             let commits = cluster.random(0..3) > 0;
             scenario.model().committed.extend(commits.then_some(number));
+            let commit = |acknowledged_ms| {
+                commits.then_some((
+                    number,
+                    Commit {
+                        group: id,
+                        offset,
+                        acknowledged_ms,
+                    },
+                ))
+            };
+            scenario.model().commits.extend(commit(None));
             let ended = transactor.end(commits).await;
             ensure!(ended.error.is_none(), "a transaction ended with {ended:?}");
+            scenario.model().commits.extend(commit(Some(now_ms())));
             sleep(cluster.random_ms(0, 2_000)).await;
         }
     }

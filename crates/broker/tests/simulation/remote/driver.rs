@@ -11,7 +11,7 @@ use tracing::info;
 
 use super::model::Scenario;
 use super::store::{FAULTS, Health, STEP_MS};
-use super::{checker, clients, operator, waste};
+use super::{checker, claims, clients, operator, waste};
 use crate::faults::Faults;
 use crate::run::Run;
 use crate::trace::now_ms;
@@ -135,6 +135,7 @@ impl<'a> Driver<'a> {
             triggered.into_iter().for_each(|node| self.interrupt(node));
             if now_ms().is_multiple_of(REPLICAS_CHECK_MS) {
                 checker::check_replicas(&self.scenario)?;
+                claims::check_status(&self.scenario)?;
             }
             if now_ms().is_multiple_of(REFERENCES_CHECK_MS)
                 && !self.scenario.model().has_lost_objects

@@ -4,6 +4,7 @@
 //! `SIM_LOG=simulation=info,simulation::store=debug` also prints every call to the store.
 
 mod checker;
+mod claims;
 mod clients;
 mod driver;
 mod model;

@@ -8,8 +8,10 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use drave_broker::simulated_broker::TierState;
 use drave_config::Config;
+use drave_metadata::state::remote::CatalogId;
 use drave_remote::Connector;
 
+use super::claims::Commit;
 use super::store::{Connection, ORIGINAL, State};
 use crate::cluster::{Cluster, Place};
 use crate::history::{ReadRecord, RecordId};
@@ -56,6 +58,12 @@ pub(super) struct Model {
     pub(super) next_id: RecordId,
     /// The transactions whose commit was requested.
     pub(super) committed: BTreeSet<u64>,
+    /// Those of the current cluster.
+    pub(super) commits: BTreeMap<u64, Commit>,
+    /// The last catalog whose claim was checked.
+    pub(super) checked_claim: Option<CatalogId>,
+    /// When the current cluster was restored.
+    pub(super) restored_ms: u64,
     /// The times and offsets of a group's acknowledged commits.
     pub(super) group_offsets: Vec<(u64, i64)>,
     /// The rare events that have occurred.
@@ -123,6 +131,7 @@ impl Scenario {
         config.remote_log_manager_task_interval_ms = 1_000;
         config.remote_log_collector_interval_ms = COLLECTOR_MS;
         config.remote_backup_interval_ms = 3_000;
+        config.remote_backup_history_ms = self.choose(&[0, 3_000]);
         // The smaller cache holds only a part of the records.
         config.memory_max_bytes = Some(self.choose(&[8 << 20, 1 << 30]));
         if self.model().has_short_timeouts {

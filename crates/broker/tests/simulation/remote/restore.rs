@@ -8,7 +8,7 @@ use drave_metadata::remote_api::{Action, Query};
 use drave_metadata::restore_api::{self, Progress, Request};
 use drave_partition::tiers::manifest::ChainKind;
 use drave_protocol::extensions::{REMOTE, RESOURCE_MESSAGE};
-use drave_remote::catalog::Catalog;
+use drave_remote::catalog::{Catalog, Transactions};
 use drave_remote::format::{CATALOG_FOLDER, DATA_FOLDER, Key, LATEST_KEY, MARKER_KEY};
 use futures_util::future::try_join_all;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -18,7 +18,8 @@ use tokio::time::sleep;
 use tracing::{debug, info};
 
 use super::checker::{entry_of, newest_catalog, read_catalog};
-use super::clients::{GROUP, LATEST, list_offset, read_log};
+use super::claims::Restored;
+use super::clients::{GROUP, LATEST, TRANSACTORS, list_offset, read_log};
 use super::driver::Driver;
 use super::model::{BY_SIZE, LEDGER, Log, Model, Scenario, Sent, TEMPORARY};
 use super::operator::{POLL, delete_topic};
@@ -214,6 +215,7 @@ pub(super) fn recover_from_disaster(
         check_restored(scenario.clone(), original, latest, progress),
     )?;
     scenario.model().logs = logs;
+    scenario.model().restored_ms = now_ms();
     driver.start_clients();
     driver.run_for(3_000)?;
     driver.settle()
@@ -234,6 +236,8 @@ fn destroy(driver: &mut Driver<'_>, adopt: bool) -> (Model, Option<Catalog>) {
     let mut model = scenario.model();
     let original = model.clone();
     model.logs.clear();
+    model.commits.clear();
+    model.checked_claim = None;
     model.group_offsets.clear();
     model.url = if adopt { ORIGINAL } else { SEPARATE };
     (original, latest)
@@ -254,10 +258,14 @@ async fn check_restored(
         let Some(ms) = reported.and_then(|it| it.complete_at_ms) else {
             bail!("{place:?} is not restored")
         };
-        let promised = latest
-            .as_ref()
-            .and_then(|it| entry_of(it, place))
-            .map_or(0, |it| it.complete_at_ms);
+        let promised = latest.as_ref().and_then(|catalog| {
+            let at_ms = entry_of(catalog, place)?.complete_at_ms;
+            Some(match catalog.transactions {
+                Transactions::ConsistentAt(point_ms) => at_ms.min(point_ms),
+                _ => at_ms,
+            })
+        });
+        let promised = promised.unwrap_or(0);
         ensure!(
             ms >= promised,
             "{place:?} is restored from an outdated catalog: up to {ms} ms instead of {promised} ms"
@@ -281,11 +289,14 @@ async fn check_restored(
             retention_bytes: old.retention_bytes,
             ..Log::default()
         };
-        anyhow::Ok((place, log))
+        anyhow::Ok(((place, log), (place, (start, records))))
     }))
     .await?;
     let client = &mut Client::new(&scenario.cluster);
-    let at_ms = latest.as_ref().map_or(0, Catalog::complete_at_ms) as u64;
+    let at_ms = latest
+        .as_ref()
+        .and_then(Catalog::complete_at_ms)
+        .unwrap_or(0) as u64;
     let committed = original
         .group_offsets
         .iter()
@@ -299,5 +310,16 @@ async fn check_restored(
         (committed..=end).contains(&offset),
         "the group resumes at {offset}, outside of {committed}..={end}"
     );
-    Ok(logs.into_iter().collect())
+    let (logs, records) = logs.into_iter().unzip();
+    let mut restored = Restored {
+        logs: records,
+        ..Restored::default()
+    };
+    for group in TRANSACTORS {
+        restored
+            .offsets
+            .insert(group.to_owned(), committed_offset(client, group, 0).await);
+    }
+    restored.check_transactions(&original, at_ms)?;
+    Ok(logs)
 }

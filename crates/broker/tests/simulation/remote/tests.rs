@@ -9,8 +9,10 @@ use crate::seeds::{assert_deterministic, number, replay, run_until};
 
 const SEEDS: u64 = 4;
 /// The seeds of CI together must reach each of these.
-const EVENTS: [&str; 9] = [
+const EVENTS: [&str; 11] = [
     "repacked-page",
+    "catalog-delta",
+    "older-point",
     "undone-deletion",
     "merge",
     "three-page-levels",
@@ -64,7 +66,8 @@ fn a_restore_is_deterministic() {
 #[cfg(feature = "planted-bugs")]
 fn the_checker_finds_each_planted_bug() {
     /// Each planted bug, with a seed that runs the stage for it, and a part of the violation.
-    const PLANTED_BUGS: [(&str, u64, &str); 5] = [
+    const PLANTED_BUGS: [(&str, u64, &str); 6] = [
+        ("skip-commit-pause", 1, "is torn"),
         ("evict-before-commit", 1, "are in neither tier"),
         ("commit-late-upload", 1, "are in the missing object"),
         ("delete-before-repack", 1, "are in the missing object"),

@@ -1,0 +1,335 @@
+//! Chooses a catalog's consistent point: the newest [cut](super::cut) that it can restore. Pure.
+//!
+//! A catalog always has the newest records and offsets too, so a point holds back no upload. A
+//! restore aborts the transactions that committed after the point, and uses the point's offsets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use drave_partition::tiers::manifest::{ChainKind, Manifest};
+use uuid::Uuid;
+
+use super::cut::Cut;
+use super::leaders::{Markers, Report};
+use crate::catalog::{Catalog, PartitionBackup, Point, Transactions, round_of};
+
+/// The partitions of a round.
+pub(super) struct Partitions<'a> {
+    /// Each partition's topic id, index and Raft group.
+    pub ids: Vec<(Uuid, usize, u64)>,
+    pub reports: &'a BTreeMap<u64, Report>,
+}
+
+/// Whether a manifest can restore a point, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fit {
+    Restorable,
+    /// Some of the point's markers are not uploaded.
+    Behind,
+    /// The input of later transactions is deleted, or compaction has applied their output.
+    Overtaken,
+}
+
+fn fit(point: &Point, manifest: &Manifest, markers: Markers) -> Fit {
+    if manifest.start_offset > point.unconsumed_offset
+        || (round_of(manifest) > point.round && markers.end > point.end_offset)
+    {
+        Fit::Overtaken
+    } else if manifest.end(ChainKind::Unstable) < point.end_offset.min(markers.end) {
+        Fit::Behind
+    } else {
+        Fit::Restorable
+    }
+}
+
+/// The point of a partition that was created after the cut.
+fn before_creation() -> Point {
+    Point {
+        unconsumed_offset: i64::MAX,
+        ..Point::default()
+    }
+}
+
+/// Exempts a mirror's or restore's later transactions, which no local coordinator has committed.
+fn include_imports(entry: &mut PartitionBackup, markers: Markers) {
+    let end = markers
+        .imported_end
+        .min(entry.manifest.end(ChainKind::Unstable));
+    if let Some(point) = entry.point.as_mut().filter(|it| it.end_offset < end) {
+        (point.end_offset, point.stable_offset) = (end, end);
+    }
+}
+
+impl Partitions<'_> {
+    /// Sets the point of a catalog whose entries have none. `pending` is the oldest cut that the
+    /// uploads have yet to reach.
+    pub(super) fn choose(
+        &self,
+        catalog: &mut Catalog,
+        previous: Option<&Catalog>,
+        cut: Option<Cut>,
+        pending: &mut Option<Cut>,
+    ) {
+        let previous = previous.filter(|it| it.cluster_id == catalog.cluster_id);
+        let was_used = previous.is_none_or(|it| it.transactions != Transactions::Unused);
+        let is_used = cut.as_ref().map_or(was_used, |it| it.has_transactional_ids)
+            || self.reports.values().any(|it| it.markers.end > 0);
+        if !is_used {
+            (catalog.transactions, *pending) = (Transactions::Unused, None);
+            return;
+        }
+        let mut reached = None;
+        for cut in pending
+            .take()
+            .into_iter()
+            .chain(cut.filter(|it| self.confirm(it)))
+        {
+            match self.fit(catalog, &cut) {
+                Fit::Restorable => (reached, *pending) = (Some(cut), None),
+                Fit::Behind if pending.is_none() => *pending = Some(cut),
+                _ => {}
+            }
+        }
+        let chosen = reached.map(|mut cut| {
+            let points = self.ids.iter().map(|id| cut.points.remove(&id.2));
+            (
+                cut.at_ms,
+                points
+                    .map(|it| it.map_or_else(before_creation, |it| it.1))
+                    .collect(),
+            )
+        });
+        let Some((at_ms, points)) = chosen.or_else(|| self.inherit(previous?)) else {
+            catalog.transactions = Transactions::Unknown;
+            return;
+        };
+        catalog.transactions = Transactions::ConsistentAt(at_ms);
+        for ((topic, index, group), point) in self.ids.iter().zip(points) {
+            let topic = catalog
+                .topics
+                .get_mut(topic)
+                .expect("a backup has all topics");
+            topic.partitions[*index].point = Some(point);
+            if let Some(report) = self.reports.get(group) {
+                include_imports(&mut topic.partitions[*index], report.markers);
+            }
+        }
+    }
+
+    /// Whether the cut's log ends are from the true leaders.
+    fn confirm(&self, cut: &Cut) -> bool {
+        (cut.points.iter())
+            .all(|(group, (epoch, _))| self.reports.get(group).is_some_and(|it| it.epoch == *epoch))
+    }
+
+    fn fit(&self, catalog: &Catalog, cut: &Cut) -> Fit {
+        let absent = before_creation();
+        let fits = self.ids.iter().map(|(_, _, group)| {
+            let point = cut.points.get(group).map_or(&absent, |it| &it.1);
+            (self.reports.get(group)).map_or(Fit::Behind, |it| fit(point, &it.manifest, it.markers))
+        });
+        let has_input = cut.at_ms <= catalog.caught_up_at_ms();
+        fits.fold(
+            if has_input {
+                Fit::Restorable
+            } else {
+                Fit::Behind
+            },
+            Fit::max,
+        )
+    }
+
+    /// Keeps the previous point, with the previous manifest of each partition that has overtaken
+    /// it. The point is lost if uploads were rewound.
+    fn inherit(&self, previous: &Catalog) -> Option<(i64, Vec<Point>)> {
+        let Transactions::ConsistentAt(at_ms) = previous.transactions else {
+            return None;
+        };
+        let points = self.ids.iter().map(|(topic, index, group)| {
+            let known = previous
+                .topics
+                .get(topic)
+                .and_then(|it| it.partitions.get(*index));
+            let before = known.map_or_else(Arc::default, |it| it.manifest.clone());
+            let mut point = known
+                .and_then(|it| it.point.clone())
+                .unwrap_or_else(before_creation);
+            if let Some(Report {
+                manifest, markers, ..
+            }) = self.reports.get(group)
+            {
+                let is_incomplete = before.end(ChainKind::Unstable) < point.end_offset;
+                let is_rewound =
+                    manifest.end(ChainKind::Unstable) < before.end(ChainKind::Unstable);
+                match fit(&point, manifest, *markers) {
+                    Fit::Behind | Fit::Overtaken if is_rewound => return None,
+                    // An incomplete manifest would also withhold the records from before the point.
+                    Fit::Overtaken if point.manifest.is_none() && is_incomplete => return None,
+                    Fit::Overtaken if point.manifest.is_none() => point.manifest = Some(before),
+                    _ => {}
+                }
+            }
+            Some(point)
+        });
+        Some((at_ms, points.collect::<Option<_>>()?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+    use crate::catalog::Transactions::{ConsistentAt, Unknown, Unused};
+    use crate::catalog::samples::{NOW_MS, catalog, manifest};
+
+    fn report(uploaded: Range<i64>, markers_end: i64) -> Report {
+        let markers = Markers {
+            end: markers_end,
+            imported_end: 0,
+        };
+        Report {
+            manifest: manifest(uploaded),
+            high_watermark: None,
+            epoch: 1,
+            markers,
+        }
+    }
+
+    /// A cut whose time is its log end offset, with a group at offset 5.
+    fn cut(end_offset: i64) -> Cut {
+        let point = Point {
+            end_offset,
+            unconsumed_offset: 5,
+            ..Point::default()
+        };
+        Cut {
+            at_ms: end_offset,
+            has_transactional_ids: true,
+            points: [(7, (1, point))].into(),
+        }
+    }
+
+    #[derive(Default)]
+    struct Backup {
+        catalog: Option<Catalog>,
+        pending: Option<Cut>,
+    }
+
+    impl Backup {
+        fn round(&mut self, cut: Option<Cut>, report: Report) -> Transactions {
+            let mut next = catalog(1, 0..0);
+            let topic = next.topics.get_mut(&Uuid::nil()).unwrap();
+            topic.partitions[0].manifest = report.manifest.clone();
+            let partitions = Partitions {
+                ids: vec![(Uuid::nil(), 0, 7)],
+                reports: &[(7, report)].into(),
+            };
+            partitions.choose(&mut next, self.catalog.as_ref(), cut, &mut self.pending);
+            self.catalog.insert(next).transactions
+        }
+
+        fn restored(&self) -> PartitionBackup {
+            let mut catalog = self.catalog.clone().unwrap();
+            catalog.rewind(true);
+            catalog.topics[&Uuid::nil()].partitions[0].clone()
+        }
+    }
+
+    #[test]
+    fn lagging_uploads_reach_the_oldest_pending_cut() {
+        let mut backup = Backup::default();
+        assert_eq!(
+            backup.round(Some(cut(10)), report(0..10, 10)),
+            ConsistentAt(10)
+        );
+        assert_eq!(
+            backup.round(Some(cut(21)), report(0..20, 21)),
+            ConsistentAt(10)
+        );
+        assert_eq!(
+            backup.round(Some(cut(40)), report(0..20, 40)),
+            ConsistentAt(10)
+        );
+        assert_eq!(
+            backup.round(Some(cut(50)), report(0..30, 50)),
+            ConsistentAt(21)
+        );
+        assert_eq!(backup.round(None, report(0..50, 60)), ConsistentAt(50));
+        assert_eq!(backup.round(None, report(0..40, 60)), Unknown);
+    }
+
+    #[test]
+    fn a_lagging_partition_without_markers_delays_a_cut_for_2_intervals() {
+        for (lag_ms, expected) in [
+            (0, Fit::Restorable),
+            (2_000, Fit::Behind),
+            (2_001, Fit::Restorable),
+        ] {
+            let mut catalog = catalog(1, 0..10);
+            catalog.topics.get_mut(&Uuid::nil()).unwrap().partitions[0].complete_at_ms -= lag_ms;
+            let reports = &[(7, report(0..10, 0))].into();
+            let partitions = Partitions {
+                ids: vec![(Uuid::nil(), 0, 7)],
+                reports,
+            };
+            assert_eq!(partitions.fit(&catalog, &cut(NOW_MS)), expected);
+        }
+    }
+
+    #[test]
+    fn a_point_keeps_the_manifest_from_before_a_purge_or_a_compaction() {
+        let compacted = |markers_end| {
+            let mut report = report(0..30, markers_end);
+            Arc::make_mut(&mut report.manifest).stable.synced.round = 1;
+            report
+        };
+        for (later, end) in [
+            (report(5..30, 30), 30),
+            (report(6..30, 30), 30),
+            (compacted(10), 30),
+            (compacted(11), 10),
+        ] {
+            let mut backup = Backup::default();
+            backup.round(Some(cut(10)), report(0..10, 10));
+            assert_eq!(backup.round(None, later), ConsistentAt(10));
+            assert!(backup.restored().manifests().any(|it| it.start_offset <= 5));
+            assert_eq!(backup.restored().manifest.end(ChainKind::Stable), end);
+        }
+    }
+
+    #[test]
+    fn a_cut_is_refused_if_its_leader_was_deposed_or_its_input_is_deleted() {
+        for report in [
+            Report {
+                epoch: 2,
+                ..report(0..10, 10)
+            },
+            report(6..10, 10),
+        ] {
+            assert_eq!(Backup::default().round(Some(cut(10)), report), Unknown);
+        }
+    }
+
+    #[test]
+    fn imported_transactions_are_never_aborted() {
+        let (mut backup, mut mirrored) = (Backup::default(), report(0..30, 0));
+        mirrored.markers.imported_end = i64::MAX;
+        backup.round(Some(cut(10)), mirrored);
+        assert_eq!(backup.restored().point.unwrap().end_offset, 30);
+    }
+
+    #[test]
+    fn a_cluster_needs_no_point_before_its_first_transaction() {
+        let unused = || {
+            Some(Cut {
+                has_transactional_ids: false,
+                ..cut(10)
+            })
+        };
+        let mut backup = Backup::default();
+        assert_eq!(backup.round(unused(), report(0..10, 0)), Unused);
+        assert_eq!(backup.round(None, report(0..10, 0)), Unused);
+        assert_eq!(backup.round(unused(), report(0..20, 20)), ConsistentAt(10));
+    }
+}

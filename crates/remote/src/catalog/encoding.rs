@@ -1,0 +1,290 @@
+//! The bytes of a catalog. Pure.
+//!
+//! A *delta* is a whole catalog that is compressed with the record of an earlier one, its *base*,
+//! as the dictionary. Its size therefore follows the changes since the base, and a reader needs at
+//! most 2 objects.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use drave_base::limits::{REMOTE_CATALOG_BASE_BYTES_MIN, REMOTE_CATALOG_BYTES_MAX};
+use drave_base::scaled;
+use drave_metadata::state::remote::CatalogId;
+use drave_partition::tiers::manifest::Manifest;
+use drave_raft::{FormatError, codec};
+use uuid::Uuid;
+
+use super::history::History;
+use super::{Catalog, PartitionBackup, Point, Transactions};
+use crate::error::RemoteError;
+use crate::format::{Key, VERSION};
+
+const FULL_MAGIC: &[u8] = b"DRAVE-C";
+const DELTA_MAGIC: &[u8] = b"DRAVE-P";
+const EXTENDED_VERSION: u8 = 2;
+/// The deltas of one base.
+const DELTAS_MAX: u64 = scaled!(120, 3);
+/// Stands for the catalog's own time, so that the bytes of an idle partition do not change.
+const CURRENT_MS: i64 = -1;
+const WINDOW_LOG_MAX: u32 = REMOTE_CATALOG_BYTES_MAX.ilog2() + 1;
+
+/// The record of version 2. The list has an item for each partition.
+type Extended = (Catalog, Transactions, Vec<(Option<Point>, History)>);
+
+/// A full catalog in the bucket.
+#[derive(Clone)]
+pub(crate) struct Base {
+    pub id: CatalogId,
+    /// The size of its object.
+    pub bytes: usize,
+    record: Bytes,
+    /// The size of its deltas so far.
+    delta_bytes: usize,
+}
+
+impl Base {
+    /// Whether its object still has the right size and checksum.
+    pub(crate) fn is_intact(&self, object: &[u8]) -> bool {
+        object.len() == self.bytes && split(object).is_some()
+    }
+}
+
+impl Catalog {
+    /// Encodes version 1, which has no consistent point and no history.
+    pub(crate) fn encode_v1(&self) -> Bytes {
+        seal(FULL_MAGIC.to_vec(), &codec::encode(VERSION, self), &[])
+    }
+
+    /// Returns the object, and the base for the next catalog. A base is replaced when its deltas
+    /// together have cost as much as a new one.
+    pub(crate) fn encode(&mut self, base: Option<Base>) -> (Bytes, Option<Base>) {
+        let (id, record) = (self.id, self.record());
+        if let Some(mut base) = base.filter(|it| is_near(it.id, id)) {
+            let CatalogId { sequence, nonce } = base.id;
+            let header = [DELTA_MAGIC, &sequence.to_be_bytes(), nonce.as_bytes()].concat();
+            let delta = seal(header, &record, &base.record);
+            base.delta_bytes += delta.len();
+            if base.delta_bytes < base.bytes {
+                self.base = Some(base.id);
+                return (delta, Some(base));
+            }
+        }
+        self.base = None;
+        let full = seal(FULL_MAGIC.to_vec(), &record, &[]);
+        let base = Base {
+            id,
+            bytes: full.len(),
+            record,
+            delta_bytes: 0,
+        };
+        (
+            full,
+            (base.bytes >= REMOTE_CATALOG_BASE_BYTES_MIN).then_some(base),
+        )
+    }
+
+    fn record(&self) -> Bytes {
+        let (mut plain, mut added) = (self.clone(), Vec::new());
+        for it in plain.partitions_mut() {
+            if it.complete_at_ms == self.taken_at_ms {
+                it.complete_at_ms = CURRENT_MS;
+            }
+            added.push((it.point.take(), std::mem::take(&mut it.history)));
+        }
+        codec::encode::<Extended>(EXTENDED_VERSION, &(plain, self.transactions, added))
+    }
+
+    /// Whether the catalog `id` must stay in the bucket while this one is the newest, and a restore
+    /// reads `restored`.
+    pub(crate) fn needs(&self, id: CatalogId, restored: Option<CatalogId>) -> bool {
+        id.sequence >= self.id.sequence
+            || Some(id) == self.base
+            || restored.is_some_and(|it| is_near(id, it))
+    }
+
+    /// The base of an intact delta.
+    pub fn base_of(object: &[u8]) -> Option<CatalogId> {
+        split(object)?.0
+    }
+
+    /// Decodes the object that was stored as `id`. A delta needs the object of its base.
+    pub fn decode(id: CatalogId, object: &[u8], base: &[u8]) -> Result<Catalog, RemoteError> {
+        let corrupt = |id| RemoteError::Corrupt(Key::Catalog(id).to_string());
+        let (base_id, frame) = split(object).ok_or_else(|| corrupt(id))?;
+        let dictionary = match base_id {
+            Some(id) => split(base)
+                .and_then(|it| decompress(it.1, &[]).ok())
+                .ok_or_else(|| corrupt(id))?,
+            None => Vec::new(),
+        };
+        match decompress(frame, &dictionary).map(|it| parse(&it)) {
+            Ok(Ok(catalog)) if catalog.id == id && catalog.manifests().all(is_plausible) => {
+                Ok(Catalog {
+                    base: base_id,
+                    ..catalog
+                })
+            }
+            Ok(Err(FormatError::Version(version))) => Err(RemoteError::NewerFormat {
+                key: Key::Catalog(id).to_string(),
+                version: version.into(),
+            }),
+            _ => Err(corrupt(id)),
+        }
+    }
+
+    fn partitions_mut(&mut self) -> impl Iterator<Item = &mut PartitionBackup> {
+        self.topics.values_mut().flat_map(|it| &mut it.partitions)
+    }
+}
+
+/// Whether `base` can be the catalog `id` or its base.
+fn is_near(base: CatalogId, id: CatalogId) -> bool {
+    (id.sequence.checked_sub(base.sequence)).is_some_and(|it| it <= DELTAS_MAX)
+}
+
+fn parse(record: &[u8]) -> Result<Catalog, FormatError> {
+    let (mut catalog, transactions, added): Extended = match codec::version_of(record)? {
+        VERSION => (
+            codec::decode(VERSION, record)?,
+            Transactions::Unknown,
+            Vec::new(),
+        ),
+        _ => codec::decode(EXTENDED_VERSION, record)?,
+    };
+    let (now_ms, mut added) = (catalog.taken_at_ms, added.into_iter());
+    for it in catalog.partitions_mut() {
+        if it.complete_at_ms == CURRENT_MS {
+            it.complete_at_ms = now_ms;
+        }
+        (it.point, it.history) = added
+            .next()
+            .unwrap_or((None, History::unknown_before(now_ms)));
+    }
+    Ok(Catalog {
+        transactions,
+        ..catalog
+    })
+}
+
+/// Whether sums of the manifest's offsets and sizes are safe from overflow.
+fn is_plausible(manifest: &Manifest) -> bool {
+    let valid = 0..i64::MAX / 4 * 3;
+    let bytes: u128 = manifest.roots().map(|(it, _)| u128::from(it.bytes)).sum();
+    valid.contains(&manifest.start_offset)
+        && bytes < 1 << 56
+        && manifest.roots().all(|(it, _)| {
+            valid.contains(&it.offsets.end) && (0..it.offsets.end).contains(&it.offsets.start)
+        })
+}
+
+/// Appends the compressed record and the CRC to a header.
+fn seal(header: Vec<u8>, record: &[u8], dictionary: &[u8]) -> Bytes {
+    let compress = || {
+        let mut encoder = zstd::Encoder::with_ref_prefix(header, 1, dictionary)?;
+        encoder.set_pledged_src_size(Some(record.len() as u64))?;
+        // Detects a wrong base.
+        encoder.include_checksum(true)?;
+        if !dictionary.is_empty() {
+            encoder.long_distance_matching(true)?;
+            let window_log = (dictionary.len() + record.len()).ilog2() + 1;
+            encoder.window_log(window_log.clamp(10, WINDOW_LOG_MAX))?;
+        }
+        encoder.write_all(record)?;
+        encoder.finish()
+    };
+    let mut bytes = compress().expect("compressing in memory cannot fail");
+    bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
+    bytes.into()
+}
+
+/// Verifies an object, and returns its base and its Zstandard frame.
+fn split(object: &[u8]) -> Option<(Option<CatalogId>, &[u8])> {
+    let (checked, crc) = object.split_last_chunk()?;
+    if crc_fast::crc32_iscsi(checked).to_be_bytes() != *crc {
+        return None;
+    } else if let Some(frame) = checked.strip_prefix(FULL_MAGIC) {
+        return Some((None, frame));
+    }
+    let (sequence, rest) = checked.strip_prefix(DELTA_MAGIC)?.split_first_chunk()?;
+    let (nonce, frame) = rest.split_first_chunk()?;
+    let (sequence, nonce) = (u64::from_be_bytes(*sequence), Uuid::from_bytes(*nonce));
+    Some((Some(CatalogId { sequence, nonce }), frame))
+}
+
+fn decompress(frame: &[u8], dictionary: &[u8]) -> io::Result<Vec<u8>> {
+    let mut decoder = zstd::Decoder::with_ref_prefix(frame, dictionary)?.single_frame();
+    decoder.window_log_max(REMOTE_CATALOG_BYTES_MAX.ilog2())?;
+    let mut record = Vec::new();
+    decoder
+        .take(REMOTE_CATALOG_BYTES_MAX as u64)
+        .read_to_end(&mut record)?;
+    Ok(record)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::samples::{catalog, manifest};
+
+    /// Begins the next round, in which the first `changed` partitions have new manifests.
+    fn advance(catalog: &mut Catalog, changed: usize) {
+        catalog.id.sequence += 1;
+        catalog.taken_at_ms += 30_000;
+        let now_ms = catalog.taken_at_ms;
+        for (index, it) in catalog.partitions_mut().enumerate() {
+            it.complete_at_ms = now_ms;
+            if index < changed {
+                it.manifest = manifest(0..100);
+            }
+        }
+    }
+
+    #[test]
+    fn the_size_of_a_catalog_of_10_000_partitions_follows_the_changes() {
+        let mut catalog = catalog(10_000, 0..80);
+        let (full, base) = catalog.encode(None);
+        for (changed, fraction) in [(0, 1_000), (100, 50)] {
+            advance(&mut catalog, changed);
+            let (delta, _) = catalog.encode(base.clone());
+            println!("{changed} changed: {} of {} bytes", delta.len(), full.len());
+            assert!(delta.len() < full.len() / fraction);
+            let decoded = Catalog::decode(catalog.id, &delta, &full).unwrap();
+            assert!(decoded.manifests().eq(catalog.manifests()));
+            assert_eq!(decoded.complete_at_ms(), Some(catalog.taken_at_ms));
+        }
+    }
+
+    #[test]
+    fn a_base_is_kept_until_it_is_too_old_or_too_different() {
+        let mut catalog = catalog(200, 0..80);
+        let (first, (_, base)) = (catalog.id, catalog.encode(None));
+        for (age, changed, is_kept) in [
+            (DELTAS_MAX, 0, true),
+            (DELTAS_MAX + 1, 0, false),
+            (1, 200, false),
+        ] {
+            advance(&mut catalog, changed);
+            catalog.id.sequence = first.sequence + age;
+            let (object, _) = catalog.encode(base.clone());
+            assert_eq!(Catalog::base_of(&object), is_kept.then_some(first));
+            assert_eq!(catalog.needs(first, None), is_kept);
+            assert_eq!(catalog.needs(first, Some(catalog.id)), age <= DELTAS_MAX);
+        }
+    }
+
+    #[test]
+    fn a_delta_with_a_truncated_or_wrong_base_is_corrupt() {
+        let (mut right, mut other) = (catalog(200, 0..80), catalog(200, 0..80));
+        let (full, base) = right.encode(None);
+        advance(&mut right, 1);
+        let (delta, _) = right.encode(base);
+        for base in [
+            Bytes::new(),
+            full.slice(..99),
+            delta.clone(),
+            other.encode(None).0,
+        ] {
+            assert!(Catalog::decode(right.id, &delta, &base).is_err_and(|it| it.is_damage()));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds the offset at which a point-in-time restore ends, from unordered timestamps. Pure.
+
+use std::ops::Range;
+
+use drave_metadata::restore_api::{Cause, Gap};
+use drave_protocol::batches::Batches;
+use drave_protocol::record_batch::BatchHeader;
+
+use super::CLOCK_SKEW_MS_MAX;
+
+/// Observes a log from its start. The log ends before its first batch with a later timestamp. A
+/// timestamp that is later than its own upload is wrong, and is ignored if earlier records follow.
+pub(super) struct Until {
+    ms: i64,
+    /// Begins at the end of the log, and ends after the last omitted batch that may be earlier.
+    omitted: Option<Range<i64>>,
+    /// Whether a plausible timestamp has ended the log.
+    pub is_reached: bool,
+}
+
+impl Until {
+    pub(super) fn new(ms: i64) -> Until {
+        Until {
+            ms,
+            omitted: None,
+            is_reached: false,
+        }
+    }
+
+    /// Observes the batches that end after `start`.
+    pub(super) fn observe(&mut self, batches: &[u8], start: i64, uploaded_ms: i64) {
+        for batch in Batches::of(batches).filter(|it| it.record_count() > 0) {
+            let (base, max_ms) = (batch.base_offset(), batch.timestamp_max());
+            let offsets = base.max(start)..base.saturating_add(batch.offset_count());
+            let has_first = batch.delete_horizon().is_none()
+                && BatchHeader::parse(batch.bytes).is_some_and(|it| !it.is_log_append_time());
+            if offsets.is_empty() {
+                continue;
+            } else if max_ms > self.ms {
+                self.observe_late(offsets.clone(), max_ms <= uploaded_ms + CLOCK_SKEW_MS_MAX);
+            }
+            if max_ms <= self.ms || (has_first && batch.timestamp_first() <= self.ms) {
+                self.observe_early(offsets.end);
+            }
+        }
+    }
+
+    fn observe_late(&mut self, Range { start, end }: Range<i64>, is_plausible: bool) {
+        let omitted = self.omitted.get_or_insert(start..start);
+        self.is_reached |= is_plausible;
+        if !self.is_reached {
+            omitted.end = end;
+        }
+    }
+
+    /// Observes records from before the time.
+    pub(super) fn observe_early(&mut self, end: i64) {
+        self.omitted = self
+            .end()
+            .filter(|_| self.is_reached)
+            .map(|start| start..end);
+    }
+
+    pub(super) fn end(&self) -> Option<i64> {
+        self.omitted.as_ref().map(|it| it.start)
+    }
+
+    pub(super) fn gap(&self) -> Option<Gap> {
+        let offsets = self.omitted.clone().filter(|it| !it.is_empty())?;
+        Some(Gap {
+            offsets,
+            cause: Cause::Unordered,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_omitted_batch_that_may_be_earlier_is_reported() {
+        // Each batch is early, late, or has a timestamp in the future.
+        for (batches, end, gap) in [
+            ("eee", None, None),
+            ("eelf", Some(2), None),
+            ("efeel", Some(4), None),
+            ("elelel", Some(1), Some(1..5)),
+            ("efl", Some(1), Some(1..2)),
+            ("ff", Some(0), Some(0..2)),
+        ] {
+            let mut until = Until::new(0);
+            for (offset, kind) in (0..).zip(batches.chars()) {
+                match kind {
+                    'e' => until.observe_early(offset + 1),
+                    _ => until.observe_late(offset..offset + 1, kind == 'l'),
+                }
+            }
+            assert_eq!(
+                (until.end(), until.gap().map(|it| it.offsets)),
+                (end, gap),
+                "{batches}"
+            );
+        }
+    }
+}

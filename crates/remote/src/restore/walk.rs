@@ -1,0 +1,124 @@
+//! Visits the blocks of a partition's backup in the order of their offsets.
+
+use std::ops::Range;
+
+use drave_metadata::restore_api::{Cause, Gap};
+use drave_partition::tiers::chain::Node;
+use drave_partition::tiers::manifest::Manifest;
+
+use crate::bucket::Bucket;
+use crate::error::RemoteError;
+use crate::format::Key;
+
+/// A block, or offsets that have no readable one.
+pub(super) type Part<T> = Result<T, Gap>;
+
+pub(super) struct Walk<'a> {
+    bucket: &'a Bucket,
+    /// Each with the start offset of its manifest. The next node is the last.
+    stack: Vec<(Node, i64)>,
+    /// The offsets that are left.
+    offsets: Range<i64>,
+}
+
+impl<'a> Walk<'a> {
+    /// Each of the `manifests` is used up to the start offset of the next one.
+    pub(super) fn new(
+        bucket: &'a Bucket,
+        manifests: &[&Manifest],
+        offsets: Range<i64>,
+    ) -> Walk<'a> {
+        let (mut stack, mut end) = (Vec::new(), offsets.end);
+        for manifest in manifests.iter().rev() {
+            let nodes = manifest.stable.nodes.iter().chain(&manifest.unstable.nodes);
+            for node in nodes
+                .rev()
+                .filter(|it| it.offsets.start.max(manifest.start_offset) < end)
+            {
+                let offsets = node.offsets.start..node.offsets.end.min(end);
+                stack.push((
+                    Node {
+                        offsets,
+                        ..node.clone()
+                    },
+                    manifest.start_offset,
+                ));
+            }
+            end = end.min(manifest.start_offset);
+        }
+        Walk {
+            bucket,
+            stack,
+            offsets,
+        }
+    }
+
+    /// Returns the next block, with only those offsets that no earlier part had.
+    pub(super) async fn next(&mut self) -> Result<Option<Part<Node>>, RemoteError> {
+        while let Some((node, start)) = self.stack.pop() {
+            let first = node.offsets.start.max(start);
+            if node.offsets.end <= self.offsets.start {
+                continue;
+            } else if first > self.offsets.start {
+                self.stack.push((node, start));
+                return Ok(Some(self.deleted_before(first)));
+            }
+            let offsets = self.offsets.start..node.offsets.end;
+            let rest = Node {
+                offsets,
+                ..node.clone()
+            };
+            let part = match node.level {
+                0 => Ok(rest),
+                _ => match or_gap(&rest, self.bucket.page(&node).await)? {
+                    Ok(children) => {
+                        self.stack
+                            .extend(children.into_iter().rev().map(|it| (it, start)));
+                        continue;
+                    }
+                    Err(gap) => Err(gap),
+                },
+            };
+            self.offsets.start = node.offsets.end;
+            return Ok(Some(part));
+        }
+        Ok((!self.offsets.is_empty()).then(|| self.deleted_before(self.offsets.end)))
+    }
+
+    /// Returns up to `count` parts with about `bytes`, or none at the end.
+    pub(super) async fn window(
+        &mut self,
+        count: usize,
+        mut bytes: u64,
+    ) -> Result<Vec<Part<Node>>, RemoteError> {
+        let mut parts = Vec::new();
+        while parts.len() < count
+            && bytes > 0
+            && let Some(part) = self.next().await?
+        {
+            bytes = bytes.saturating_sub(part.as_ref().map_or(0, |it| it.bytes));
+            parts.push(part);
+        }
+        Ok(parts)
+    }
+
+    /// The history lacks the records that were written and deleted between 2 catalogs.
+    fn deleted_before(&mut self, end: i64) -> Part<Node> {
+        let offsets = std::mem::replace(&mut self.offsets.start, end)..end;
+        Err(Gap {
+            offsets,
+            cause: Cause::Deleted,
+        })
+    }
+}
+
+/// Turns a missing or corrupt object into a gap. An unavailable store remains an error.
+pub(super) fn or_gap<T>(node: &Node, read: Result<T, RemoteError>) -> Result<Part<T>, RemoteError> {
+    match read {
+        Err(error) if error.is_damage() => Ok(Err(Gap {
+            offsets: node.offsets.clone(),
+            cause: Cause::Object(Key::Data(node.extent.object).to_string()),
+        })),
+        read => read.map(Ok),
+    }
+}
