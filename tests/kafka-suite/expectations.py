@@ -9,7 +9,7 @@ HEADING = "## Apache Kafka's cluster tests\n"
 
 class Failure(NamedTuple):
     reason: str
-    is_race: bool
+    passes_by_chance: bool
 
 
 def lines(name: str) -> list[str]:
@@ -29,7 +29,7 @@ def failures() -> dict[str, Failure]:
         if reason.startswith(" ") or not tests:
             raise SystemExit(f"failures.txt: a paragraph needs a reason and tests: {reason}")
         for test in tests:
-            found[test.removesuffix(" race")] = Failure(reason.replace("\n", " "), test.endswith(" race"))
+            found[test.removesuffix(" chance")] = Failure(reason.replace("\n", " "), test.endswith(" chance"))
     return found
 
 

@@ -113,7 +113,7 @@ def problems(selected: list[tuple[str, str]], results: list[Result]) -> Iterator
         listed = failures.get(result.test)
         if not result.passed and not listed:
             yield f"{result.test} failed: {result.detail[:1000]}"
-        elif result.passed and listed and not listed.is_race:
+        elif result.passed and listed and not listed.passes_by_chance:
             yield f"{result.test} passed: remove it from failures.txt"
     for name, methods in selected:
         pattern = re.compile(rf"{simple_name(name)}\.({methods})(#\d+)?")
@@ -155,7 +155,8 @@ def main() -> None:
         statuses = [runner.wait() for runner in runners]
         shutil.rmtree(work / "tmp", ignore_errors=True)
     found = [*problems(selected, results), *(f"a runner exited with status {it}" for it in statuses if it)]
-    passed = sum(result.passed for result in results)
+    by_chance = {test for test, failure in expectations.failures().items() if failure.passes_by_chance}
+    passed = sum(result.passed and result.test not in by_chance for result in results)
     summary = f"kafka-suite: {passed} of {len(results)} passed, {len(found)} unexpected; logs are in {work}"
     print(*found, summary, sep="\n")
     if found:
