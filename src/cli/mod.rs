@@ -160,11 +160,17 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Mirror(command) => return client(mirror::run(command)),
         Command::Remote(command) => return client(remote::run(command)),
         Command::Doctor(args) => return client(doctor::run(args)),
-        Command::Server(args) => return server::run(args),
+        Command::Server(args) => {
+            close_new_files_to_others();
+            return server::run(args);
+        }
         Command::Config(command) => config::run(command),
         Command::Up(args) => client(up::up(args)),
         Command::Down(args) => client(up::down(args)),
-        Command::Recover(args) => recover::run(args),
+        Command::Recover(args) => {
+            close_new_files_to_others();
+            recover::run(args)
+        }
         Command::Topic(command) => client(topic::run(command)),
         Command::Produce(args) => client(produce::run(args)),
         Command::Consume(args) => client(consume::run(args)),
@@ -188,6 +194,14 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         }
     };
     outcome.map(|()| ExitCode::SUCCESS)
+}
+
+/// A data directory holds records and credentials. The umask also covers RocksDB's files, and a
+/// volume whose root the broker does not own.
+fn close_new_files_to_others() {
+    use rustix::fs::Mode;
+    use rustix::process::umask;
+    umask(umask(Mode::RWXO) | Mode::RWXO);
 }
 
 /// Whether the reader of standard output has closed it, as in `drave consume … | head`.

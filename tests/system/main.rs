@@ -33,6 +33,7 @@ mod follower_fetch;
 mod forming;
 mod full_disk;
 mod growth;
+mod hardening;
 mod java_members;
 mod lag;
 mod listeners;

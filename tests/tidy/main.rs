@@ -134,6 +134,17 @@ fn crates_keep_to_their_layers() {
     }
 }
 
+/// The workspace's lints forbid `unsafe`.
+#[test]
+fn only_the_bindings_to_aws_lc_have_their_own_lints() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
+    for folder in fs::read_dir(crates).expect("the crates").flatten() {
+        let manifest = fs::read_to_string(folder.path().join("Cargo.toml")).expect("a manifest");
+        let inherits = manifest.contains("[lints]\nworkspace = true");
+        assert_eq!(inherits, folder.file_name() != "x509", "{folder:?}");
+    }
+}
+
 #[test]
 fn no_modules_use_each_other_in_a_circle() {
     for folder in BROKER.into_iter().chain(LIBRARIES) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use drave_base::limits::DENIALS_REMEMBERED_MAX;
@@ -63,6 +63,9 @@ pub fn broker_principal(id: u32) -> Arc<str> {
 /// Authorizes operations against the ACLs in the newest metadata image.
 pub struct Authorizer {
     mode: AuthorizerMode,
+    is_configured: bool,
+    caught_up: Once,
+    announced: Once,
     /// Type and name, as `User:alice`.
     super_users: BTreeSet<String>,
     /// Whether everybody may do everything to resources without ACLs.
@@ -82,6 +85,9 @@ impl Authorizer {
         let super_users = super_users.map(str::to_owned);
         Authorizer {
             mode: mode_of(config),
+            is_configured: config.authorizer.is_some(),
+            caught_up: Once::new(),
+            announced: Once::new(),
             super_users: super_users.chain([format!("User:{ADMIN}")]).collect(),
             allows_without_acls: config.allow_everyone_if_no_acl_found,
             creates_topics: config.auto_create_topics_enable,
@@ -97,9 +103,40 @@ impl Authorizer {
         Authorizer { audit, ..self }
     }
 
-    /// The configured enforcement mode.
+    /// The mode in effect, which is never `Auto`.
     pub fn mode(&self) -> AuthorizerMode {
-        self.mode
+        match self.mode {
+            AuthorizerMode::Auto if self.image.borrow().acls.len() == 0 => AuthorizerMode::Off,
+            AuthorizerMode::Auto => {
+                self.announced.call_once(|| {
+                    warn!("enforcing the cluster's stored ACLs: set authorizer to on, or to off to ignore them");
+                });
+                AuthorizerMode::On
+            }
+            mode => mode,
+        }
+    }
+
+    /// Whether a broker that has just started holds back clients until it has the current ACLs. A
+    /// broker with neither ACLs nor authorization settings stays available without a controller.
+    pub fn needs_current_acls(&self) -> bool {
+        self.is_configured || !self.is_open()
+    }
+
+    /// Whether requests need no checks at all. `has_caught_up` tells whether the image has all ACLs
+    /// from before this broker started, and is called only until it does.
+    pub fn allows_everything(&self, has_caught_up: impl FnOnce() -> bool) -> bool {
+        if self.mode == AuthorizerMode::Auto && !self.caught_up.is_completed() {
+            if !has_caught_up() {
+                return false;
+            }
+            self.caught_up.call_once(|| ());
+        }
+        self.is_open()
+    }
+
+    fn is_open(&self) -> bool {
+        self.mode() == AuthorizerMode::Off
     }
 
     /// Requests that were denied, or would have been.
@@ -112,7 +149,8 @@ impl Authorizer {
         self.rights_with(principal, host, Roles::default())
     }
 
-    /// The permissions of a client that has roles from an identity provider.
+    /// The permissions of a client that has roles from an identity provider. In mode `Auto`, ACLs
+    /// that arrive later apply too, because a broker that has just started may lack them.
     pub fn rights_with(
         self: &Arc<Self>,
         principal: Arc<str>,
@@ -142,6 +180,9 @@ impl Authorizer {
         resource: Resource<'_>,
         is_asked: bool,
     ) -> bool {
+        if self.is_open() {
+            return true;
+        }
         let image = self.image.borrow();
         let roles = image.roles.of(&subject.principal);
         let answer = (image.acls).decide(subject, roles, operation, resource.name());
@@ -260,6 +301,9 @@ impl Permissions {
         else {
             return true;
         };
+        if authorizer.is_open() {
+            return true;
+        }
         let image = authorizer.image.borrow();
         let roles = image.roles.of(&subject.principal);
         authorizer.mode == AuthorizerMode::Audit
@@ -423,6 +467,21 @@ mod tests {
     const BILLS: Resource<'_> = Resource::Topic("bills");
 
     #[test]
+    fn stored_acls_are_enforced_unless_the_operator_turns_them_off() {
+        use AuthorizerMode::{Auto, Off};
+        for (setting, is_open) in [(None, false), (Some(Auto), false), (Some(Off), true)] {
+            let authorizer = authorizer(Off, |config| config.authorizer = setting);
+            assert!(rights(&authorizer, "alice").may(Operation::Read, ORDERS));
+            assert_eq!(
+                rights(&authorizer, "bob").may(Operation::Read, ORDERS),
+                is_open
+            );
+        }
+        let without_acls = Authorizer::new(&Config::default(), watch::channel(Arc::default()).1);
+        assert_eq!(without_acls.mode(), Off);
+    }
+
+    #[test]
     fn what_no_acl_allows_is_denied_to_all_but_super_users() {
         let authorizer = authorizer(AuthorizerMode::On, |config| {
             config.super_users = Some("User:root; User:bob".to_owned());
@@ -450,8 +509,8 @@ mod tests {
                 ..Config::default()
             })
         };
-        assert_eq!(mode(ClientAuth::None), AuthorizerMode::Off);
-        assert_eq!(mode(ClientAuth::Requested), AuthorizerMode::Off);
+        assert_eq!(mode(ClientAuth::None), AuthorizerMode::Auto);
+        assert_eq!(mode(ClientAuth::Requested), AuthorizerMode::Auto);
         assert_eq!(mode(ClientAuth::Required), AuthorizerMode::On);
     }
 

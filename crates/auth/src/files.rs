@@ -25,9 +25,28 @@ pub fn check_private(path: &Path) -> anyhow::Result<()> {
         .mode();
     ensure!(
         mode & 0o004 == 0,
-        "{shown} is world-readable: run chmod 600 {shown}"
+        "{shown} is world-readable: {}",
+        remedy(path)
     );
     Ok(())
+}
+
+/// Kubernetes mounts a secret read-only, with a link named `..data` beside its files. A mount with
+/// `subPath` has no link, and shows only in the mount table.
+fn remedy(path: &Path) -> String {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let is_sub_path = |line: &str| {
+        let mut fields = line.split(' ').skip(3);
+        fields.next().is_some_and(|root| root.contains("/..20"))
+            && fields.next().is_some_and(|point| path.starts_with(point))
+    };
+    if path.ancestors().any(|it| it.join("..data").is_symlink()) || mounts.lines().any(is_sub_path)
+    {
+        "set defaultMode: 0440 on the Kubernetes volume, and fsGroup in the pod's securityContext"
+            .to_owned()
+    } else {
+        format!("run chmod 600 {}", path.display())
+    }
 }
 
 /// Reads a keystore. It may be world-readable only if a password protects the key, which is how
@@ -117,4 +136,27 @@ pub(crate) async fn follow(
     reread: impl Fn() + Send + Sync + 'static,
 ) {
     Watched::new(files).follow(interval, reread).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn the_advice_for_a_kubernetes_secret_is_default_mode() {
+        let volume = tempfile::tempdir().unwrap();
+        let path = |name| volume.path().join(name);
+        fs::create_dir(path("..2026")).unwrap();
+        fs::write(path("..2026/key"), "").unwrap();
+        fs::set_permissions(path("..2026/key"), fs::Permissions::from_mode(0o644)).unwrap();
+        symlink("..2026", path("..data")).unwrap();
+        symlink("..data/key", path("key")).unwrap();
+        let error = check_private(&path("key")).unwrap_err().to_string();
+        assert!(
+            error.contains("defaultMode") && !error.contains("chmod"),
+            "{error}"
+        );
+    }
 }

@@ -5,6 +5,7 @@
 #[cfg(feature = "simulation")]
 extern crate drave_simulation as tokio;
 
+pub mod config_providers;
 #[cfg(test)]
 #[path = "../../../tests/corpus/mod.rs"]
 mod corpus;

@@ -99,6 +99,8 @@ pub const REMOTE_CATALOG_BASE_BYTES_MIN: usize = scaled!(16 * KIB, KIB);
 pub const RESTORE_GAPS_MAX: usize = 32;
 /// The JSON objects of a bucket, a credentials file, or a request about remote storage.
 pub const REMOTE_TEXT_BYTES_MAX: usize = 64 * KIB;
+/// The read buffer of an outgoing HTTP connection.
+pub const HTTP_CLIENT_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Mirrors of a cluster.
 pub const MIRRORS_MAX: usize = 16;

@@ -16,6 +16,7 @@ pub mod dead_letters;
 pub(crate) mod diagnostics;
 pub mod disk_reports;
 pub mod envelope;
+mod exposure;
 mod faults;
 pub mod handlers;
 pub mod http_server;

@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use drave_auth::client_properties::{self, Properties};
+use drave_base::config_providers;
 use drave_base::java_properties::{self, ParseError, Property};
 use drave_client::Security;
 use drave_metadata::state::mirrors::Credentials;
-
-use super::config_providers;
 
 /// Settings that only librdkafka has. Its files have no escapes, so a backslash in them is literal.
 const LITERAL_KEYS: [&str; 7] = [
@@ -65,7 +64,8 @@ fn load(file: &str) -> Result<Properties, String> {
 
 fn resolve(settings: &Properties, name: &str) -> anyhow::Result<String> {
     let variable = |name: &str| std::env::var(name).ok();
-    Ok(config_providers::resolve(settings, name, &variable)?)
+    let value = settings.get(name).map_or("", String::as_str);
+    Ok(config_providers::resolve(settings, value, &variable)?)
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ pub mod cert;
 pub mod cluster;
 mod command_config;
 pub mod config;
-mod config_providers;
 mod configs;
 mod connect;
 pub mod consume;

@@ -1,6 +1,8 @@
 //! The remote storage of a local cluster. Its URL is kept with the cluster's data, because tiered
 //! records would be unreadable after a start without it.
 
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -53,7 +55,10 @@ pub(crate) async fn set(
     let (config, _) = Config::load(file.as_deref(), &overrides)?;
 
     if let (Location::Directory(path), None) = (&location, &before) {
-        std::fs::create_dir_all(path)
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o770)
+            .create(path)
             .with_context(|| format!("cannot create {}", path.display()))?;
     }
     let is_used = probe(url, &config)

@@ -4,8 +4,10 @@
 //! `DATA/cluster.json` lists the running processes with their start times, so that a reused process
 //! id is detected.
 
+use std::fs::DirBuilder;
 use std::fs::{File, OpenOptions};
 use std::net::TcpListener;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -288,7 +290,11 @@ impl Plan {
     pub(crate) fn start(&self, node: u32) -> anyhow::Result<(Process, Child)> {
         let home = self.directory.0.join(format!("node-{node}"));
         let data = home.join("data");
-        std::fs::create_dir_all(&data).with_context(|| format!("{}", data.display()))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o770)
+            .create(&data)
+            .with_context(|| format!("{}", data.display()))?;
         let log = open_log(&self.directory.log(node))?;
         let peers = (1..=self.nodes).map(|node| format!("{node}@127.0.0.1:{}", self.port(node, 1)));
         let executable = std::env::current_exe().context("cannot locate the drave binary")?;

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::connection::Connection;
 use super::error::{ClientError, check, check_topic};
-use super::login::log_in;
+use super::login::{AUTHENTICATION_FAILED, log_in};
 use super::security::Security;
 use super::waits::{Wait, Waits};
 
@@ -232,10 +232,18 @@ impl Cluster {
         addresses.rotate_left(first);
         // Connecting to a dead broker takes until the timeout: use open connections first.
         addresses.sort_by_key(|address| !self.is_connected(address));
-        let mut failure = None;
+        let (mut failure, started) = (None, tokio::time::Instant::now());
         for address in &addresses {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
+                // Another broker may already know a new user, but each one delays its refusal.
+                Err(error) if error.code() == Some(AUTHENTICATION_FAILED) => {
+                    failure = Some(error);
+                    if started.elapsed() > CONNECT_TIMEOUT {
+                        self.prefer_another_broker();
+                        break;
+                    }
+                }
                 Err(error) => failure = failure.or(Some(error)),
             }
         }

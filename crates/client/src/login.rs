@@ -12,7 +12,9 @@ use super::scram::Exchange;
 use super::security::{Account, Bearer, Sasl, SaslMechanism};
 
 /// Kafka's SASL_AUTHENTICATION_FAILED.
-const AUTHENTICATION_FAILED: i16 = 58;
+pub(super) const AUTHENTICATION_FAILED: i16 = 58;
+/// After repeated failures, a broker delays its refusal by up to this time.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Authenticates a new connection.
 pub(super) async fn log_in(
@@ -100,7 +102,8 @@ impl Login<'_> {
 
     async fn step(&self, message: String) -> Result<Bytes, ClientError> {
         let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into());
-        let answer = self.connection.call(&request, self.timeout).await?;
+        let timeout = self.timeout + REFUSAL_DELAY_MAX;
+        let answer = self.connection.call(&request, timeout).await?;
         let message = answer.error_message.as_ref().map(|it| it.as_str());
         check(answer.error_code, || self.about(), message)?;
         if let Ok(lifetime_ms @ 1..) = u64::try_from(answer.session_lifetime_ms) {

@@ -10,7 +10,15 @@ use super::{Overrides, SETTINGS};
 /// Returns the TOML text, whose comments list what was left out, and the same findings as a report.
 pub fn convert(path: &Path) -> Result<(String, Report), ConfigError> {
     let entries = sources::properties_file(path).map_err(ConfigError::new)?;
-    let draft = assemble(entries, &Overrides::default());
+    // Placeholders can name variables, but the result must not depend on drave's own.
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .filter(|(name, _)| !name.starts_with("DRAVE_"));
+    let overrides = Overrides {
+        variables: variables.collect(),
+        ..Overrides::default()
+    };
+    let draft = assemble(entries, &overrides);
     let mut report = draft.report;
     let mut applied: Vec<_> = draft.applied.into_iter().collect();
     let position = |key: &str| SETTINGS.iter().position(|setting| setting.key == key);

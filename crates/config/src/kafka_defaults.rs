@@ -92,9 +92,10 @@ pub(crate) fn complete_authorizer(draft: &mut Draft) {
     let implied_by = IMPLY_ACLS.into_iter().find(|key| draft.has(key));
     let warning = match implied_by {
         None if by_kafka => {
-            draft.derive("authorizer", Some(AuthorizerMode::Off).show());
+            draft.derive("authorizer", Some(AuthorizerMode::Auto).show());
             "authorizer.class.name is not set: as in Kafka, every client that connects has all \
-             permissions. To enforce ACLs, set it and super.users"
+             permissions, unless the cluster already has ACLs. To enforce ACLs, set it and \
+             super.users"
                 .to_owned()
         }
         Some(key) if by_kafka || draft.applied.get("listeners").is_some_and(is_kafkas) => format!(

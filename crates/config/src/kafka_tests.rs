@@ -79,11 +79,11 @@ fn each_class_has_its_own_outcome() {
         "line 4: replica.selector.class is ignored",
         "unclean.leader.election.enable is ignored",
         "vendor.feature is not a known setting",
+        "metadata.log.dir is ignored",
     ];
     assert_messages(&report.warnings, &warnings);
     let errors = [
         "create.topic.policy.class.name is not supported",
-        "metadata.log.dir is not supported",
         "authorizer.class.name is not supported",
         "principal.builder.class is not supported",
         "Set connections.max.reauth.ms for the broker",
@@ -118,6 +118,30 @@ fn no_message_and_no_conversion_contains_a_secret() {
             let report = format!("{:?}", setup.report());
             assert!(!report.contains("hunter2"), "{report}");
         }
+    }
+}
+
+#[test]
+fn config_providers_are_resolved_and_refused_only_where_a_value_is_needed() {
+    let setup = |rack| {
+        container(&[
+            ("KAFKA_CONFIG_PROVIDERS", "my-env,vault"),
+            (
+                "KAFKA_CONFIG_PROVIDERS_MY___ENV_CLASS",
+                "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+            ),
+            ("KAFKA_CONFIG_PROVIDERS_VAULT_CLASS", "a.B"),
+            ("KAFKA_NUM_IO_THREADS", "${vault:a:b}"),
+            ("KAFKA_BROKER_RACK", rack),
+            ("ZONE", "east"),
+        ])
+    };
+    assert_eq!(setup("${my-env:ZONE}-1").config().rack.unwrap(), "east-1");
+    for rack in ["${vault:a:b}", "${my-env:OTHER}"] {
+        assert_messages(
+            &setup(rack).report().errors,
+            &["KAFKA_BROKER_RACK cannot be resolved"],
+        );
     }
 }
 
@@ -226,7 +250,7 @@ fn acls_are_off_as_in_kafka_unless_a_setting_relies_on_them() {
         (
             "PATH",
             "/bin",
-            AuthorizerMode::Off,
+            AuthorizerMode::Auto,
             &["has all permissions"][..],
         ),
         (

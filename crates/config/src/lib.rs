@@ -25,6 +25,7 @@ mod load;
 mod membership;
 pub mod memory;
 mod overrides;
+mod placeholders;
 pub mod principal_rules;
 pub mod protocol;
 #[cfg(test)]
@@ -235,7 +236,8 @@ settings! {
     /// for a nested claim.
     "sasl.oauthbearer.roles.claim.name" sasl_oauthbearer_roles_claim_name: Option<String> = None;
     /// ACL enforcement: on, off, or audit (allow every request, and log those that ACLs would
-    /// deny); default: on if a listener authenticates its clients.
+    /// deny); auto enforces them while any exist; default: on if a listener authenticates its
+    /// clients, otherwise auto.
     "authorizer" authorizer: Option<AuthorizerMode> = None;
     /// Superusers besides admin, to whom ACLs do not apply: User:NAME, separated by semicolons.
     "super.users" super_users: Option<String> = None;

@@ -3,10 +3,12 @@
 
 use std::path::Path;
 
+use drave_base::http_client::Proxies;
+
 use super::draft::Draft;
 use super::report::{ConfigError, Report};
 use super::sources::{self, Entry, Source};
-use super::{Config, Overrides, canonical, kafka_defaults, listeners, membership};
+use super::{Config, Overrides, canonical, kafka_defaults, listeners, membership, placeholders};
 
 impl Config {
     /// Reads and validates the configuration. The report has the warnings.
@@ -50,6 +52,12 @@ pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft 
     }
     entries.extend(sources::drave_variables(&overrides.variables));
     entries.extend(overrides.flags.iter().cloned());
+    let variable = |name: &str| {
+        let found = overrides.variables.iter().find(|it| it.0 == name);
+        found.map(|(_, value)| value.clone())
+    };
+    let mut errors = placeholders::resolve(&mut entries, &variable);
+    errors.extend(Proxies::of(&variable).err().map(|it| it.to_string()));
     let is_single_replica = (entries.iter())
         .filter(|it| canonical(&it.key) == "offsets_topic_replication_factor")
         .max_by_key(|it| it.source)
@@ -57,6 +65,7 @@ pub(crate) fn assemble(mut entries: Vec<Entry>, overrides: &Overrides) -> Draft 
 
     let root = container.map_or("/".into(), |container| container.root.clone());
     let mut draft = Draft::new(entries, root);
+    draft.report.errors.append(&mut errors);
     kafka_defaults::complete_listeners(&mut draft, has_properties, container.is_some());
     if let Some(container) = container {
         container.complete(&mut draft);
@@ -99,8 +108,10 @@ fn check_data(draft: &mut Draft) {
     if let Some(entry) = draft.checked("metadata.log.dir")
         && Path::new(&entry.value) != data
     {
-        let text = "is not supported: the metadata is stored in the data directory. Remove the \
-                    setting";
-        draft.refuse(&entry, text);
+        let text = format!(
+            "is ignored: the metadata is stored with the records, in {}",
+            data.display()
+        );
+        draft.warn(&entry, &text);
     }
 }

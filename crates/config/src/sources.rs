@@ -186,13 +186,14 @@ pub(crate) fn drave_variables(variables: &[(String, String)]) -> Vec<Entry> {
 /// Set when the broker restarts itself because of corruption: describes it to the new process.
 pub const DAMAGE_FOUND: &str = "DRAVE_DAMAGE_FOUND";
 
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 7] = [
     "DRAVE_CONFIG",
     "DRAVE_CONFIG_ERROR_STATUS",
     "DRAVE_BOOTSTRAP",
     "DRAVE_COMMAND_CONFIG",
     "DRAVE_PROFILE",
     DAMAGE_FOUND,
+    drave_base::http_client::PROXY_VARIABLE,
 ];
 
 fn variable(name: &str, key: &str, value: &str, source: Source) -> Entry {

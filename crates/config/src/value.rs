@@ -117,13 +117,16 @@ pub enum AuthorizerMode {
     Audit,
     /// What no ACL allows is denied.
     On,
+    /// `On` while the cluster has ACLs, and otherwise `Off`.
+    Auto,
 }
 
 impl AuthorizerMode {
-    const ALL: [(AuthorizerMode, &str); 3] = [
+    const ALL: [(AuthorizerMode, &str); 4] = [
         (AuthorizerMode::Off, "off"),
         (AuthorizerMode::Audit, "audit"),
         (AuthorizerMode::On, "on"),
+        (AuthorizerMode::Auto, "auto"),
     ];
 }
 
@@ -190,7 +193,7 @@ impl Value for Option<AuthorizerMode> {
         }
         let mut all = AuthorizerMode::ALL.into_iter();
         let found = all.find(|(_, name)| name.eq_ignore_ascii_case(text));
-        let expected = "on, off or audit is expected";
+        let expected = "auto, on, off or audit is expected";
         found
             .map(|(it, _)| Some(it))
             .ok_or_else(|| expected.to_owned())

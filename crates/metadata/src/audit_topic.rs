@@ -27,7 +27,7 @@ const RETENTION_BYTES_MIN: i64 = 64 << 20;
 
 /// Whether the audit log is enabled. By default it is if `authorizer` is `on` or `audit`.
 pub fn is_on(config: &Config) -> bool {
-    let default = || mode_of(config) != AuthorizerMode::Off;
+    let default = || matches!(mode_of(config), AuthorizerMode::On | AuthorizerMode::Audit);
     config.audit_topic_enable.unwrap_or_else(default)
 }
 

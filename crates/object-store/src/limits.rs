@@ -4,8 +4,6 @@ use crate::threads::THREADS_MAX;
 
 /// A page of a listing, or the response of a token service.
 pub(crate) const PAGE_BYTES_MAX: usize = 16 << 20;
-/// The read buffer of a connection.
-pub(crate) const CONNECTION_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Leaves connections for uploads and deletions while all of a broker's downloads are running.
 const CONNECTIONS_MAX: usize = 96;
 

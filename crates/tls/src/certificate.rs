@@ -1,54 +1,41 @@
 //! A parsed X.509 certificate, and the checks that need no other certificate.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use drave_x509::{AlternativeName, Extension, Purpose};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use x509_parser::certificate::X509CertificateParser;
-use x509_parser::nom::Parser;
-use x509_parser::x509::X509Version;
 
-use crate::der::{self, BIT_STRING, BOOLEAN, Element, Malformed, OCTET_STRING};
-use crate::names::{COMMON_NAME, Constraints, DistinguishedName, EMAIL_ADDRESS, Name};
-use crate::purpose::Purpose;
+use crate::der::{self, BIT_STRING, Element, Malformed, OCTET_STRING};
 use crate::refusal::{Reason, Refusal, printable};
-use crate::signature::{PublicKey, Signed};
-use crate::subject;
+use crate::signature::{self, PublicKey};
+use crate::subject::Subject;
 
-/// Bits in the first byte of keyUsage.
-const DIGITAL_SIGNATURE: u8 = 0x80;
-const KEY_CERT_SIGN: u8 = 0x04;
-const ANY_EXTENDED_KEY_USAGE: &str = "2.5.29.37.0";
+const SUBJECT_KEY_IDENTIFIER: &str = "2.5.29.14";
+const NAME_CONSTRAINTS: &str = "2.5.29.30";
+const NETSCAPE_TYPE: &str = "2.16.840.1.113730.1.1";
+/// The tag of a GeneralName.
+const DNS_NAME: u8 = 0x82;
 
-/// An X.509 certificate. Parsing does not validate it.
+/// An X.509 certificate, as the validator parses it. Parsing does not validate it.
 #[derive(Clone, Debug)]
 pub struct Certificate {
     pub(crate) der: CertificateDer<'static>,
-    pub(crate) signed: Signed,
+    pub(crate) x509: Arc<drave_x509::Certificate>,
     pub(crate) key: PublicKey,
-    pub(crate) serial: Vec<u8>,
-    pub(crate) subject: DistinguishedName,
-    pub(crate) issuer: DistinguishedName,
-    pub(crate) subject_der: Vec<u8>,
-    pub(crate) issuer_der: Vec<u8>,
+    pub(crate) has_strong_signature: bool,
+    pub(crate) name: Subject,
     subject_text: String,
     pub(crate) issuer_text: String,
     not_before_s: i64,
     not_after_s: i64,
-    pub(crate) is_version_1: bool,
-    pub(crate) extensions: Extensions,
+    alternative_names: Vec<AlternativeName>,
+    extensions: BTreeMap<String, Extension>,
 }
 
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Extensions {
-    is_ca: bool,
-    pub path_length_max: Option<u32>,
-    key_usage: Option<u8>,
-    extended_key_usage: Option<Vec<String>>,
-    alternative_names: Vec<Name>,
-    pub constraints: Option<Constraints>,
-    pub key_id: Option<Vec<u8>>,
-    /// The OID of a critical extension that is not enforced here.
-    unsupported: Option<String>,
+/// Seconds since 1970.
+pub(crate) fn seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }
 
 impl Certificate {
@@ -61,39 +48,30 @@ impl Certificate {
     }
 
     fn decode(der: &[u8]) -> Result<Certificate, Malformed> {
-        let signed = Signed::parse(der)?;
-        let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
-        let (_, parsed) = parser.parse(der).map_err(|_| Malformed)?;
-        let (mut extensions, mut seen) = (Extensions::default(), BTreeSet::new());
-        for extension in parsed.extensions() {
-            let oid = der::dotted(extension.oid.as_bytes())?;
-            if parsed.version() != X509Version::V3 || !seen.insert(oid.clone()) {
+        let x509 = drave_x509::Certificate::parse(der).ok_or(Malformed)?;
+        let mut extensions = BTreeMap::new();
+        for extension in x509.extensions() {
+            if extensions
+                .insert(der::dotted(&extension.oid)?, extension)
+                .is_some()
+            {
                 return Err(Malformed);
             }
-            if !extensions.add(&oid, extension.value)? && extension.critical {
-                extensions.unsupported = Some(oid);
-            }
         }
-        // x509-parser silently drops the rest of a name at the first part that is not DER.
-        let name = DistinguishedName::parse(parsed.subject().as_raw())?;
-        if name.attribute_count() != parsed.subject().iter_attributes().count() {
-            return Err(Malformed);
-        }
+        let name = Subject::of(x509.subject())?;
+        let (not_before_s, not_after_s) = x509.validity_s().ok_or(Malformed)?;
         Ok(Certificate {
             der: der.to_vec().into(),
-            signed,
-            key: PublicKey::parse(parsed.public_key().raw)?,
-            serial: der::magnitude(parsed.raw_serial()),
-            subject: name,
-            issuer: DistinguishedName::parse(parsed.issuer().as_raw())?,
-            subject_der: parsed.subject().as_raw().to_vec(),
-            issuer_der: parsed.issuer().as_raw().to_vec(),
-            subject_text: subject::text(parsed.subject()),
-            issuer_text: subject::text(parsed.issuer()),
-            not_before_s: parsed.validity().not_before.timestamp(),
-            not_after_s: parsed.validity().not_after.timestamp(),
-            is_version_1: parsed.version() == X509Version::V1,
+            key: PublicKey::parse(&x509.public_key().ok_or(Malformed)?)?,
+            has_strong_signature: signature::is_strong(der)?,
+            subject_text: name.text(),
+            name,
+            issuer_text: Subject::of(x509.issuer())?.text(),
+            not_before_s,
+            not_after_s,
+            alternative_names: x509.alternative_names(),
             extensions,
+            x509: Arc::new(x509),
         })
     }
 
@@ -114,16 +92,16 @@ impl Certificate {
 
     /// The URIs among the subject alternative names.
     pub fn uris(&self) -> impl Iterator<Item = &str> {
-        let names = self.extensions.alternative_names.iter();
+        let names = self.alternative_names.iter();
         names.filter_map(|name| match name {
-            Name::Uri(uri) => Some(uri.as_str()),
+            AlternativeName::Uri(uri) => Some(uri.as_str()),
             _ => None,
         })
     }
 
     /// Checks that `now` is within the validity period.
     pub fn check_validity(&self, now: UnixTime) -> Result<(), Refusal> {
-        let now_s = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let now_s = seconds(now);
         if now_s > self.not_after_s {
             return Err(self.refusal(Reason::Expired(self.not_after_s)));
         }
@@ -135,24 +113,60 @@ impl Certificate {
 
     /// Checks that the key may authenticate this end of a TLS connection.
     pub fn check_purpose(&self, purpose: Purpose) -> Result<(), Refusal> {
-        if !self.has_key_usage(DIGITAL_SIGNATURE) {
-            return Err(self.refusal(Reason::NoDigitalSignature));
-        }
-        self.check_extended_key_usage(purpose)
+        let bit = match purpose {
+            Purpose::Client => 0x80,
+            Purpose::Server => 0x40,
+        };
+        let has_bit = |value| {
+            let bits = Element::parse(value).and_then(|it| it.expect(BIT_STRING));
+            matches!(bits, Ok([_, first, ..]) if first & bit != 0)
+        };
+        Err(self.refusal(if self.x509.has_invalid_extension() {
+            Reason::Malformed
+        } else if !self.x509.allows_signatures() {
+            Reason::NoDigitalSignature
+        } else if !purpose.is_among_usages_of(&self.x509) {
+            Reason::WrongPurpose(purpose)
+        } else if !self.extension(NETSCAPE_TYPE).is_none_or(has_bit) {
+            Reason::NetscapeType(purpose)
+        } else {
+            return Ok(());
+        }))
     }
 
     /// Checks that the certificate is for `host`. As in Java and OpenSSL, the common name applies
     /// if there is no DNS name among the subject alternative names.
     pub fn check_host(&self, host: &str) -> Result<(), Refusal> {
-        self.check_host_among(self.common_name_as_host(), host)
+        self.check_host_with(host, true)
     }
 
-    pub(crate) fn check_host_among(&self, more: Option<Name>, host: &str) -> Result<(), Refusal> {
-        let names = || self.extensions.alternative_names.iter().chain(&more);
-        if names().any(|name| name.is_for(host)) {
+    pub(crate) fn check_host_with(
+        &self,
+        host: &str,
+        allows_common_name: bool,
+    ) -> Result<(), Refusal> {
+        let relative = host.strip_suffix('.').unwrap_or(host);
+        let names = || self.alternative_names.iter();
+        let has_dns_name = names().any(|it| matches!(it, AlternativeName::Dns(_)));
+        let common_name = self.name.common_names().last();
+        let common_name = common_name.filter(|_| allows_common_name && !has_dns_name);
+        // AWS-LC tries every common name, and Java only the most specific one.
+        let is_only = self.name.common_names().count() == 1;
+        let applies = common_name.is_some_and(|it| is_only || it.eq_ignore_ascii_case(relative));
+        let is_for = |name: &str| self.x509.is_for_host(name, applies);
+        // Exception `underscore`. AWS-LC compares a wildcard with such a host only literally.
+        let wildcard = relative.split_once('.').filter(|(label, domain)| {
+            relative.contains('_') && !label.is_empty() && domain.contains('.')
+        });
+        if is_for(relative) || wildcard.is_some_and(|(_, domain)| is_for(&format!("*.{domain}"))) {
             return Ok(());
         }
-        let certified: Vec<_> = names().filter_map(Name::host).collect();
+        let certified = names().filter_map(|name| match name {
+            AlternativeName::Dns(name) => Some(name.clone()),
+            AlternativeName::Ip(address) => Some(address.to_string()),
+            AlternativeName::Uri(_) => None,
+        });
+        let certified: Vec<_> = certified.chain(common_name.map(str::to_owned)).collect();
         Err(self.refusal(Reason::WrongHost {
             host: host.to_owned(),
             certified: match &certified[..] {
@@ -162,59 +176,65 @@ impl Certificate {
         }))
     }
 
-    pub(crate) fn common_name_as_host(&self) -> Option<Name> {
-        let mut names = self.extensions.alternative_names.iter();
-        if names.any(|name| matches!(name, Name::Dns(_))) {
-            return None;
-        }
-        let name = self.subject.values(COMMON_NAME).last()?;
-        Some(Name::Dns(name.to_owned()))
+    fn extension(&self, oid: &str) -> Option<&[u8]> {
+        self.extensions.get(oid).map(|it| &it.value[..])
     }
 
-    /// The names that the constraints of its issuers apply to.
-    pub(crate) fn constrained_names(&self) -> Vec<Name> {
-        let mut names = self.extensions.alternative_names.clone();
-        let addresses = self.subject.values(EMAIL_ADDRESS);
-        names.extend(addresses.map(|it| Name::Email(it.to_owned())));
-        if !self.subject.is_empty() {
-            names.push(Name::Directory(self.subject.clone()));
-        }
-        names
+    pub(crate) fn key_id(&self) -> Option<&[u8]> {
+        let id = Element::parse(self.extension(SUBJECT_KEY_IDENTIFIER)?);
+        id.and_then(|it| it.expect(OCTET_STRING)).ok()
     }
 
-    pub(crate) fn check_extended_key_usage(&self, purpose: Purpose) -> Result<(), Refusal> {
-        let allows = |oid: &String| oid == purpose.oid() || oid == ANY_EXTENDED_KEY_USAGE;
-        match &self.extensions.extended_key_usage {
-            Some(oids) if !oids.iter().any(allows) => {
-                Err(self.refusal(Reason::WrongPurpose(purpose)))
+    pub(crate) fn has_name_constraints(&self) -> bool {
+        self.extension(NAME_CONSTRAINTS).is_some()
+    }
+
+    pub(crate) fn has_dns_constraints(&self) -> bool {
+        let search = |value| {
+            let mut subtrees = Vec::new();
+            for list in Element::parse(value)?.children()? {
+                subtrees.extend(list.children()?);
             }
-            _ => Ok(()),
-        }
+            Ok::<_, Malformed>(
+                subtrees
+                    .iter()
+                    .any(|it| it.content.starts_with(&[DNS_NAME])),
+            )
+        };
+        self.extension(NAME_CONSTRAINTS)
+            .is_some_and(|it| search(it).unwrap_or(true))
     }
 
-    pub(crate) fn check_extensions(&self) -> Result<(), Refusal> {
-        match &self.extensions.unsupported {
-            Some(oid) => Err(self.refusal(Reason::CriticalExtension(oid.clone()))),
-            None => Ok(()),
-        }
+    /// The OID of a critical extension that the validator does not know.
+    pub(crate) fn unsupported_extension(&self) -> String {
+        let found = self.extensions.iter().find(|(_, it)| it.is_unsupported);
+        found.map(|(oid, _)| oid.clone()).unwrap_or_default()
     }
 
-    /// Whether its extensions allow it to issue certificates.
-    pub(crate) fn is_ca(&self) -> bool {
-        self.extensions.is_ca && self.has_key_usage(KEY_CERT_SIGN)
+    pub(crate) fn has_issuer_name_of(&self, ca: &Certificate) -> bool {
+        self.x509.issuer() == ca.x509.subject()
     }
 
-    pub(crate) fn is_self_issued(&self) -> bool {
-        self.subject == self.issuer
+    /// A signature that cannot be verified here, such as one with MD5, is given the benefit of the
+    /// doubt. Not for decisions to trust.
+    pub(crate) fn seems_issued_by(&self, ca: &Certificate) -> bool {
+        let is_verifiable = self.has_strong_signature && ca.key.is_supported();
+        self.has_issuer_name_of(ca) && (!is_verifiable || self.x509.is_signed_by(&ca.x509))
     }
 
-    fn has_key_usage(&self, bit: u8) -> bool {
-        self.extensions.key_usage.is_none_or(|it| it & bit != 0)
+    pub(crate) fn revoked(&self) -> Reason {
+        Reason::Revoked(
+            self.x509
+                .serial()
+                .iter()
+                .map(|byte| format!("{byte:02X}"))
+                .collect(),
+        )
     }
 
     /// The subject for a message. Anyone can send a certificate, so it is escaped and shortened.
     pub(crate) fn label(&self) -> String {
-        let name = self.uris().next().filter(|_| self.subject.is_empty());
+        let name = self.uris().next().filter(|_| self.subject_text.is_empty());
         printable(name.unwrap_or(&self.subject_text))
     }
 
@@ -223,48 +243,5 @@ impl Certificate {
             subject: self.label(),
             reason,
         }
-    }
-}
-
-impl Extensions {
-    /// Returns whether validation enforces everything that the extension demands.
-    fn add(&mut self, oid: &str, value: &[u8]) -> Result<bool, Malformed> {
-        let element = || Element::parse(value);
-        match oid {
-            "2.5.29.14" => {
-                let id = element().and_then(|it| it.expect(OCTET_STRING));
-                self.key_id = id.ok().map(<[u8]>::to_vec);
-                // It must not be critical.
-                return Ok(false);
-            }
-            "2.5.29.15" => {
-                let bits = element()?.expect(BIT_STRING)?;
-                self.key_usage = Some(bits.get(1).copied().unwrap_or(0));
-            }
-            "2.5.29.17" => {
-                let names = element()?.children()?.into_iter().map(Name::parse);
-                self.alternative_names = names.collect::<Result<_, _>>()?;
-            }
-            "2.5.29.19" => {
-                for field in element()?.children()? {
-                    match (field.tag, field.content) {
-                        (BOOLEAN, [flag]) => self.is_ca = *flag != 0,
-                        _ => self.path_length_max = Some(field.number()?),
-                    }
-                }
-            }
-            "2.5.29.30" => self.constraints = Some(Constraints::parse(element()?)?),
-            "2.5.29.37" => {
-                let oids = element()?.children()?.into_iter().map(Element::oid);
-                self.extended_key_usage = Some(oids.collect::<Result<_, _>>()?);
-            }
-            // cRLDistributionPoints only says where CRLs are. certificatePolicies, policyMappings
-            // and inhibitAnyPolicy have no effect unless an explicit policy is required.
-            "2.5.29.31" | "2.5.29.32" | "2.5.29.33" | "2.5.29.54" => {}
-            // policyConstraints, whose field [0] is requireExplicitPolicy.
-            "2.5.29.36" => return Ok(element()?.children()?.iter().all(|it| it.tag != 0x80)),
-            _ => return Ok(false),
-        }
-        Ok(true)
     }
 }

@@ -1,9 +1,8 @@
-//! A view of ASN.1 elements for the structures that `x509-parser` does not decode, or decodes
-//! leniently. It accepts BER, because some tools write PKCS#12 with indefinite lengths.
+//! A view of the ASN.1 elements that `x509-parser`'s decoder finds. It accepts BER, because some
+//! tools write PKCS#12 with indefinite lengths.
 
 use x509_parser::asn1_rs::{Any, FromBer, Oid};
 
-pub(crate) const BOOLEAN: u8 = 0x01;
 pub(crate) const INTEGER: u8 = 0x02;
 pub(crate) const BIT_STRING: u8 = 0x03;
 pub(crate) const OCTET_STRING: u8 = 0x04;

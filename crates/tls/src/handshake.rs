@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 
+use drave_x509::Purpose;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -18,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::certificate::Certificate;
 use crate::protocols::{Protocols, ProtocolsError};
-use crate::purpose::Purpose;
+
 use crate::refusal::{Reason, Refusal};
 use crate::signature::ALGORITHMS;
 use crate::store::Identity;
@@ -172,13 +173,13 @@ fn verify_handshake(
         (Version::Tls13, _) => 1,
     };
     let algorithms = algorithms.iter().copied().take(count);
-    match certificate
+    if !certificate
         .key
-        .verify(algorithms, message, signed.signature())
+        .has_signed(algorithms, message, signed.signature())
     {
-        Ok(()) => Ok(HandshakeSignatureValid::assertion()),
-        Err(_) => Err(reject(certificate.refusal(Reason::WrongKey))),
+        return Err(reject(certificate.refusal(Reason::WrongKey)));
     }
+    Ok(HandshakeSignatureValid::assertion())
 }
 
 /// The methods that rustls's two verifier traits have in common.

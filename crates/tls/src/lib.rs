@@ -3,17 +3,19 @@
 //! rustls runs the protocol and AWS-LC the cryptography. This crate decides which certificates to
 //! trust, and reads the files that Kafka deployments have: PEM, PKCS#12 and JKS.
 //!
-//! Certificate paths are validated here ([`Trust`]) and not by rustls's default verifier, which
-//! implements the rules of the public web. That verifier treats every truststore entry as a CA,
-//! applies only the first CRL with a matching issuer name, and rejects certificates that are common
-//! in Kafka deployments, such as those of X.509 version 1.
+//! AWS-LC also validates certificates ([`Trust`]). rustls's default verifier implements the rules
+//! of the public web: it treats every truststore entry as a CA, and rejects certificates that are
+//! common in Kafka deployments, such as those of X.509 version 1.
 
+mod candidates;
 mod certificate;
+#[cfg(test)]
+#[path = "../../../tests/corpus/mod.rs"]
+mod corpus;
 mod der;
 mod handshake;
-mod names;
+mod policy;
 mod protocols;
-mod purpose;
 mod refusal;
 mod revocation;
 mod signature;
@@ -25,9 +27,9 @@ mod tests;
 mod trust;
 
 pub use certificate::Certificate;
+pub use drave_x509::Purpose;
 pub use handshake::{ClientAuth, Connector, ServerCheck, explained, server_config};
 pub use protocols::{Protocols, ProtocolsError};
-pub use purpose::Purpose;
 pub use refusal::{Reason, Refusal};
 pub use store::{Identity, Keystore, Secret, Source, Truststore};
 pub use store_error::StoreError;

@@ -1,9 +1,8 @@
 //! Why a certificate is rejected, and what the operator can do about it.
 
 use chrono::DateTime;
+use drave_x509::Purpose;
 use rustls::CertificateError;
-
-use crate::purpose::Purpose;
 
 /// Characters of a name that a message shows.
 const NAME_LENGTH_MAX: usize = 256;
@@ -63,6 +62,24 @@ pub enum Reason {
     /// Its extended key usage excludes this purpose.
     #[error("lacks {0} in its extendedKeyUsage: reissue it with {0}")]
     WrongPurpose(Purpose),
+    /// Its Netscape certificate type excludes this purpose.
+    #[error("has an nsCertType that excludes {0}: reissue it without nsCertType")]
+    NetscapeType(Purpose),
+    /// No certificate policy is valid for the whole path.
+    #[error(
+        "lacks a certificate policy that a CA requires with policyConstraints (2.5.29.36): reissue \
+         it with a policy that all of its CAs have"
+    )]
+    Policy,
+    /// This CA signed it, but the validator cannot link the two.
+    #[error(
+        "has no authorityKeyIdentifier that matches its CA \"{0}\": reissue it with \
+         authorityKeyIdentifier=keyid"
+    )]
+    KeyIdentifier(String),
+    /// With the validator's description of a rare defect.
+    #[error("is invalid ({0}): reissue it")]
+    Invalid(&'static str),
     /// Its key usage excludes signatures.
     #[error("lacks digitalSignature in its keyUsage: reissue it with digitalSignature")]
     NoDigitalSignature,
@@ -115,7 +132,7 @@ impl Reason {
             Reason::UnknownIssuer(_) | Reason::OtherIssuerKey(_) | Reason::IssuerNotCa(_) => {
                 CertificateError::UnknownIssuer
             }
-            Reason::WrongPurpose(_) | Reason::NoDigitalSignature => {
+            Reason::WrongPurpose(_) | Reason::NetscapeType(_) | Reason::NoDigitalSignature => {
                 CertificateError::InvalidPurpose
             }
             Reason::WrongKey => CertificateError::BadSignature,
@@ -123,6 +140,9 @@ impl Reason {
             Reason::InvalidCrl(_) => CertificateError::UnknownRevocationStatus,
             Reason::WrongHost { .. } => CertificateError::NotValidForName,
             Reason::Malformed
+            | Reason::Policy
+            | Reason::KeyIdentifier(_)
+            | Reason::Invalid(_)
             | Reason::PathLength
             | Reason::ChainTooLong
             | Reason::NameConstraints(_)

@@ -1,64 +1,72 @@
 //! Certificate revocation lists (CRLs).
 //!
-//! A CRL belongs to the key that signed it, not to a CA name: a CA that changes its key keeps its
-//! name. Of the CRLs of one key and scope, those apply that no other supersedes. The order in the
-//! file plays no part. A certificate whose CA has no CRL is accepted.
+//! AWS-LC applies one CRL to each certificate of a path, and reports when none fits. drave accepts
+//! a certificate without a CRL, so a revocation in a CRL that AWS-LC passes over would be lost.
+//! [`Crls::check`] closes that gap: every listing counts unless the CA has withdrawn it.
 
-use std::collections::HashSet;
+use std::cmp::Reverse;
 use std::sync::OnceLock;
 
-use rustls::pki_types::UnixTime;
 use tracing::warn;
 use x509_parser::prelude::FromDer;
 use x509_parser::revocation_list::CertificateRevocationList;
 
 use crate::certificate::Certificate;
 use crate::der::{self, Element, INTEGER, Malformed};
-use crate::names::DistinguishedName;
-use crate::refusal::{Reason, Refusal, printable};
-use crate::signature::{PublicKey, Signed};
+use crate::refusal::{Refusal, printable};
+use crate::signature::PublicKey;
 use crate::store_error::Problem;
-use crate::subject;
+use crate::subject::Subject;
+
+/// The validator hashes a CRL in every handshake. A larger one is verified once and then only
+/// searched.
+const REHASHED_LENGTH_MAX: usize = 256 << 10;
+/// Serial numbers of this length are random, and do not collide.
+const RANDOM_SERIAL_LENGTH_MIN: usize = 7;
 
 #[derive(Debug)]
-pub(crate) struct Crl {
-    issuer: DistinguishedName,
+struct Crl {
+    x509: drave_x509::Crl,
+    length: usize,
     issuer_text: String,
     issuer_key_id: Option<Vec<u8>>,
-    signed: Signed,
-    /// The key that verified the signature. A large CRL is not hashed again for every handshake.
+    /// The key that verified the signature.
     signer: OnceLock<PublicKey>,
-    number: Option<Vec<u8>>,
+    /// The length and the digits, which sort as the number does.
+    number: Option<(usize, Vec<u8>)>,
     this_update_s: i64,
     next_update_s: Option<i64>,
     /// The issuingDistributionPoint. A CA may split its revocations over several CRLs.
     scope: Vec<u8>,
-    serials: HashSet<Vec<u8>>,
 }
 
 impl Crl {
-    pub(crate) fn parse(der: &[u8]) -> Result<Crl, Problem> {
+    /// Refuses the kinds of CRL that the validator would ignore.
+    fn parse(der: &[u8]) -> Result<Crl, Problem> {
         let (_, list) = CertificateRevocationList::from_der(der).map_err(|_| Malformed)?;
+        let x509 = drave_x509::Crl::parse(der).ok_or(Malformed)?;
         let mut crl = Crl {
-            issuer: DistinguishedName::parse(list.issuer().as_raw())?,
-            issuer_text: printable(&subject::text(list.issuer())),
+            issuer_text: printable(&Subject::of(x509.issuer())?.text()),
+            x509,
+            length: der.len(),
             issuer_key_id: None,
-            signed: Signed::parse(der)?,
             signer: OnceLock::new(),
             number: None,
             this_update_s: list.last_update().timestamp(),
             next_update_s: list.next_update().map(|it| it.timestamp()),
             scope: Vec::new(),
-            serials: HashSet::new(),
         };
         let unsupported = |what: String| Problem::UnsupportedCrl {
-            issuer: printable(&subject::text(list.issuer())),
+            issuer: crl.issuer_text.clone(),
             what,
         };
         for extension in list.extensions() {
             let value = || Element::parse(extension.value);
             match der::dotted(extension.oid.as_bytes())?.as_str() {
-                "2.5.29.20" => crl.number = Some(der::magnitude(value()?.expect(INTEGER)?)),
+                "2.5.29.20" => {
+                    let digits = der::magnitude(value()?.expect(INTEGER)?);
+                    crl.number = Some((digits.len(), digits));
+                }
                 "2.5.29.27" => return Err(unsupported("is a delta CRL".to_owned())),
                 "2.5.29.28" => {
                     let is_indirect = |it: &Element<'_>| it.tag == 0x84 && it.content != [0];
@@ -85,28 +93,29 @@ impl Crl {
                     return Err(unsupported(format!("has the critical extension {oid}")));
                 }
             }
-            crl.serials.insert(der::magnitude(entry.raw_serial()));
         }
         Ok(crl)
     }
 
+    fn has_name_of(&self, ca: &Certificate) -> bool {
+        self.x509.issuer() == ca.x509.subject()
+    }
+
     fn is_signed_by(&self, ca: &Certificate) -> bool {
-        if self.signer.get() == Some(&ca.key) {
-            return true;
-        }
-        let is_signed = self.signed.verify(&ca.key).is_ok();
+        let is_signed = self.signer.get() == Some(&ca.key) || self.x509.is_signed_by(&ca.x509);
         if is_signed {
             self.signer.get_or_init(|| ca.key.clone());
         }
         is_signed
     }
 
+    fn is_stale(&self, now_s: i64) -> bool {
+        self.next_update_s.is_some_and(|it| it < now_s)
+    }
+
     /// Whether a CRL that `ca` did not sign is from another key, as opposed to corrupt.
     fn is_of_other_key(&self, ca: &Certificate) -> bool {
-        let ids = self
-            .issuer_key_id
-            .as_ref()
-            .zip(ca.extensions.key_id.as_ref());
+        let ids = self.issuer_key_id.as_deref().zip(ca.key_id());
         self.signer.get().is_some() || ids.is_some_and(|(own, other)| own != other)
     }
 
@@ -114,7 +123,7 @@ impl Crl {
     fn supersedes(&self, other: &Crl) -> bool {
         let by_date = self.this_update_s.cmp(&other.this_update_s);
         let by_number = match (&self.number, &other.number) {
-            (Some(own), Some(other)) => (own.len(), own).cmp(&(other.len(), other)),
+            (Some(own), Some(other)) => own.cmp(other),
             _ => by_date,
         };
         let is_not_older = by_date.is_ge() && by_number.is_ge();
@@ -126,76 +135,103 @@ impl Crl {
 pub(crate) struct Crls(Vec<Crl>);
 
 impl Crls {
-    /// Verifies the CRLs of the trusted `cas`. Those of other CAs are verified when a peer presents
-    /// the CA's certificate.
-    pub(crate) fn new(crls: Vec<Crl>, cas: &[&Certificate]) -> Result<Crls, Problem> {
-        for crl in &crls {
-            let named = || cas.iter().filter(|ca| ca.subject == crl.issuer);
-            if named().next().is_none() || named().any(|ca| crl.is_signed_by(ca)) {
-                continue;
-            }
-            if !named().all(|ca| crl.is_of_other_key(ca)) {
-                return Err(Problem::CrlSignature(crl.issuer_text.clone()));
-            }
-            let issuer = &crl.issuer_text;
-            warn!(
-                issuer,
-                "a CRL is from a CA key that is not in the truststore"
-            );
-        }
-        let now_s = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
-        for crl in &crls {
-            let is_sibling = |it: &&Crl| it.issuer == crl.issuer && it.signer == crl.signer;
-            let is_superseded = crls.iter().filter(is_sibling).any(|it| it.supersedes(crl));
-            if !is_superseded && crl.next_update_s.is_some_and(|next_s| next_s < now_s) {
+    /// Parses CRLs, and verifies those of the truststore's `entries`. Those of other CAs are
+    /// verified when a peer presents the CA's certificate.
+    pub(crate) fn add(&mut self, crls: &[Vec<u8>], entries: &[Certificate]) -> Result<(), Problem> {
+        for der in crls {
+            let crl = Crl::parse(der)?;
+            let named = || {
+                entries
+                    .iter()
+                    .filter(|it| it.x509.is_ca() && crl.has_name_of(it))
+            };
+            if named().next().is_some() && !named().any(|ca| crl.is_signed_by(ca)) {
                 let issuer = &crl.issuer_text;
+                if !named().all(|ca| crl.is_of_other_key(ca)) {
+                    return Err(Problem::CrlSignature(issuer.clone()));
+                }
+                warn!(
+                    issuer,
+                    "a CRL is from a CA key that is not in the truststore"
+                );
+            }
+            self.0.push(crl);
+        }
+        // Of two CRLs with one date, the validator takes the first.
+        self.0.sort_by_cached_key(|it| Reverse(it.number.clone()));
+        Ok(())
+    }
+
+    pub(crate) fn warn_of_dates(&self, now_s: i64) {
+        for crl in &self.0 {
+            let is_sibling =
+                |it: &&Crl| it.x509.issuer() == crl.x509.issuer() && it.signer == crl.signer;
+            let is_superseded = self
+                .0
+                .iter()
+                .filter(is_sibling)
+                .any(|it| it.supersedes(crl));
+            let issuer = &crl.issuer_text;
+            if crl.this_update_s > now_s {
+                warn!(
+                    issuer,
+                    "a CRL is dated in the future, and its revocations already apply"
+                );
+            } else if !is_superseded && crl.is_stale(now_s) {
                 warn!(
                     issuer,
                     "a CRL is past its nextUpdate and still applies: replace it"
                 );
             }
         }
-        Ok(Crls(crls))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Checks a certificate that `ca` has signed.
-    pub(crate) fn check(&self, certificate: &Certificate, ca: &Certificate) -> Result<(), Refusal> {
-        let mut own = Vec::new();
-        for crl in self.0.iter().filter(|it| it.issuer == ca.subject) {
-            if crl.is_signed_by(ca) {
-                own.push(crl);
-            } else if !crl.is_of_other_key(ca) {
-                return Err(certificate.refusal(Reason::InvalidCrl(ca.label())));
+    /// The CRLs of the CAs in `path`, including corrupt ones. Without key identifiers, the validator
+    /// would take a CRL from another key of the same CA for corrupt.
+    pub(crate) fn for_validator(&self, path: &[&Certificate]) -> Vec<&drave_x509::Crl> {
+        let applies = |crl: &&Crl| {
+            path[1..].iter().filter(|ca| crl.has_name_of(ca)).any(|ca| {
+                if crl.is_signed_by(ca) {
+                    crl.length <= REHASHED_LENGTH_MAX
+                } else {
+                    !crl.is_of_other_key(ca)
+                }
+            })
+        };
+        self.0.iter().filter(applies).map(|it| &it.x509).collect()
+    }
+
+    /// Refuses a certificate that any CRL lists, unless `ca`, which signed it, says otherwise. The
+    /// operator supplied the CRLs, so a listing needs no verified signature.
+    pub(crate) fn check(
+        &self,
+        certificate: &Certificate,
+        ca: Option<&Certificate>,
+        now_s: i64,
+    ) -> Result<(), Refusal> {
+        let is_own = |crl: &Crl| ca.is_some_and(|ca| crl.has_name_of(ca) && crl.is_signed_by(ca));
+        let is_overruled = |listing: &Crl| {
+            let mut own = self
+                .0
+                .iter()
+                .filter(|it| it.this_update_s <= now_s && is_own(it));
+            if is_own(listing) {
+                own.any(|it| it.supersedes(listing))
+            } else {
+                // Exception `reused-serial`: each of two keys may number its certificates from 1.
+                certificate.x509.serial().len() < RANDOM_SERIAL_LENGTH_MIN
+                    && own.any(|it| !it.is_stale(now_s) && it.scope == listing.scope)
             }
+        };
+        let mut listings = self.0.iter().filter(|it| it.x509.lists(&certificate.x509));
+        if listings.all(is_overruled) {
+            Ok(())
+        } else {
+            Err(certificate.refusal(certificate.revoked()))
         }
-        let mut current = own
-            .iter()
-            .filter(|it| !own.iter().any(|new| new.supersedes(it)));
-        verdict(
-            certificate,
-            current.any(|it| it.serials.contains(&certificate.serial)),
-        )
     }
-
-    /// Checks a truststore entry whose CA is unknown. No signature can be verified, but the
-    /// operator supplied the CRLs, so any of them may revoke it.
-    pub(crate) fn check_by_name(&self, certificate: &Certificate) -> Result<(), Refusal> {
-        let mut named = self.0.iter().filter(|it| it.issuer == certificate.issuer);
-        verdict(
-            certificate,
-            named.any(|it| it.serials.contains(&certificate.serial)),
-        )
-    }
-}
-
-fn verdict(certificate: &Certificate, is_revoked: bool) -> Result<(), Refusal> {
-    if !is_revoked {
-        return Ok(());
-    }
-    let digits = certificate.serial.iter().map(|byte| format!("{byte:02X}"));
-    Err(certificate.refusal(Reason::Revoked(digits.collect())))
 }

@@ -1,4 +1,5 @@
-//! Signature verification with the algorithms of rustls's crypto provider.
+//! The minimum strength of keys and signatures, which is that of rustls's crypto provider, and the
+//! verification of handshake signatures.
 
 use std::sync::LazyLock;
 
@@ -9,17 +10,16 @@ use crate::der::{BIT_STRING, Element, Malformed, SEQUENCE};
 
 /// The size of the DER encoding of a 2048-bit RSA public key with the smallest exponent.
 const RSA_KEY_LENGTH_MIN: usize = 268;
+const RSA_PSS: &str = "1.2.840.113549.1.1.10";
+/// SHA-256, SHA-384 and SHA-512.
+const STRONG_DIGESTS: [&str; 3] = [
+    "2.16.840.1.101.3.4.2.1",
+    "2.16.840.1.101.3.4.2.2",
+    "2.16.840.1.101.3.4.2.3",
+];
 
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
     LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SignatureError {
-    /// The signature was made with another key, or over other data.
-    Mismatch,
-    /// The algorithm or the key is too weak or unknown.
-    Unsupported,
-}
 
 /// A SubjectPublicKeyInfo.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,57 +48,35 @@ impl PublicKey {
     }
 
     /// Verifies with the first of `algorithms` that is for this type of key.
-    pub(crate) fn verify(
+    pub(crate) fn has_signed(
         &self,
         algorithms: impl IntoIterator<Item = &'static dyn SignatureVerificationAlgorithm>,
         message: &[u8],
         signature: &[u8],
-    ) -> Result<(), SignatureError> {
-        if !self.is_supported() {
-            return Err(SignatureError::Unsupported);
-        }
+    ) -> bool {
         let algorithm = algorithms.into_iter().find(|it| self.fits(*it));
-        let algorithm = algorithm.ok_or(SignatureError::Mismatch)?;
-        let verified = algorithm.verify_signature(&self.bits, message, signature);
-        verified.map_err(|_| SignatureError::Mismatch)
+        self.is_supported()
+            && algorithm
+                .is_some_and(|it| it.verify_signature(&self.bits, message, signature).is_ok())
     }
 }
 
-/// The envelope of a certificate or CRL.
-#[derive(Clone, Debug)]
-pub(crate) struct Signed {
-    message: Vec<u8>,
-    algorithm: Vec<u8>,
-    signature: Vec<u8>,
-}
-
-impl Signed {
-    pub(crate) fn parse(der: &[u8]) -> Result<Signed, Malformed> {
-        let envelope = Element::parse(der)?;
-        envelope.expect(SEQUENCE)?;
-        let [message, algorithm, signature] = envelope.children()?[..] else {
-            return Err(Malformed);
-        };
-        // The signed part repeats the algorithm, as its first sequence.
-        let mut fields = message.children()?.into_iter();
-        let inner = fields.find(|it| it.tag == SEQUENCE).ok_or(Malformed)?;
-        if inner.raw != algorithm.raw {
-            return Err(Malformed);
-        }
-        Ok(Signed {
-            message: message.raw.to_vec(),
-            algorithm: algorithm.content.to_vec(),
-            signature: whole_bytes(signature)?,
-        })
+/// Whether the signature algorithm of a certificate is strong enough. AWS-LC also accepts SHA-1.
+pub(crate) fn is_strong(certificate: &[u8]) -> Result<bool, Malformed> {
+    let [_, algorithm] = Element::parse(certificate)?.fields()?;
+    let [id] = algorithm.fields()?;
+    if id.oid()? != RSA_PSS {
+        let mut known = ALGORITHMS.all.iter();
+        return Ok(known.any(|it| it.signature_alg_id().as_ref().starts_with(id.raw)));
     }
-
-    pub(crate) fn verify(&self, key: &PublicKey) -> Result<(), SignatureError> {
-        let all = ALGORITHMS.all.iter().copied();
-        let named = all.filter(|it| it.signature_alg_id().as_ref() == self.algorithm);
-        let mut named = named.peekable();
-        named.peek().ok_or(SignatureError::Unsupported)?;
-        key.verify(named, &self.message, &self.signature)
-    }
+    // The digest is the optional field [0], whose default is SHA-1.
+    let digest = || {
+        let [_, parameters] = algorithm.fields()?;
+        let [first] = parameters.fields()?;
+        let [digest] = Element::parse(first.expect(0xa0)?)?.fields()?;
+        digest.oid()
+    };
+    Ok(digest().is_ok_and(|it| STRONG_DIGESTS.contains(&it.as_str())))
 }
 
 fn whole_bytes(bits: Element<'_>) -> Result<Vec<u8>, Malformed> {

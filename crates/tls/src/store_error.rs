@@ -57,7 +57,7 @@ pub(crate) enum Problem {
     UnsupportedCrl { issuer: String, what: String },
     #[error(
         "the CRL of \"{0}\" has a wrong signature, or one with an unsupported algorithm such as \
-         SHA-1: get a new CRL from that CA"
+         MD5: get a new CRL from that CA"
     )]
     CrlSignature(String),
 }

@@ -1,11 +1,19 @@
 //! Formats a distinguished name as in RFC 2253, exactly as Java does: ACLs identify clients by it.
+//!
+//! The attributes are those that the validator parsed.
 
-use x509_parser::asn1_rs::{Any, Tag, ToDer};
-use x509_parser::x509::{AttributeTypeAndValue, X509Name};
+use drave_x509::{Attribute, Name};
+
+use crate::der::{self, Malformed};
+
+const COMMON_NAME: &str = "2.5.4.3";
+/// The tags of UTF8String, PrintableString, TeletexString and IA5String.
+const STRINGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
+const BMP_STRING: u8 = 0x1e;
 
 /// Types of attributes that have a keyword in RFC 2253.
 const KEYWORDS: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
+    (COMMON_NAME, "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
     ("2.5.4.8", "ST"),
@@ -16,43 +24,66 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
-/// The last part of the name comes first.
-pub(crate) fn text(subject: &X509Name<'_>) -> String {
-    let parts = subject.iter_rdn().map(|part| {
-        let attributes: Vec<_> = part.iter().map(attribute).collect();
-        attributes.join("+")
-    });
-    let mut parts: Vec<_> = parts.collect();
-    parts.reverse();
-    parts.join(",")
+/// The attributes of a name with their types, the most specific last.
+#[derive(Clone, Debug)]
+pub(crate) struct Subject(Vec<(String, Attribute)>);
+
+impl Subject {
+    pub(crate) fn of(name: Name<'_>) -> Result<Subject, Malformed> {
+        let attributes = name.attributes().ok_or(Malformed)?.into_iter();
+        let attributes = attributes.map(|it| Ok((der::dotted(&it.oid)?, it)));
+        attributes.collect::<Result<_, _>>().map(Subject)
+    }
+
+    /// The last part of the name comes first.
+    pub(crate) fn text(&self) -> String {
+        let parts = self.0.chunk_by(|(_, a), (_, b)| a.part == b.part).rev();
+        let parts = parts.map(|part| part.iter().map(formatted).collect::<Vec<_>>().join("+"));
+        parts.collect::<Vec<_>>().join(",")
+    }
+
+    pub(crate) fn common_names(&self) -> impl Iterator<Item = &str> {
+        let names = self.0.iter().filter(|(kind, _)| kind == COMMON_NAME);
+        names.filter_map(|(_, it)| it.text.as_deref())
+    }
+
+    /// Whether no common name can be a host name, as with `John Q. Public`.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.common_names()
+            .all(|it| it.trim().contains(' ') || !it.is_ascii())
+    }
+
+    /// Whether the text can equal that of a name which the validator considers different. Java
+    /// reads the bytes of every string as UTF-8, so a BMPString appears with NUL characters.
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.0.iter().any(|(_, it)| match string(it) {
+            Some(_) if it.der.starts_with(&[BMP_STRING]) => false,
+            Some(shown) => it.text.as_deref() != Some(shown) || shown.contains('\0'),
+            None => false,
+        })
+    }
 }
 
-fn attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    let (kind, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
-    let keyword = KEYWORDS.iter().find(|(id, _)| *id == kind);
+fn formatted((kind, value): &(String, Attribute)) -> String {
+    let keyword = KEYWORDS.iter().find(|(id, _)| id == kind);
     match (keyword, string(value)) {
         (Some((_, keyword)), Some(text)) => format!("{keyword}={}", escaped(text)),
         (keyword, _) => {
-            let kind = keyword.map_or(&*kind, |(_, keyword)| keyword);
-            format!("{kind}=#{}", hex(value))
+            let kind = keyword.map_or(kind.as_str(), |(_, keyword)| keyword);
+            let digits: String = value.der.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!("{kind}=#{digits}")
         }
     }
 }
 
-/// Java replaces what is no UTF-8, so that two names can become one. Here it is written in digits.
-fn string<'a>(value: &Any<'a>) -> Option<&'a str> {
-    const STRINGS: [Tag; 6] = [
-        Tag::Utf8String,
-        Tag::PrintableString,
-        Tag::Ia5String,
-        Tag::T61String,
-        Tag::GeneralString,
-        Tag::BmpString,
-    ];
-    // UTF-16 without a NUL byte could be read as another client's ASCII name.
-    let is_ambiguous = value.tag() == Tag::BmpString && !value.data.contains(&0);
-    let is_string = STRINGS.contains(&value.tag()) && !is_ambiguous;
-    std::str::from_utf8(value.data).ok().filter(|_| is_string)
+/// Java replaces invalid UTF-8, so that two names can become one. Here such a value is not text.
+fn string(value: &Attribute) -> Option<&str> {
+    let is_string = match *value.der.first()? {
+        // UTF-16 without a NUL byte could be read as another client's ASCII name.
+        BMP_STRING => value.content.contains(&0),
+        tag => STRINGS.contains(&tag),
+    };
+    str::from_utf8(&value.content).ok().filter(|_| is_string)
 }
 
 fn escaped(text: &str) -> String {
@@ -74,23 +105,17 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// The whole value, with its type and length.
-fn hex(value: &Any<'_>) -> String {
-    let bytes = value.to_der_vec().unwrap_or_default();
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use x509_parser::prelude::FromDer;
-
-    use super::*;
+    use crate::Certificate;
+    use crate::tests::{ca, with_subject};
 
     fn name(hex: &str) -> String {
         let digits = (0..hex.len()).step_by(2);
         let bytes = digits.map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap());
         let bytes: Vec<_> = bytes.collect();
-        text(&X509Name::from_der(&bytes).unwrap().1)
+        let der = with_subject(&bytes, &ca("root", None));
+        Certificate::parse(&der).unwrap().subject().to_owned()
     }
 
     #[test]

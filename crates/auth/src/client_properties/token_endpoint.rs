@@ -1,18 +1,18 @@
 //! Requests access tokens with the client credentials grant (RFC 6749, section 4.4).
 //!
-//! The client uses no proxy and follows no redirects. The creator of a mirror chooses the URL, so
-//! errors contain nothing of a response except its status code.
+//! The creator of a mirror chooses the URL, so errors contain nothing of a response except its
+//! status code.
 
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use axum::body::Body;
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use axum::http::uri::Authority;
 use axum::http::{Request, StatusCode, Uri};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use drave_base::http_client;
+use drave_base::http_client::{self, Transport};
 use drave_client::ClientError;
 use drave_tls::{Connector, Trust, Truststore};
 use kafka_protocol::ResponseError;
@@ -25,8 +25,8 @@ const LIFETIME_MAX_S: u64 = 24 * 60 * 60;
 
 pub(super) struct TokenEndpoint {
     authority: Authority,
-    path: String,
-    tls: Option<Connector>,
+    uri: Uri,
+    transport: Transport,
     authorization: String,
     form: String,
 }
@@ -66,11 +66,8 @@ impl TokenEndpoint {
         }
         Ok(TokenEndpoint {
             authority,
-            path: uri
-                .path_and_query()
-                .map_or("/", |it| it.as_str())
-                .to_owned(),
-            tls: trust.map(Connector::trusting),
+            uri,
+            transport: Transport::new(trust.map(Connector::trusting))?,
             authorization,
             form,
         })
@@ -105,14 +102,12 @@ impl TokenEndpoint {
     }
 
     async fn post(&self) -> anyhow::Result<(StatusCode, Vec<u8>)> {
-        let request = Request::post(&self.path)
-            .header(HOST, self.authority.as_str())
+        let request = Request::post(&self.uri)
             .header(ACCEPT, "application/json")
-            .header(USER_AGENT, "drave")
             .header(AUTHORIZATION, &self.authorization)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .body(Body::from(self.form.clone()))?;
-        http_client::exchange(&self.authority, self.tls.as_ref(), request).await
+        http_client::exchange(&self.transport, request).await
     }
 }
 

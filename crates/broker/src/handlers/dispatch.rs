@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use drave_auth::authorizer::Permissions;
 use drave_auth::login::is_before_login;
-use drave_config::AuthorizerMode;
 use drave_groups::Groups;
 use drave_kafka_server::{
     CloseConnection, CompletedRequest, Connection, Dispatch, Dispatched, Pending,
@@ -60,7 +59,7 @@ impl Dispatch for Handlers {
         let context = broker.context(connection, &request);
         // After a start, the ACLs and the delivery limits of share groups are not known yet, and a
         // disabled protocol may have been enabled.
-        if (!context.rights.are_all()
+        if ((!context.rights.are_all() && broker.authorizer.needs_current_acls())
             || is_of_share_member(&request)
             || disabled_protocols::include(broker, api(&request.header).key))
             && !broker.metadata.has_caught_up()
@@ -104,12 +103,11 @@ impl Dispatch for Handlers {
 impl Broker {
     /// What handlers know of a request.
     fn context(&self, connection: &Connection, request: &Request) -> Context {
-        let rights = match self.authorizer.mode() {
-            AuthorizerMode::Off => Permissions::everything(),
-            _ => {
-                let (principal, roles) = connection.login.principal_and_roles();
-                (self.authorizer).rights_with(principal, connection.peer.ip(), roles)
-            }
+        let rights = if (self.authorizer).allows_everything(|| self.metadata.has_caught_up()) {
+            Permissions::everything()
+        } else {
+            let (principal, roles) = connection.login.principal_and_roles();
+            (self.authorizer).rights_with(principal, connection.peer.ip(), roles)
         };
         Context::of(connection, &request.header, rights)
     }

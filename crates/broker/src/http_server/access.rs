@@ -17,6 +17,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use drave_auth::authorizer::{Permissions, Resource};
 use drave_auth::tls::Tls;
+use drave_config::AuthorizerMode;
 use drave_metadata::state::acls::Operation;
 
 use super::Client;
@@ -33,6 +34,8 @@ pub(super) enum Refused {
     Uncertified,
     /// ACLs don't allow it.
     Denied,
+    /// The broker does not know yet whether the cluster has ACLs.
+    Starting,
     /// The password was sent over the network without TLS.
     Readable,
 }
@@ -52,6 +55,10 @@ impl IntoResponse for Refused {
             Refused::Uncertified => {
                 let why = "a client certificate is required, as on the Kafka listener\n";
                 (StatusCode::UNAUTHORIZED, why).into_response()
+            }
+            Refused::Starting => {
+                let why = "the broker has not loaded the cluster's ACLs yet\n";
+                (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
             }
             Refused::Denied => {
                 let why =
@@ -180,7 +187,12 @@ async fn verify_proof(
             format!("User:{user}").into()
         }
     };
+    let may_lack_acls =
+        !broker.metadata.has_caught_up() && broker.authorizer.mode() == AuthorizerMode::Off;
     let rights = (broker.authorizer).rights_of(principal.clone(), address);
+    if may_lack_acls && !rights.are_all() {
+        return Err(Refused::Starting);
+    }
     Ok(Caller {
         principal,
         address,

@@ -7,6 +7,7 @@
 mod advice;
 mod anonymous;
 mod bundle;
+mod exposure;
 mod machines;
 mod mirrors;
 mod port;
@@ -20,7 +21,9 @@ use clap::Args;
 use drave_admin::inspect::controller::ASK_TIMEOUT;
 use drave_admin::inspect::health::health_of;
 use drave_admin::inspect::next_steps;
-use drave_admin::inspect::overview::{Overview, State, load_free_disk_space, visible_overview};
+use drave_admin::inspect::overview::{
+    BrokerLine, Overview, State, load_free_disk_space, visible_overview,
+};
 use drave_auth::login::ANY_MECHANISM;
 use drave_client::{ClientError, Cluster, Connection, metadata_request, str_bytes};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -93,10 +96,13 @@ pub async fn run(args: DoctorArgs) -> anyhow::Result<ExitCode> {
     let cluster = args.connect.cluster();
     let mut found = examine(&cluster).await;
     if found.advice.is_none() {
-        examine_health(&cluster, &mut found).await;
+        let brokers = examine_health(&cluster, &mut found).await;
         examine_mirrors(&cluster, &mut found).await;
         if let Some((finding, advice)) = remote::check(&cluster).await {
             found.note("remote storage", finding, advice);
+        }
+        for (name, advice) in exposure::check(&cluster, &brokers).await {
+            found.note(name, "readable by other users", Some(advice));
         }
     }
     let code = ExitCode::from(u8::from(found.advice.is_some()));
@@ -324,10 +330,10 @@ async fn examine_mirrors(cluster: &Cluster, found: &mut Examination) {
     }
 }
 
-/// What a client that has connected would still miss.
-async fn examine_health(cluster: &Cluster, found: &mut Examination) {
+/// What a client that has connected would still miss. Returns the brokers.
+async fn examine_health(cluster: &Cluster, found: &mut Examination) -> Vec<BrokerLine> {
     let Ok(mut overview) = visible_overview(cluster).await else {
-        return;
+        return Vec::new();
     };
     load_free_disk_space(cluster, &mut overview.brokers).await;
     for (check, said, advice) in machines::check(&overview.brokers) {
@@ -363,4 +369,5 @@ async fn examine_health(cluster: &Cluster, found: &mut Examination) {
         _ => reasons.join("; "),
     };
     found.note("health", said, worst);
+    overview.brokers
 }

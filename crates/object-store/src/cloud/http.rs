@@ -1,46 +1,36 @@
-//! The HTTP/1.1 client for object stores and their token services. It uses no proxy and follows no
-//! redirects.
+//! Requests to object stores and their token services, with bounded responses.
 //!
-//! All stores of the process share one limit on connections. The task that sends a request drives
-//! its connection, so a cancelled call closes the socket and frees its payload at once.
+//! All stores of the process share one limit on connections. A request owns its connection, so a
+//! cancelled call closes the socket and frees its payload.
 
 use std::future::poll_fn;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::pin::{Pin, pin};
+use std::net::ToSocketAddrs;
+use std::pin::Pin;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drave_base::http_client::{Client, Transport};
 use drave_base::limits::REMOTE_TEXT_BYTES_MAX;
 use drave_tls::{Connector, Trust, Truststore};
-use futures_util::FutureExt;
-use futures_util::future::{Fuse, FusedFuture};
 use hyper::body::{Body, Incoming};
-use hyper::client::conn::http1;
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
-use hyper::{HeaderMap, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
+use hyper::{HeaderMap, StatusCode};
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::failure::Failure;
 use super::listing::mask_odd_keys;
 use crate::StoreError;
-use crate::limits::{CONNECTION_BUFFER_BYTES_MAX, PAGE_BYTES_MAX, descriptors_max};
+use crate::limits::{PAGE_BYTES_MAX, descriptors_max};
 use crate::threads::Threads;
 
-/// For each address of a host.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 /// S3 closes a connection after about 20 s without a request.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 
@@ -53,15 +43,10 @@ static BUSY: LazyLock<Semaphore> = LazyLock::new(|| {
 static IDLE: Mutex<Vec<Connection>> = Mutex::new(Vec::new());
 static SYSTEM_TRUST: LazyLock<Connector> = LazyLock::new(|| Connector::trusting(Trust::system()));
 
-trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
-type Driver = http1::Connection<TokioIo<Box<dyn Socket>>, HttpRequestBody>;
-
 struct Connection {
     /// The client's id, the scheme and the host.
     origin: String,
-    sender: http1::SendRequest<HttpRequestBody>,
-    driver: Pin<Box<Fuse<Driver>>>,
+    client: Client,
     used_at: Instant,
 }
 
@@ -112,7 +97,7 @@ impl Response {
 #[derive(Clone)]
 pub(super) struct Http {
     id: u64,
-    tls: Connector,
+    transport: Transport,
     pub threads: Threads,
 }
 
@@ -128,9 +113,17 @@ impl Http {
             }
             None => SYSTEM_TRUST.clone(),
         };
+        let transport =
+            Transport::new(Some(tls)).map_err(|it| StoreError::Invalid(it.to_string()))?;
+        let share = threads.clone();
+        let transport = transport.with_resolver(move |host| {
+            let share = share.clone();
+            let look_up = || (host, 0).to_socket_addrs();
+            Box::pin(async move { share.run(look_up).await.map_err(io::Error::other)? })
+        });
         Ok(Http {
             id: rand::random(),
-            tls,
+            transport,
             threads,
         })
     }
@@ -139,7 +132,7 @@ impl Http {
     /// but the request fails if the server sends nothing for `stall_max`.
     pub(super) async fn send(
         &self,
-        mut request: HttpRequest,
+        request: HttpRequest,
         lengths_max: &[usize],
         stall_max: Duration,
     ) -> Result<Response, Failure> {
@@ -148,81 +141,38 @@ impl Http {
         let broken = |error: &dyn std::error::Error| {
             Failure::transient(format!("{host}: {}", error.source().unwrap_or(error)))
         };
-        *request.uri_mut() = uri
-            .path_and_query()
-            .cloned()
-            .map(Uri::from)
-            .unwrap_or_default();
-        let headers = request.headers_mut();
-        headers.insert(HOST, HeaderValue::from_str(host).map_err(|it| broken(&it))?);
-        headers.insert(USER_AGENT, HeaderValue::from_static("drave"));
-
         let _permit = BUSY.acquire().await;
         let origin = format!("{} {:?} {host}", self.id, uri.scheme_str());
-        let mut connection = match take_idle(&origin) {
-            Some(connection) => connection,
-            None => self.open(&uri, origin).await.map_err(|error| {
-                Failure::transient(format!("cannot connect to {host}: {error}"))
-            })?,
-        };
-        let pending = connection.sender.send_request(request);
-        let mut response = pin!(async {
-            let (head, body) = timeout(stall_max, pending)
-                .await?
-                .map_err(io::Error::other)?
-                .into_parts();
-            let lengths_max = if head.status.is_success() {
-                lengths_max
-            } else {
-                &[REMOTE_TEXT_BYTES_MAX]
-            };
-            io::Result::Ok(Response {
-                status: head.status,
-                headers: head.headers,
-                parts: collect(body, lengths_max, stall_max).await?,
-                host: host.to_owned(),
-            })
-        });
-        let response = poll_fn(|context| {
-            // A failure of the connection also fails the response.
-            drop(connection.driver.poll_unpin(context));
-            response.poll_unpin(context)
-        });
-        let response = response.await.map_err(|it| broken(&it))?;
-        // After a server error, a new connection may reach another server.
-        if !response.status.is_server_error() && connection.is_reusable() {
-            connection.used_at = Instant::now();
-            IDLE.lock().push(connection);
-        }
-        Ok(response)
-    }
-
-    async fn open(&self, uri: &Uri, origin: String) -> io::Result<Connection> {
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let is_plain = uri.scheme_str() == Some("http");
-        let name = (
-            host.to_owned(),
-            uri.port_u16().unwrap_or(if is_plain { 80 } else { 443 }),
-        );
-        let addresses = self.threads.run(move || name.to_socket_addrs()).await;
-        let stream = connect_any(addresses.map_err(io::Error::other)??.collect()).await?;
-        stream.set_nodelay(true)?;
-        let socket: Box<dyn Socket> = if is_plain {
-            Box::new(stream)
-        } else {
-            Box::new(self.tls.connect(host, stream).await?)
-        };
-        let (sender, driver) = http1::Builder::new()
-            .max_buf_size(CONNECTION_BUFFER_BYTES_MAX)
-            .writev(true)
-            .handshake(TokioIo::new(socket))
+        let mut client = take_idle(&origin).unwrap_or_else(|| Client::new(&self.transport));
+        let has_payload = request.body().content_length() > 0;
+        let (head, body) = timeout(stall_max, client.send(request))
             .await
-            .map_err(io::Error::other)?;
-        Ok(Connection {
-            origin,
-            sender,
-            driver: Box::pin(driver.fuse()),
-            used_at: Instant::now(),
+            .map_err(|it| broken(&it))?
+            .map_err(|it| Failure::transient(it.to_string()))?
+            .into_parts();
+        let lengths_max = if head.status.is_success() {
+            lengths_max
+        } else {
+            &[REMOTE_TEXT_BYTES_MAX]
+        };
+        let parts = collect(body, lengths_max, stall_max)
+            .await
+            .map_err(|it| broken(&it))?;
+        // After a server error, a new connection may reach another server. A refused upload may
+        // still hold its payload.
+        if head.status.is_success() || !(head.status.is_server_error() || has_payload) {
+            let used_at = Instant::now();
+            IDLE.lock().push(Connection {
+                origin,
+                client,
+                used_at,
+            });
+        }
+        Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            parts,
+            host: host.to_owned(),
         })
     }
 
@@ -250,40 +200,17 @@ impl Http {
     }
 }
 
-impl Connection {
-    /// Whether the last exchange is complete, and the server has not closed the connection.
-    fn is_reusable(&mut self) -> bool {
-        tokio::task::unconstrained(&mut self.driver).now_or_never();
-        !self.driver.is_terminated() && self.sender.is_ready()
-    }
-}
-
 /// Takes the newest idle connection to `origin`, or frees a descriptor for a new connection.
-fn take_idle(origin: &str) -> Option<Connection> {
+fn take_idle(origin: &str) -> Option<Client> {
     let mut idle = IDLE.lock();
     idle.retain(|it| it.used_at.elapsed() < IDLE_MAX);
-    while let Some(position) = idle.iter().rposition(|it| it.origin == origin) {
-        let mut connection = idle.remove(position);
-        if connection.is_reusable() {
-            return Some(connection);
-        }
+    if let Some(position) = idle.iter().rposition(|it| it.origin == origin) {
+        return Some(idle.remove(position).client);
     }
     if idle.len() > BUSY.available_permits() {
         idle.remove(0);
     }
     None
-}
-
-async fn connect_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let mut last = io::Error::other("the host has no address");
-    for address in addresses {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => last = error,
-            Err(elapsed) => last = elapsed.into(),
-        }
-    }
-    Err(last)
 }
 
 /// Fills one part after the other. Returns none as soon as the body is known to exceed them.

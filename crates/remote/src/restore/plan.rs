@@ -157,7 +157,7 @@ fn check_authorizer(config: &Config, catalog: &Catalog) -> Result<(), RemoteErro
         .cluster
         .as_ref()
         .is_some_and(|it| !it.acls.is_empty());
-    if has_acls && config.authorizer.is_none() && mode_of(config) != AuthorizerMode::On {
+    if has_acls && mode_of(config) == AuthorizerMode::Auto {
         return Err(refused(
             "the backup has ACLs, but this cluster does not authenticate clients: configure \
              authentication, or set authorizer=off to restore the records without protection",

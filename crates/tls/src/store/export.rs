@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rustls::pki_types::PrivateKeyDer;
 
-use super::{Keystore, Problem, Secret, Source, StoreError, Truststore};
+use super::{Keystore, Secret, Source, StoreError, Truststore};
 
 fn block(label: &str, der: &[u8]) -> String {
     let body = BASE64_STANDARD.encode(der);
@@ -14,12 +14,13 @@ fn block(label: &str, der: &[u8]) -> String {
 }
 
 impl Truststore {
-    /// The trusted certificates, each once.
+    /// The trusted certificates and the CRLs, each once.
     pub fn to_pem(&self) -> Result<String, StoreError> {
-        let entries = self.read()?;
+        let (entries, crls) = self.read()?;
         let blocks: BTreeSet<_> = entries
             .iter()
             .map(|it| block("CERTIFICATE", &it.der))
+            .chain(crls.iter().map(|it| block("X509 CRL", it)))
             .collect();
         Ok(blocks.into_iter().collect())
     }
@@ -43,9 +44,10 @@ impl Keystore {
 impl Source {
     /// The CRLs, of which there must be at least one.
     pub fn crls_to_pem(&self) -> Result<String, StoreError> {
-        match &self.read(None).map_err(|it| self.error(it))?.crls[..] {
-            [] => Err(self.error(Problem::NoCrl)),
-            crls => Ok(crls.iter().map(|it| block("X509 CRL", it)).collect()),
-        }
+        Ok(self
+            .crls()?
+            .iter()
+            .map(|it| block("X509 CRL", it))
+            .collect())
     }
 }

@@ -34,6 +34,12 @@ pub(super) fn read(bytes: &[u8], password: Option<&str>) -> Result<Contents, Pro
             2 => 1,
             _ => return Err(Problem::Malformed),
         };
+        if tag == 1 {
+            let start = contents.certificates.len();
+            contents
+                .chain
+                .get_or_insert(start..start.saturating_add(certificates));
+        }
         for position in 0..certificates {
             let (_kind, der) = (reader.sized(2)?, reader.sized(4)?);
             contents.certificates.push((der.to_vec(), position == 0));

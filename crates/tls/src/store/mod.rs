@@ -2,25 +2,27 @@
 //! JKS, or a single certificate or CRL in DER.
 
 mod export;
+#[cfg(test)]
+mod fuzz_tests;
 mod jks;
 mod pbe;
 mod pem;
 mod pkcs12;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs};
 
 use rustls::SignatureAlgorithm;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tracing::warn;
 
 use crate::certificate::Certificate;
 use crate::der::{Element, SEQUENCE};
-use crate::revocation::Crl;
-use crate::signature::{PublicKey, SignatureError};
+use crate::signature::PublicKey;
 use crate::store_error::{Problem, StoreError};
 
 /// A password or private key. It has no `Display`, and `Debug` hides it.
@@ -80,8 +82,9 @@ struct Contents {
     /// of a key entry are not.
     certificates: Vec<(Vec<u8>, bool)>,
     crls: Vec<Vec<u8>>,
-    /// Whether all certificates are meant to be sent with the key, as in a PEM file.
-    is_one_chain: bool,
+    /// The certificates that are stored as the chain of the first key: those of its JKS entry, or
+    /// all of a PEM file. PKCS#12 does not record chains.
+    chain: Option<Range<usize>>,
 }
 
 impl Source {
@@ -110,12 +113,13 @@ impl Source {
         }
     }
 
-    pub(crate) fn crls(&self) -> Result<Vec<Crl>, StoreError> {
-        let read = || match &self.read(None)?.crls[..] {
-            [] => Err(Problem::NoCrl),
-            crls => crls.iter().map(|der| Crl::parse(der)).collect(),
-        };
-        read().map_err(|problem| self.error(problem))
+    /// The CRLs in DER, of which there must be at least one.
+    pub(crate) fn crls(&self) -> Result<Vec<Vec<u8>>, StoreError> {
+        let crls = self.read(None).map_err(|it| self.error(it))?.crls;
+        if crls.is_empty() {
+            return Err(self.error(Problem::NoCrl));
+        }
+        Ok(crls)
     }
 }
 
@@ -135,7 +139,7 @@ fn decode(bytes: &[u8], password: Option<&Secret>) -> Result<Contents, Problem> 
     let mut contents = Contents::default();
     if Certificate::parse(bytes).is_ok() {
         contents.certificates.push((bytes.to_vec(), true));
-    } else if !matches!(Crl::parse(bytes), Err(Problem::Malformed)) {
+    } else if drave_x509::Crl::parse(bytes).is_some() {
         contents.crls.push(bytes.to_vec());
     } else {
         return Err(Problem::UnknownFormat);
@@ -161,27 +165,23 @@ impl Truststore {
         }
     }
 
-    pub(crate) fn read(&self) -> Result<Vec<Certificate>, StoreError> {
+    /// The trusted certificates, and the CRLs in DER.
+    pub(crate) fn read(&self) -> Result<(Vec<Certificate>, Vec<Vec<u8>>), StoreError> {
         let error = |it: Problem| {
             self.source
                 .error(it.with_password_in("ssl.truststore.password"))
         };
-        let stored = match self.source.path().filter(|path| path.is_dir()) {
+        let stores = match self.source.path().filter(|path| path.is_dir()) {
             Some(directory) => {
                 let files = fs::read_dir(directory).map_err(|it| error(Problem::Unreadable(it)))?;
                 let files = files.flatten().map(|file| Source::File(file.path()));
-                let stores = files.filter_map(|file| file.read(None).ok());
-                stores.flat_map(|store| store.certificates).collect()
+                files.filter_map(|file| file.read(None).ok()).collect()
             }
-            None => {
-                self.source
-                    .read(self.password.as_ref())
-                    .map_err(error)?
-                    .certificates
-            }
+            None => vec![self.source.read(self.password.as_ref()).map_err(error)?],
         };
+        let stored = stores.iter().flat_map(|it| &it.certificates);
         let mut entries = Vec::new();
-        for (position, (der, _)) in (1..).zip(stored.iter().filter(|(_, is_trusted)| *is_trusted)) {
+        for (position, (der, _)) in (1..).zip(stored.filter(|(_, is_trusted)| *is_trusted)) {
             match Certificate::parse(der) {
                 Ok(entry) => entries.push(entry),
                 Err(_) => {
@@ -192,7 +192,7 @@ impl Truststore {
         if entries.is_empty() {
             return Err(error(Problem::NoCertificate));
         }
-        Ok(entries)
+        Ok((entries, stores.into_iter().flat_map(|it| it.crls).collect()))
     }
 }
 
@@ -234,6 +234,8 @@ impl Keystore {
         let mut contents = read(&self.source)?;
         if let Some(chain) = &self.chain {
             let certificates = read(chain)?.certificates;
+            let added = certificates.len();
+            contents.chain = contents.chain.map(|own| 0..own.end + added);
             contents.certificates.splice(..0, certificates);
         }
         if contents.keys.len() > 1 {
@@ -259,25 +261,7 @@ impl Keystore {
         };
         let key = any_supported_type(&private).map_err(|_| Problem::UnsupportedKey)?;
         let public = PublicKey::parse(&key.public_key().ok_or(Problem::UnsupportedKey)?)?;
-        let all = contents
-            .certificates
-            .iter()
-            .map(|(der, _)| Certificate::parse(der));
-        let mut others = all
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(Problem::Certificate)?;
-        let first = others.first().ok_or(Problem::NoCertificate)?;
-        let own = others.iter().position(|it| it.key == public);
-        let own = own.ok_or_else(|| Problem::KeyMismatch(first.label()))?;
-        let mut chain = vec![others.remove(own)];
-        while let Some(last) = chain.last()
-            && let Some(issuer) = others.iter().position(|it| has_issued(it, last))
-        {
-            chain.push(others.remove(issuer));
-        }
-        if contents.is_one_chain {
-            chain.append(&mut others);
-        }
+        let mut chain = chain_of(&public, contents)?;
         let mut ders: Vec<_> = chain.iter().map(|it| it.der.clone()).collect();
         ders.dedup();
         let identity = Identity {
@@ -289,10 +273,33 @@ impl Keystore {
     }
 }
 
-/// A signature with an unsupported algorithm is left for the peer to judge.
-fn has_issued(ca: &Certificate, certificate: &Certificate) -> bool {
-    let mismatch = Err(SignatureError::Mismatch);
-    ca.subject == certificate.issuer && certificate.signed.verify(&ca.key) != mismatch
+/// The certificate of `key`, followed by its CAs. Other entries of the store only complete the
+/// key's own chain, and of those the currently valid ones are preferred.
+fn chain_of(key: &PublicKey, contents: &Contents) -> Result<Vec<Certificate>, Problem> {
+    let mut others = Vec::new();
+    for (at, (der, _)) in contents.certificates.iter().enumerate() {
+        let is_own = contents.chain.as_ref().is_some_and(|it| it.contains(&at));
+        others.push((
+            Certificate::parse(der).map_err(Problem::Certificate)?,
+            is_own,
+        ));
+    }
+    let first = others.first().ok_or(Problem::NoCertificate)?.0.label();
+    let now = UnixTime::now();
+    others.sort_by_key(|(it, is_own)| (!is_own, !is_own && it.check_validity(now).is_err()));
+    let leaf = others.iter().position(|(it, _)| it.key == *key);
+    let mut chain = vec![others.remove(leaf.ok_or(Problem::KeyMismatch(first))?).0];
+    while let Some(last) = chain.last().filter(|it| !it.seems_issued_by(it))
+        && let Some(issuer) = others.iter().position(|(it, _)| last.seems_issued_by(it))
+    {
+        chain.push(others.remove(issuer).0);
+    }
+    chain.extend(
+        others
+            .into_iter()
+            .filter_map(|(it, is_own)| is_own.then_some(it)),
+    );
+    Ok(chain)
 }
 
 /// A private key with its certificate chain.

@@ -39,10 +39,7 @@ pub(super) fn text(bytes: &[u8]) -> Result<String, Problem> {
 }
 
 pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
-    let mut contents = Contents {
-        is_one_chain: true,
-        ..Contents::default()
-    };
+    let mut contents = Contents::default();
     let mut unsupported = None;
     let mut rest = text;
     while let Some((before, block)) = rest.split_once(BEGIN) {
@@ -89,6 +86,7 @@ pub(super) fn read(text: &str, start: Start) -> Result<Contents, Problem> {
             _ => {}
         }
     }
+    contents.chain = Some(0..contents.certificates.len());
     match unsupported {
         Some(problem) if contents.certificates.is_empty() => Err(problem),
         _ => Ok(contents),

@@ -1,10 +1,15 @@
 //! PKCS#12 (RFC 7292) with password integrity and password privacy.
+//!
+//! This module only walks the container. The libraries that read whole files accept neither BER nor
+//! a separate key password, and drop CRLs.
 
 use aws_lc_rs::hmac;
+use pkcs12::kdf::{Pkcs12KeyType, derive_key};
 use rustls::pki_types::PrivateKeyDer;
+use sha1::Sha1;
+use sha2::{Sha224, Sha256, Sha384, Sha512};
 
-use super::pbe::{self, KeyUse};
-use super::{Contents, Problem, StoredKey};
+use super::{Contents, Problem, StoredKey, pbe};
 use crate::der::{Element, INTEGER, Malformed};
 
 const DATA: &str = "1.2.840.113549.1.7.1";
@@ -12,6 +17,7 @@ const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
 const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
 const SHROUDED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
 const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
+const CRL_BAG: &str = "1.2.840.113549.1.12.10.1.4";
 /// The attribute that links a certificate to its key.
 const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
 /// The attribute of Java's trusted certificate entries.
@@ -91,6 +97,7 @@ fn add(contents: &mut Contents, bag: Element<'_>) -> Result<(), Malformed> {
             let (_, der) = typed(value)?;
             contents.certificates.push((der.octets()?, is_trusted));
         }
+        CRL_BAG => contents.crls.push(typed(value)?.1.octets()?),
         _ => {}
     }
     Ok(())
@@ -100,25 +107,31 @@ fn verify_mac(mac: Element<'_>, content: &[u8], password: &str) -> Result<(), Pr
     let [info, salt] = mac.fields()?;
     let [algorithm, stored] = info.fields()?;
     let [algorithm] = algorithm.fields()?;
-    let algorithm = match algorithm.oid()?.as_str() {
-        "1.3.14.3.2.26" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-        "2.16.840.1.101.3.4.2.1" => hmac::HMAC_SHA256,
-        "2.16.840.1.101.3.4.2.2" => hmac::HMAC_SHA384,
-        "2.16.840.1.101.3.4.2.3" => hmac::HMAC_SHA512,
-        "2.16.840.1.101.3.4.2.4" => hmac::HMAC_SHA224,
+    type Derive = fn(&[u8], &[u8], Pkcs12KeyType, i32, usize) -> pkcs5::der::Result<Vec<u8>>;
+    let (algorithm, derive): (_, Derive) = match algorithm.oid()?.as_str() {
+        "1.3.14.3.2.26" => (hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, derive_key::<Sha1>),
+        "2.16.840.1.101.3.4.2.1" => (hmac::HMAC_SHA256, derive_key::<Sha256>),
+        "2.16.840.1.101.3.4.2.2" => (hmac::HMAC_SHA384, derive_key::<Sha384>),
+        "2.16.840.1.101.3.4.2.3" => (hmac::HMAC_SHA512, derive_key::<Sha512>),
+        "2.16.840.1.101.3.4.2.4" => (hmac::HMAC_SHA224, derive_key::<Sha224>),
         other => return Err(Problem::Algorithm(other.to_owned())),
     };
-    let iterations = mac.children()?.get(2).map(|it| pbe::iterations(*it));
-    let iterations = iterations.transpose()?.map_or(1, u32::from);
-    let hash = algorithm.digest_algorithm();
-    let key = pbe::derive(
-        hash,
-        password,
-        salt.content,
-        iterations,
-        KeyUse::Mac,
-        hash.output_len(),
+    let iterations = mac
+        .children()?
+        .get(2)
+        .map_or(Ok(1), |it| pbe::iterations(*it))?;
+    let (password, length) = (
+        pbe::terminated(password),
+        algorithm.digest_algorithm().output_len(),
     );
+    let key = derive(
+        &password,
+        salt.content,
+        Pkcs12KeyType::Mac,
+        iterations,
+        length,
+    );
+    let key = key.map_err(|_| Malformed)?;
     let key = hmac::Key::new(algorithm, &key);
     hmac::verify(&key, content, stored.content).map_err(|_| Problem::Password)
 }

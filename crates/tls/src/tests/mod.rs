@@ -2,7 +2,7 @@
 
 mod handshakes;
 mod paths;
-mod revocation;
+pub(crate) mod revocation;
 mod stores;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -10,7 +10,7 @@ use rustls::pki_types::UnixTime;
 
 use crate::*;
 
-struct Issued {
+pub(crate) struct Issued {
     certificate: rcgen::Certificate,
     key_pem: String,
     issuer: Issuer<'static, KeyPair>,
@@ -38,7 +38,7 @@ fn as_ca(params: &mut CertificateParams) {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
 }
 
-fn ca(name: &str, by: Option<&Issued>) -> Issued {
+pub(crate) fn ca(name: &str, by: Option<&Issued>) -> Issued {
     issue(name, by, as_ca)
 }
 
@@ -46,11 +46,43 @@ fn leaf(name: &str, by: &Issued) -> Issued {
     issue(name, Some(by), |_| {})
 }
 
+fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let head = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, short @ 0..128] => vec![tag, short],
+        [0, low] => vec![tag, 0x81, low],
+        [high, low] => vec![tag, 0x82, high, low],
+    };
+    [head, content].concat()
+}
+
+/// A leaf with a subject in DER that rcgen cannot write.
+pub(crate) fn with_subject(subject: &[u8], by: &Issued) -> Vec<u8> {
+    signed_again(&leaf("model", by), by, |fields| {
+        [&fields[..5], &[subject], &fields[6..]].concat().concat()
+    })
+}
+
+/// `edit` joins the fields of the certificate's signed part.
+fn signed_again(model: &Issued, by: &Issued, edit: impl Fn(&[&[u8]]) -> Vec<u8>) -> Vec<u8> {
+    let [body, algorithm] = der::Element::parse(model.certificate.der())
+        .unwrap()
+        .fields()
+        .unwrap();
+    let fields: Vec<_> = body.children().unwrap().iter().map(|it| it.raw).collect();
+    let body = element(0x30, &[&edit(&fields)]);
+    let signature = rcgen::SigningKey::sign(by.issuer.key(), &body).unwrap();
+    element(
+        0x30,
+        &[&body, algorithm.raw, &element(3, &[&[0], &signature])],
+    )
+}
+
 fn inline(pem: impl Into<String>) -> Source {
     Source::Inline("inline", Secret::new(pem))
 }
 
-fn fixture(name: &str) -> String {
+pub(crate) fn fixture(name: &str) -> String {
     format!("{}/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 

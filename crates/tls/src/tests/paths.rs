@@ -243,3 +243,198 @@ fn no_changed_byte_of_a_certificate_is_accepted() {
         }
     }
 }
+
+#[test]
+fn no_encoding_of_an_excluded_subject_yields_its_principal() {
+    let name = |tag, text: &[u8]| {
+        let attribute = element(0x30, &[b"\x06\x03\x55\x04\x0a", &element(tag, &[text])]);
+        element(0x30, &[&element(0x31, &[&attribute])])
+    };
+    for text in ["Ops", "Büro"] {
+        let wrap = |inner: Vec<u8>, tag| element(tag, &[&inner]);
+        let excluded = [0xa4, 0x30, 0xa1, 0x30]
+            .into_iter()
+            .fold(name(0x0c, text.as_bytes()), wrap);
+        let limited = issue("limited", None, |it| {
+            as_ca(it);
+            critical(it, &[2, 5, 29, 30], &excluded);
+        });
+        let trust = trust(&[&limited]);
+        let principal = |tag, text: &str| {
+            let der = with_subject(&name(tag, text.as_bytes()), &limited).into();
+            trust
+                .verify(&der, &[], Purpose::Client, None, UnixTime::now())
+                .ok()?;
+            Some(Certificate::parse(&der).unwrap().subject().to_owned())
+        };
+        assert_eq!(principal(0x0c, "Team").unwrap(), "O=Team");
+        for tag in 0..=u8::MAX {
+            assert_ne!(principal(tag, text), Some(format!("O={text}")), "{tag}");
+        }
+    }
+}
+
+#[test]
+fn dns_constraints_apply_to_a_common_name_that_can_be_a_host() {
+    let limited = issue("limited", None, |it| {
+        as_ca(it);
+        it.name_constraints = Some(NameConstraints {
+            permitted_subtrees: vec![GeneralSubtree::DnsName("a.test".to_owned())],
+            excluded_subtrees: vec![],
+        });
+    });
+    for (name, host, expected) in [
+        ("admin.b.test", None, false),
+        ("John Q. Public", None, true),
+        ("kafka", None, true),
+        ("kafka", Some("kafka"), false),
+        ("limited", None, false),
+    ] {
+        let verified = verify_as(
+            &trust(&[&limited]),
+            &[&leaf(name, &limited)],
+            Purpose::Server,
+            host,
+        );
+        assert_eq!(verified.is_ok(), expected, "{name}: {verified:?}");
+    }
+}
+
+#[test]
+fn a_trust_anchor_may_be_expired_but_its_path_length_applies() {
+    let root = issue("root", None, |it| {
+        it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        it.extended_key_usages = vec![ServerAuth];
+        critical(it, &[1, 2, 3], &[5, 0]);
+        expired(it);
+    });
+    let (trust, middle) = (trust(&[&root]), ca("middle", Some(&root)));
+    assert_eq!(verify(&trust, &[&leaf("alice", &root)]), Ok(()));
+    assert_eq!(
+        verify(&trust, &[&leaf("alice", &middle), &middle]),
+        Err(Reason::PathLength)
+    );
+}
+
+#[test]
+fn a_leaf_with_the_name_of_its_ca_is_not_taken_for_a_trust_anchor() {
+    let root = ca("same", None);
+    let trust = trust(&[&root]);
+    assert_eq!(verify(&trust, &[&leaf("same", &root)]), Ok(()));
+    verify(&trust, &[&ca("same", None)]).unwrap_err();
+    let restricted = issue("same", Some(&root), |it| critical(it, &[1, 2, 3], &[5, 0]));
+    verify(&trust, &[&restricted]).unwrap_err();
+}
+
+#[test]
+fn the_issuer_is_found_among_many_cas_with_one_name() {
+    let cas: Vec<_> = (0..100).map(|_| ca("same", None)).collect();
+    let trust = trust(&cas.iter().collect::<Vec<_>>());
+    let identified = issue("alice", cas.last(), |it| {
+        it.use_authority_key_identifier_extension = true
+    });
+    for alice in [identified, leaf("alice", &cas[40])] {
+        assert_eq!(verify(&trust, &[&alice]), Ok(()));
+    }
+}
+
+#[test]
+fn a_wildcard_stands_for_one_label_and_never_for_an_address() {
+    for (certified, host, expected) in [
+        ("a.org", "A.org.", true),
+        ("kafka_1", "kafka_1", true),
+        ("*.a.org", "x.a.org", true),
+        ("*.a.org", "kafka_1.a.org", true),
+        ("*.a_b.org", "x.a_b.org", true),
+        ("x.a.org", "kafka_1.a.org", false),
+        ("*.a.org", "a.org", false),
+        ("*.a.org", "y.x.a.org", false),
+        ("x.a.org", ".a.org", false),
+        ("a.org", "", false),
+        ("*.org", "a.org", false),
+        ("*.0.0.1", "127.0.0.1", false),
+        ("127.0.0.1", "127.0.0.1", false),
+    ] {
+        let name = SanType::DnsName(certified.try_into().unwrap());
+        let own = issue("server", None, |it| it.subject_alt_names = vec![name]);
+        let checked = Certificate::parse(own.certificate.der())
+            .unwrap()
+            .check_host(host);
+        assert_eq!(checked.is_ok(), expected, "{certified} {host}");
+    }
+}
+
+#[test]
+fn a_name_passes_a_constraint_only_if_it_clearly_satisfies_it() {
+    let name = |text: &str| match text.split_once('=').unwrap() {
+        ("email", value) => element(0x81, &[value.as_bytes()]),
+        ("dns", value) => element(0x82, &[value.as_bytes()]),
+        ("uri", value) => element(0x86, &[value.as_bytes()]),
+        ("ip", value) => element(
+            0x87,
+            &[&value
+                .split('.')
+                .map(|it| it.parse().unwrap())
+                .collect::<Vec<u8>>()],
+        ),
+        _ => element(0x88, &[&[42]]),
+    };
+    for (base, subject, if_permitted, if_excluded) in [
+        ("dns=a.org", "dns=a.org", true, false),
+        ("dns=a.org", "dns=x.y.a.org", true, false),
+        ("dns=a.org", "dns=*.a.org", true, false),
+        ("dns=a.org", "dns=xa.org", false, true),
+        ("dns=.a.org", "dns=a.org", false, true),
+        ("dns=.a.org", "dns=x.a.org", true, false),
+        ("dns=x.a.org", "dns=*.a.org", false, false),
+        ("dns=", "dns=a.org", true, false),
+        ("dns=a.org", "email=x@b.org", true, true),
+        ("email=a.org", "email=x@a.org", true, false),
+        ("email=a.org", "email=x@y.a.org", false, true),
+        ("email=x@a.org", "email=y@a.org", false, true),
+        ("email=.a.org", "email=x@b.org@y.a.org", false, false),
+        ("uri=a.org", "uri=spiffe://A.org:1/x", true, false),
+        ("uri=a.org", "uri=spiffe://a.org:x@b.org/", false, false),
+        ("uri=a.org", "uri=drave:broker/1", false, false),
+        ("ip=10.0.0.0.255.0.0.0", "ip=10.1.2.3", true, false),
+        ("ip=10.0.0.0.255.0.0.0", "ip=11.1.2.3", false, true),
+        ("other=", "other=", false, false),
+    ] {
+        let allows = |list| {
+            let subtrees = element(list, &[&element(0x30, &[&name(base)])]);
+            let root = issue("root", None, |it| {
+                as_ca(it);
+                critical(it, &[2, 5, 29, 30], &element(0x30, &[&subtrees]));
+            });
+            let names = element(0x30, &[&name(subject)]);
+            let alice = issue("alice", Some(&root), |it| {
+                critical(it, &[2, 5, 29, 17], &names)
+            });
+            verify(&trust(&[&root]), &[&alice]).is_ok()
+        };
+        assert_eq!(
+            [0xa0, 0xa1].map(allows),
+            [if_permitted, if_excluded],
+            "{base} {subject}"
+        );
+    }
+}
+
+/// AWS-LC takes a self-issued version 1 certificate for a CA.
+#[test]
+fn a_version_1_leaf_with_the_name_of_its_ca_issues_nothing() {
+    let root = ca("same", None);
+    let holder = leaf("same", &root);
+    let version_1 = signed_again(&holder, &root, |fields| fields[1..7].concat());
+    let (trust, now) = (trust(&[&root]), UnixTime::now());
+    let presented = [version_1.into()];
+    trust
+        .verify(&presented[0], &[], Purpose::Client, None, now)
+        .unwrap();
+    for name in ["operator", "same"] {
+        let forged = leaf(name, &holder).certificate;
+        trust
+            .verify(forged.der(), &presented, Purpose::Client, None, now)
+            .unwrap_err();
+    }
+}

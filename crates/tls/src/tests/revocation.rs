@@ -14,7 +14,8 @@ fn params(number: u64, year: i32, revoked: &[&Issued]) -> CertificateRevocationL
     let entry = |it: &&Issued| RevokedCertParams {
         serial_number: Certificate::parse(it.certificate.der())
             .unwrap()
-            .serial
+            .x509
+            .serial()
             .into(),
         revocation_time: date_time_ymd(year, 1, 1),
         reason_code: None,
@@ -28,6 +29,23 @@ fn params(number: u64, year: i32, revoked: &[&Issued]) -> CertificateRevocationL
         revoked_certs: revoked.iter().map(entry).collect(),
         key_identifier_method: KeyIdMethod::Sha256,
     }
+}
+
+fn current(number: u64, revoked: &[&Issued]) -> CertificateRevocationListParams {
+    CertificateRevocationListParams {
+        next_update: date_time_ymd(3000, 1, 1),
+        ..params(number, 2020, revoked)
+    }
+}
+
+/// A CA and a CRL that lists it, in DER.
+pub(crate) fn example() -> (Certificate, Vec<u8>) {
+    let root = ca("root", None);
+    let crl = current(1, &[&root]).signed_by(&root.issuer).unwrap();
+    (
+        Certificate::parse(root.certificate.der()).unwrap(),
+        crl.der().to_vec(),
+    )
 }
 
 fn sign(by: &Issued, params: CertificateRevocationListParams) -> String {
@@ -90,8 +108,8 @@ fn two_keys_under_one_name_each_have_their_own_crl() {
     };
     let (old_1, old_2) = (numbered(&old, 1), numbered(&old, 2));
     let (new_1, new_2) = (numbered(&new, 1), numbered(&new, 2));
-    let of_old = sign(&old, params(1, 2020, &[&old_1]));
-    let of_new = sign(&new, params(9, 2021, &[&new_2]));
+    let of_old = sign(&old, current(1, &[&old_1]));
+    let of_new = sign(&new, current(9, &[&new_2]));
     for entries in [&[&root][..], &[&old, &new]] {
         let revoked = [&old_1, &old_2, &new_1, &new_2]
             .map(|it| is_revoked(entries, &[&of_old, &of_new], &[it, &old, &new]));
@@ -141,4 +159,60 @@ fn a_corrupt_crl_is_never_ignored() {
     for file in [String::new(), root.certificate.pem(), truncated] {
         trust_with(&[&root], Some(file)).unwrap_err();
     }
+}
+
+#[test]
+fn a_future_crl_withdraws_no_revocation() {
+    let root = ca("root", None);
+    let eve = leaf("eve", &root);
+    let future = sign(&root, params(2, 2999, &[]));
+    for listing in [current(1, &[&eve]), params(1, 2020, &[&eve])] {
+        assert!(is_revoked(
+            &[&root],
+            &[&sign(&root, listing), &future],
+            &[&eve]
+        ));
+    }
+}
+
+#[test]
+fn the_new_key_of_a_ca_revokes_the_certificates_of_its_old_key() {
+    let (old, new) = (ca("root", None), ca("root", None));
+    let (eve, alice) = (leaf("eve", &old), leaf("alice", &old));
+    let crl = sign(&new, current(2, &[&eve]));
+    for of_old in [String::new(), sign(&old, current(1, &[]))] {
+        let revoked = [&eve, &alice].map(|it| is_revoked(&[&old, &new], &[&crl, &of_old], &[it]));
+        assert_eq!(revoked, [true, false]);
+    }
+}
+
+#[test]
+fn a_crl_in_the_truststore_applies_also_after_an_export() {
+    let root = ca("root", None);
+    let eve = leaf("eve", &root);
+    let mut pem = root.certificate.pem() + &sign(&root, current(1, &[&eve]));
+    for _ in 0..2 {
+        let truststore = Truststore {
+            source: inline(pem),
+            password: None,
+        };
+        let trust = Trust::load(&truststore, None).unwrap();
+        assert!(matches!(verify(&trust, &[&eve]), Err(Reason::Revoked(_))));
+        pem = truststore.to_pem().unwrap();
+    }
+}
+
+#[test]
+fn a_large_crl_applies() {
+    let root = ca("root", None);
+    let (eve, alice) = (leaf("eve", &root), leaf("alice", &root));
+    let mut large = current(1, &[&leaf("other", &root), &eve]);
+    large
+        .revoked_certs
+        .resize(10_000, large.revoked_certs[0].clone());
+    let crl = sign(&root, large);
+    assert_eq!(
+        [&eve, &alice].map(|it| is_revoked(&[&root], &[&crl], &[it])),
+        [true, false]
+    );
 }

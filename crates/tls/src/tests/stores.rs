@@ -17,7 +17,7 @@ fn subjects(path: &str, password: Option<&str>) -> Result<Vec<String>, String> {
         password: password.map(Secret::new),
         ..Truststore::file(path)
     };
-    let entries = truststore.read().map_err(|error| error.to_string())?;
+    let (entries, _) = truststore.read().map_err(|error| error.to_string())?;
     Ok(entries.iter().map(|it| it.subject().to_owned()).collect())
 }
 
@@ -160,4 +160,60 @@ fn a_truncated_or_changed_store_is_an_error() {
             }
         }
     }
+}
+
+#[test]
+fn a_jks_key_is_served_with_its_own_chain_and_not_with_another_alias() {
+    let root = ca("root", None);
+    let middle = ca("middle", Some(&root));
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "middle");
+    let other = params.signed_by(middle.issuer.key(), &root.issuer).unwrap();
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
+    let expired = params.signed_by(middle.issuer.key(), &root.issuer).unwrap();
+    let key = KeyPair::from_pem(&std::fs::read_to_string(fixture("plain.pem")).unwrap()).unwrap();
+    let own = CertificateParams::default()
+        .signed_by(&key, &middle.issuer)
+        .unwrap();
+    // The fixture's entry for that key, up to its chain.
+    let model = std::fs::read(fixture("keytool.jks")).unwrap();
+    let key_entry = &model[12..36 + usize::from(u16::from_be_bytes([model[34], model[35]]))];
+    let stored = |it: &rcgen::Certificate| {
+        [
+            &b"\0\x05X.509"[..],
+            &(it.der().len() as u32).to_be_bytes(),
+            it.der(),
+        ]
+        .concat()
+    };
+    let alias = |it| [&[0, 0, 0, 2][..], &[0; 10], &stored(it)].concat();
+    for (chain, expected) in [
+        (&[&own, &middle.certificate][..], &middle.certificate),
+        (&[&own], &other),
+    ] {
+        let count = [0, 0, 0, chain.len() as u8];
+        let chain: Vec<_> = chain.iter().flat_map(|it| stored(it)).collect();
+        let file = [
+            &model[..11],
+            &[3],
+            &alias(&expired),
+            &alias(&other),
+            key_entry,
+            &count,
+            &chain,
+            &[0; 20],
+        ];
+        let identity = with_file(&file.concat(), |path| keystore(path, "", "keypass")).unwrap();
+        assert_eq!(
+            identity.chain(),
+            [own.der().clone(), expected.der().clone()]
+        );
+    }
+}
+
+#[test]
+fn pkcs12_can_have_indefinite_lengths() {
+    let der = std::fs::read(fixture("openssl.p12")).unwrap();
+    let ber = [&[0x30, 0x80], &der[4..], &[0, 0]].concat();
+    with_file(&ber, |path| keystore(path, "changeit", "")).unwrap();
 }

@@ -9,6 +9,7 @@ use drave_kafka_server::CloseConnection;
 use drave_metadata::broker::progress;
 use drave_metadata::state::acls::Operation;
 use drave_metadata::state::names::kafka_uuid;
+use drave_protocol::extensions::EXPOSED_DIRECTORIES;
 use drave_protocol::stalled_replicas;
 use drave_protocol::{
     cleaning_status, hidden_topics, internal_groups, machine, metadata_state, placement_state,
@@ -120,6 +121,15 @@ pub(crate) async fn describe_cluster(
         let hidden = view.image.topics.keys().filter(is_hidden).count();
         let hidden = u32::try_from(hidden).unwrap_or(u32::MAX);
         fields.insert(hidden_topics::TAG, hidden_topics::encode(hidden));
+    }
+    if request
+        .unknown_tagged_fields
+        .contains_key(&EXPOSED_DIRECTORIES)
+        && (context.rights).have(Operation::Describe, Resource::Cluster)
+        && let Some(settings) = crate::exposure::exposed_directories(&broker.config).await
+    {
+        let fields = &mut response.unknown_tagged_fields;
+        fields.insert(EXPOSED_DIRECTORIES, refusals::encode(&settings));
     }
     if request.unknown_tagged_fields.contains_key(&report::TAG)
         && (context.rights).may(Operation::DescribeConfigs, Resource::Cluster)

@@ -1,4 +1,4 @@
-//! Kafka's configuration providers, which keep secrets out of a client's properties file.
+//! Kafka's configuration providers, which keep secrets out of a properties file.
 //!
 //! `${NAME:KEY}` and `${NAME:PATH:KEY}` are replaced if `config.providers` lists `NAME`. The three
 //! providers that ship with Kafka are supported. Kafka keeps a placeholder that it cannot resolve;
@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use drave_base::java_properties;
-use drave_base::text;
 use regex::Regex;
+
+use crate::{java_properties, text};
 
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Why a placeholder cannot be resolved. Never contains a resolved value.
 #[derive(Debug, thiserror::Error)]
 #[error("config provider `{provider}`: {reason}")]
-pub(crate) struct Unresolved {
+pub struct Unresolved {
     provider: String,
     reason: Reason,
 }
@@ -30,6 +30,8 @@ enum Reason {
     Class,
     #[error("{0} is not supported: remove it")]
     Parameter(String),
+    #[error("its parameter {0} does not allow this placeholder")]
+    NotAllowed(String),
     #[error("the environment variable {0} is not set")]
     Variable(String),
     #[error("{0}: {1}")]
@@ -38,14 +40,13 @@ enum Reason {
     Key(String, String),
 }
 
-/// Returns the value of setting `name` with its placeholders replaced. `variable` reads the
+/// Replaces the placeholders in `value`. `settings` declares the providers, and `variable` reads the
 /// environment.
-pub(crate) fn resolve(
+pub fn resolve(
     settings: &BTreeMap<String, String>,
-    name: &str,
+    value: &str,
     variable: &impl Fn(&str) -> Option<String>,
 ) -> Result<String, Unresolved> {
-    let value = settings.get(name).map_or("", String::as_str);
     let Some(providers) = settings.get("config.providers") else {
         return Ok(value.to_owned());
     };
@@ -76,12 +77,35 @@ fn look_up(
     key: &str,
     variable: &impl Fn(&str) -> Option<String>,
 ) -> Result<String, Reason> {
-    // The parameters of these providers are allowlists, which must not be ignored.
-    let parameters = format!("config.providers.{provider}.param.");
-    if let Some(parameter) = settings.keys().find(|it| it.starts_with(&parameters)) {
-        return Err(Reason::Parameter(parameter.clone()));
+    // Environment variables keep neither the case nor the separators of a provider's name.
+    let dotted = |text: &str| text.to_lowercase().replace(['_', '-'], ".");
+    let prefix = dotted(&format!("config.providers.{provider}."));
+    let mut class = None;
+    for (name, value) in settings {
+        let is_allowed = match dotted(name).strip_prefix(&prefix) {
+            Some("class") => {
+                class = Some(value);
+                true
+            }
+            Some("param.allowlist.pattern") => {
+                Regex::new(&format!("^(?:{})$", value.trim())).is_ok_and(|it| it.is_match(key))
+            }
+            Some("param.allowed.paths") => {
+                let file = Path::new(path).join(key);
+                let is_below = |it: &str| {
+                    it.starts_with('/') && Path::new(path).starts_with(it) && file.starts_with(it)
+                };
+                !file.iter().any(|it| it == "..") && value.split(',').map(str::trim).any(is_below)
+            }
+            Some(other) if other.starts_with("param.") => {
+                return Err(Reason::Parameter(name.clone()));
+            }
+            _ => true,
+        };
+        if !is_allowed {
+            return Err(Reason::NotAllowed(name.clone()));
+        }
     }
-    let class = settings.get(&format!("config.providers.{provider}.class"));
     match class.and_then(|class| class.trim().strip_prefix(PACKAGE)) {
         Some("EnvVarConfigProvider") => variable(key).ok_or_else(|| Reason::Variable(key.into())),
         Some("FileConfigProvider") => {
@@ -106,17 +130,15 @@ mod tests {
     use super::*;
 
     fn resolved(value: &str, extra: &[(&str, &str)]) -> Result<String, String> {
-        let mut settings = BTreeMap::from([
-            ("config.providers".into(), "env, file,dir,vault".into()),
-            ("x".into(), value.into()),
-        ]);
+        let mut settings =
+            BTreeMap::from([("config.providers".into(), "env, file,dir,vault".into())]);
         for (name, class) in [("env", "EnvVar"), ("file", "File"), ("dir", "Directory")] {
             let class = format!("{PACKAGE}{class}ConfigProvider");
             settings.insert(format!("config.providers.{name}.class"), class);
         }
         settings.extend(extra.iter().map(|(k, v)| (k.to_string(), v.to_string())));
         let variable = |name: &str| (name == "SECRET").then(|| "from env".to_owned());
-        resolve(&settings, "x", &variable).map_err(|error| error.to_string())
+        resolve(&settings, value, &variable).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -127,7 +149,17 @@ mod tests {
         let path = directory.path().display();
         let value = format!("${{env:SECRET}}, ${{file:{path}/a:k}}, ${{dir:{path}:b}}, ${{y:z}}");
         assert_eq!(
-            resolved(&value, &[]).unwrap(),
+            resolved(
+                &value,
+                &[
+                    ("config.providers.env.param.allowlist.pattern", "S.*"),
+                    (
+                        "config.providers.dir.param.allowed.paths",
+                        &format!("/a, {path}")
+                    )
+                ]
+            )
+            .unwrap(),
             "from env, new, whole, ${y:z}"
         );
     }
@@ -135,8 +167,11 @@ mod tests {
     #[test]
     fn a_placeholder_that_cannot_be_resolved_is_an_error() {
         let allowlist = [("config.providers.env.param.allowlist.pattern", "A.*")];
+        let paths = [("config.providers.dir.param.allowed.paths", "/a")];
         for (value, extra, reason) in [
             ("${env:OTHER}", &[][..], "variable OTHER is not set"),
+            ("${dir:/ab:k}", &paths, "allowed.paths"),
+            ("${dir:/a:../k}", &paths, "allowed.paths"),
             ("${vault:a:b}", &[], "`vault`: its class must be"),
             ("${file:/no/such/file:k}", &[], "/no/such/file"),
             ("${env:SECRET}", &allowlist, "allowlist.pattern"),

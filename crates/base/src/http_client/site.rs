@@ -1,18 +1,15 @@
-//! A minimal HTTP client for the servers that the broker's configuration names. It uses no proxy
-//! and follows no redirects, which could lead anywhere.
+//! Small requests to the servers that a configuration names, each on a new connection.
 
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use axum::body::{Body, to_bytes};
-use axum::http::header::{ACCEPT, AUTHORIZATION, HOST, USER_AGENT};
-use axum::http::uri::Authority;
+use axum::http::header::{ACCEPT, AUTHORIZATION};
 use axum::http::{HeaderValue, Request, StatusCode, Uri};
 use drave_tls::{Connector, Trust, Truststore};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+
+use super::client::Client;
+use super::transport::Transport;
 
 const BYTES_MAX: usize = 1 << 20;
 /// For the whole of an answer.
@@ -21,8 +18,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// A URL with its connection settings.
 pub struct Site {
     uri: Uri,
-    /// `None` without TLS.
-    tls: Option<Connector>,
+    transport: Transport,
     /// The media types for the `Accept` header.
     accept: &'static str,
     /// The `Authorization` header.
@@ -44,7 +40,7 @@ impl Site {
         };
         Ok(Site {
             uri,
-            tls,
+            transport: Transport::new(tls)?,
             accept,
             authorization: None,
         })
@@ -62,24 +58,18 @@ impl Site {
     }
 
     async fn ask(&self, below: &str) -> anyhow::Result<Vec<u8>> {
-        let authority = self.uri.authority().context("no host")?;
-        let path = self.uri.path_and_query().map_or("/", |path| path.as_str());
-        let path = if below.is_empty() {
-            path.to_owned()
-        } else {
-            format!("{}/{below}", path.trim_end_matches('/'))
-        };
-        let mut request = Request::get(path)
-            .header(HOST, authority.as_str())
+        let mut url = self.uri.to_string();
+        if !below.is_empty() {
+            url = format!("{}/{below}", url.trim_end_matches('/'));
+        }
+        let mut request = Request::get(url)
             .header(ACCEPT, self.accept)
-            // Some firewalls in front of identity providers refuse requests without one.
-            .header(USER_AGENT, "drave")
             .body(Body::empty())?;
         if let Some(authorization) = &self.authorization {
             let headers = request.headers_mut();
             headers.insert(AUTHORIZATION, authorization.clone());
         }
-        let (status, body) = exchange(authority, self.tls.as_ref(), request).await?;
+        let (status, body) = exchange(&self.transport, request).await?;
         ensure!(status == StatusCode::OK, "HTTP status {status}");
         Ok(body)
     }
@@ -87,35 +77,17 @@ impl Site {
 
 /// Sends one request on a new connection, without a time limit. Reads only a successful body.
 pub async fn exchange(
-    authority: &Authority,
-    tls: Option<&Connector>,
+    transport: &Transport,
     request: Request<Body>,
 ) -> anyhow::Result<(StatusCode, Vec<u8>)> {
-    let host = authority.host().trim_matches(['[', ']']);
-    let default = if tls.is_some() { 443 } else { 80 };
-    let stream = TcpStream::connect((host, authority.port_u16().unwrap_or(default))).await?;
-    match tls {
-        Some(tls) => send(tls.connect(host, stream).await?, request).await,
-        None => send(stream, request).await,
+    let mut client = Client::new(transport);
+    let (head, body) = client.send(request).await?.into_parts();
+    if !head.status.is_success() {
+        return Ok((head.status, Vec::new()));
     }
-}
-
-async fn send(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    request: Request<Body>,
-) -> anyhow::Result<(StatusCode, Vec<u8>)> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let response = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        if !head.status.is_success() {
-            return Ok((head.status, Vec::new()));
-        }
-        let body = to_bytes(Body::new(body), BYTES_MAX).await;
-        let body = body.context("the response is cut off or too large")?;
-        Ok((head.status, body.into()))
-    };
-    // A failure of the connection also fails the response.
-    tokio::join!(response, connection).0
+    let body = to_bytes(Body::new(body), BYTES_MAX).await;
+    let body = body.context("the response is cut off or too large")?;
+    Ok((head.status, body.into()))
 }
 
 #[cfg(test)]
@@ -157,9 +129,8 @@ mod tests {
             let mut stream = acceptor.accept(stream).await.unwrap();
             let mut request = [0; 1024];
             let bytes = stream.read(&mut request).await.unwrap();
-            assert!(
-                request[..bytes].starts_with(b"GET /keys?for=kafka HTTP/1.1\r\nhost: localhost")
-            );
+            assert!(request[..bytes].starts_with(b"GET /keys?for=kafka HTTP/1.1\r\n"));
+            assert!(String::from_utf8_lossy(&request).contains("\r\nhost: localhost"));
             assert!(String::from_utf8_lossy(&request).contains("\r\naccept: a/b\r\n"));
             // The client may have heard enough.
             drop(stream.write_all(answer.as_bytes()).await);

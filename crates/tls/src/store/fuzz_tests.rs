@@ -1,0 +1,99 @@
+//! Fuzz tests: no store, key, CRL or certificate causes a panic, and no edit makes a certificate
+//! valid.
+
+use rustls::pki_types::UnixTime;
+
+use super::*;
+use crate::corpus::hunt;
+use crate::revocation::Crls;
+use crate::tests::fixture;
+use crate::{Purpose, Trust};
+
+const CASES: u64 = 3_000;
+
+fn files(names: &[&str]) -> Vec<Vec<u8>> {
+    names
+        .iter()
+        .map(|it| fs::read(fixture(it)).unwrap())
+        .collect()
+}
+
+/// Without a password, no checksum hides an edit from the parsers behind it.
+fn hunt_in_stores(format: &str, names: &[&str]) {
+    let password = Some(Secret::new("keypass"));
+    let keystore = Keystore {
+        password,
+        ..Keystore::file("")
+    };
+    hunt(format, &files(names), CASES, |bytes| {
+        drop(decode(bytes, keystore.password.as_ref()));
+        drop(decode(bytes, None).and_then(|it| keystore.identity(&it)));
+    });
+}
+
+#[test]
+fn jks_stores() {
+    hunt_in_stores("JKS", &["keytool.jks", "trust.jks"]);
+}
+
+#[test]
+fn pkcs12_stores() {
+    hunt_in_stores("PKCS#12", &["quick-aes.p12", "quick-legacy.p12"]);
+}
+
+#[test]
+fn pem_files() {
+    hunt_in_stores("PEM", &["plain.pem", "traditional.pem"]);
+}
+
+#[test]
+fn encrypted_keys() {
+    let keys = files(&["quick-aes.p12", "quick-des.p12", "quick-legacy.p12"]);
+    let keys = keys
+        .iter()
+        .map(|it| match decode(it, None).unwrap().keys.pop() {
+            Some(StoredKey::Encrypted(key)) => key,
+            _ => panic!("no encrypted key"),
+        });
+    let keys: Vec<_> = keys.collect();
+    assert!(
+        keys.iter()
+            .all(|it| pbe::decrypt_key(it, "keypass").is_ok())
+    );
+    hunt("encrypted keys", &keys, CASES, |key| {
+        drop(pbe::decrypt_key(key, "keypass"))
+    });
+}
+
+#[test]
+fn crls() {
+    let (entries, _) = Truststore::file(fixture("ca.pem")).read().unwrap();
+    let (root, crl) = crate::tests::revocation::example();
+    hunt("CRLs", &[crl], CASES, |der| {
+        let mut crls = Crls::default();
+        drop(crls.add(&[der.to_vec()], &entries));
+        drop(crls.check(&root, Some(&root), i64::MAX));
+    });
+}
+
+#[test]
+fn chains() {
+    let trust = Trust::load(&Truststore::file(fixture("ca.pem")), None).unwrap();
+    let own = Keystore::file(fixture("plain.pem")).load().unwrap();
+    let good = [
+        own.chain()[0].to_vec(),
+        crate::tests::revocation::example().0.der.to_vec(),
+    ];
+    hunt("chains", &good, CASES, |der| {
+        let chain = [der.into()];
+        let verified = trust.verify(
+            &chain[0],
+            &chain,
+            Purpose::Server,
+            Some("localhost"),
+            UnixTime::now(),
+        );
+        let signed_part = |der| Element::parse(der).unwrap().children().unwrap()[0].raw;
+        assert!(verified.is_err() || signed_part(der) == signed_part(&good[0]));
+    });
+}
