@@ -41,7 +41,7 @@ fn read(bootstrap: &str, topic: &str, isolation: &str) -> Vec<String> {
 }
 
 /// Checks what readers of committed records get. The end of a transaction may be answered a moment before they get it.
-fn assert_committed<T: AsRef<str>>(bootstrap: &str, topic: &str, expected: &[T]) {
+pub(crate) fn assert_committed<T: AsRef<str>>(bootstrap: &str, topic: &str, expected: &[T]) {
     let expected: Vec<_> = expected.iter().map(|value| value.as_ref()).collect();
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

@@ -2,6 +2,7 @@
 //! earlier program and of this one form one cluster (`scripts/earlier` builds it).
 
 mod before_levels;
+mod mixed;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,9 +17,11 @@ use crate::cluster::batch::{Batch, now_ms};
 use crate::cluster::groups::{at_coordinator, commit, committed};
 use crate::cluster::kafka::{Kafka, code, eventually, text, topic_name};
 use crate::cluster::ledger::{Writers, check, wait_in_sync};
+use crate::cluster::transactions::{Producer, Protocol};
 use crate::cluster::{Cluster, Node, drave, skipped};
 use crate::remote::levels::{REMOTE_STORAGE, keep_bucket};
 use crate::share_groups::{self, dead_letters};
+use crate::transactions::assert_committed;
 
 const TOPIC: &str = "kept";
 /// First level with the consumer protocol.
@@ -29,6 +32,10 @@ const SHARE_GROUPS: i64 = 5;
 const DEAD_LETTERS: i64 = 6;
 /// The first level with mirrors.
 const MIRRORS: i64 = 9;
+/// The first level whose markers name their transaction. Its first group epoch is 2, not 1.
+const NAMED_MARKERS: i64 = 11;
+/// A topic and a group with a committed and an open transaction.
+const TRANSACTED: &str = "transacted";
 /// A group with a member that uses it. Its coordinator is that of `group-0`, which stores a checkpoint.
 const SUBSCRIBERS: &str = "subscribers";
 /// Path of a program of the previous feature level.
@@ -129,6 +136,28 @@ fn is_whole(kafka: &Kafka) {
     }
 }
 
+fn first_epoch(cluster: &Cluster) -> i32 {
+    1 + i32::from(level(cluster) >= NAMED_MARKERS)
+}
+
+fn keep_transactions(kafka: &Kafka) {
+    kafka.create(TRANSACTED, 1, &[("retention.ms", "-1")]);
+    let mut producer = Producer::start(kafka, Protocol::One, TRANSACTED, 900_000);
+    for number in [1, 2] {
+        assert_eq!(
+            producer.produce(TRANSACTED, 0, &number.to_string()),
+            code::NONE
+        );
+        assert_eq!(
+            producer.commit_offset(TRANSACTED, TRANSACTED, number),
+            code::NONE
+        );
+        if number == 1 {
+            assert_eq!(producer.end(true), code::NONE);
+        }
+    }
+}
+
 fn mirror(cluster: &Cluster, arguments: &str) {
     let line = format!("mirror {arguments} --bootstrap {}", cluster.bootstrap());
     let output = Command::new(drave())
@@ -213,7 +242,10 @@ fn keep(program: &Path) {
         cluster = keep_bucket(cluster);
     }
     if level(&cluster) >= CONSUMER_PROTOCOL {
-        assert_eq!(beat(&cluster.kafka(), 0), 1);
+        assert_eq!(beat(&cluster.kafka(), 0), first_epoch(&cluster));
+    }
+    if level(&cluster) >= NAMED_MARKERS {
+        keep_transactions(&cluster.kafka());
     }
     if level(&cluster) >= SHARE_GROUPS {
         share_groups::settle_some(&cluster.kafka(), TOPIC);
@@ -270,6 +302,7 @@ fn directories_of_every_level_are_opened() {
         assert_eq!(name, format!("{}.tar.gz", level(&cluster)));
         is_whole(&cluster.kafka());
         let has_member = level(&cluster) >= CONSUMER_PROTOCOL;
+        let (epoch, has_transactions) = (first_epoch(&cluster), level(&cluster) >= NAMED_MARKERS);
         let has_shares = level(&cluster) >= SHARE_GROUPS;
         let has_letters = level(&cluster) >= DEAD_LETTERS;
         let has_mirror = level(&cluster) >= MIRRORS;
@@ -287,7 +320,13 @@ fn directories_of_every_level_are_opened() {
         cluster.wait_ready();
         is_whole(&cluster.kafka());
         if has_member {
-            assert_eq!(beat(&cluster.kafka(), 1), 1, "the member goes on");
+            assert_eq!(beat(&cluster.kafka(), epoch), epoch, "the member continues");
+        }
+        if has_transactions {
+            let kafka = cluster.kafka();
+            Producer::start(&kafka, Protocol::One, TRANSACTED, 60_000);
+            assert_eq!(committed(&kafka, TRANSACTED, TRANSACTED).0, 1);
+            assert_committed(&cluster.bootstrap(), TRANSACTED, &["1"]);
         }
         if has_shares {
             share_groups::has_settled_some(&cluster.kafka(), TOPIC);
