@@ -4,6 +4,8 @@
 //! RustCrypto's `pkcs5` and `pkcs12` implement the schemes. This module selects one and bounds its
 //! cost.
 
+use aws_lc_rs::cipher::{self, DecryptionContext, PaddedBlockDecryptingKey, UnboundCipherKey};
+use aws_lc_rs::pbkdf2;
 use cbc::cipher::block_padding::Pkcs7;
 use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
 use des::TdesEde3;
@@ -59,10 +61,7 @@ fn modern(parameters: Element<'_>, encrypted: &[u8], password: &str) -> Result<V
     let [salt, count] = inputs.fields()?;
     iterations(count)?;
     if salt.content.len() > pbes2::Salt::MAX_LEN {
-        return Err(Problem::Algorithm(format!(
-            "PBKDF2 with a {}-byte salt",
-            salt.content.len()
-        )));
+        return with_long_salt(inputs, encryption, encrypted, password);
     }
     // pkcs5 0.8 panics on a short IV for 3DES.
     if iv.content.len() < IV_LENGTH_MIN {
@@ -78,6 +77,41 @@ fn modern(parameters: Element<'_>, encrypted: &[u8], password: &str) -> Result<V
         .map_err(|_| Problem::Password)
 }
 
+/// PBES2 with a salt that `pkcs5` cannot hold.
+fn with_long_salt(
+    inputs: Element<'_>,
+    encryption: Element<'_>,
+    encrypted: &[u8],
+    password: &str,
+) -> Result<Vec<u8>, Problem> {
+    let ([salt, count], [algorithm, iv]) = (inputs.fields()?, encryption.fields()?);
+    let hash = inputs.children()?.into_iter().find(|it| it.tag == SEQUENCE);
+    let hash = hash.map(|it| it.fields().and_then(|[hash]| hash.oid()));
+    let hash = match hash.transpose()?.as_deref() {
+        None | Some("1.2.840.113549.2.7") => pbkdf2::PBKDF2_HMAC_SHA1,
+        Some("1.2.840.113549.2.9") => pbkdf2::PBKDF2_HMAC_SHA256,
+        Some("1.2.840.113549.2.10") => pbkdf2::PBKDF2_HMAC_SHA384,
+        Some("1.2.840.113549.2.11") => pbkdf2::PBKDF2_HMAC_SHA512,
+        Some(other) => return Err(Problem::Algorithm(other.to_owned())),
+    };
+    let count = std::num::NonZeroU32::new(count.number()?).ok_or(Malformed)?;
+    // A shorter key is a prefix of a longer one.
+    let mut key = [0; 32];
+    pbkdf2::derive(hash, count, salt.content, password.as_bytes(), &mut key);
+    let (aes, key) = match algorithm.oid()?.as_str() {
+        "2.16.840.1.101.3.4.1.2" => (&cipher::AES_128, &key[..16]),
+        "2.16.840.1.101.3.4.1.22" => (&cipher::AES_192, &key[..24]),
+        "2.16.840.1.101.3.4.1.42" => (&cipher::AES_256, &key[..]),
+        "1.2.840.113549.3.7" => return decrypt_cbc::<TdesEde3>(&key[..24], iv.content, encrypted),
+        other => return Err(Problem::Algorithm(other.to_owned())),
+    };
+    let key = UnboundCipherKey::new(aes, key).and_then(PaddedBlockDecryptingKey::cbc_pkcs7);
+    let iv = DecryptionContext::Iv128(iv.content.try_into().map_err(|_| Malformed)?);
+    let mut buffer = encrypted.to_vec();
+    let plain = key.map_err(|_| Malformed)?.decrypt(&mut buffer, iv);
+    plain.map(|it| it.to_vec()).map_err(|_| Problem::Password)
+}
+
 fn legacy<C: BlockCipherDecrypt + KeyInit>(
     key_length: usize,
     parameters: Element<'_>,
@@ -91,7 +125,15 @@ fn legacy<C: BlockCipherDecrypt + KeyInit>(
     };
     let key = derive(Pkcs12KeyType::EncryptionKey, key_length)?;
     let iv = derive(Pkcs12KeyType::Iv, IV_LENGTH_MIN)?;
-    let decryptor = cbc::Decryptor::<C>::new_from_slices(&key, &iv).map_err(|_| Malformed)?;
+    decrypt_cbc::<C>(&key, &iv, encrypted)
+}
+
+fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(
+    key: &[u8],
+    iv: &[u8],
+    encrypted: &[u8],
+) -> Result<Vec<u8>, Problem> {
+    let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).map_err(|_| Malformed)?;
     let mut buffer = encrypted.to_vec();
     let plain = decryptor.decrypt_padded::<Pkcs7>(&mut buffer);
     plain.map(<[u8]>::to_vec).map_err(|_| Problem::Password)

@@ -34,6 +34,7 @@ fn every_keystore_format_yields_the_key_and_its_chain() {
         ("plain.pem", "unused", "", 1, false),
         ("pbes1.pem", "", "keypass", 1, true),
         ("pbes2.pem", "", "keypass", 1, true),
+        ("long-salt.pem", "", "keypass", 1, true),
         ("openssl.p12", "changeit", "", 2, true),
         ("legacy.p12", "pässwörd", "", 2, true),
         ("empty-password.p12", "", "", 2, false),
