@@ -285,7 +285,8 @@ fn directories_of_every_level_are_opened() {
             .for_each(keep);
     }
     let archives = archives();
-    let mut cluster = Cluster::start_with(1, &[]);
+    // From level 10 on, the directories have ACLs, which a broker enforces by default.
+    let mut cluster = Cluster::start_with(1, &["--authorizer=off"]);
     // A new cluster is raised to the newest level when its brokers have met.
     let newest = newest_level();
     eventually("one directory for each level", || {
