@@ -74,6 +74,12 @@ def differences():
     return [line.split(maxsplit=2) for line in lines if line and not line.startswith("#")]
 
 
+def different_steps(client: str) -> dict[str, str]:
+    """drave's outcomes of the steps in which it intentionally differs for this client."""
+    listed = parse(HERE / "different-steps.txt").items()
+    return {name.removeprefix(f"{client} "): outcome for name, outcome in listed if name.startswith(f"{client} ")}
+
+
 def lacking():
     """Features that clients do not have, as pairs of the client and a pattern of cases."""
     lines = [line.split() for line in (HERE / "lacking.txt").read_text().splitlines() if not line.startswith("#")]
@@ -130,6 +136,9 @@ class Tables:
                 verdict = "–" if has_not or case in self.of_one_client else "not tried"
         else:
             reason = next((why for who, what, why in self.known if fnmatch.fnmatch(client, who) and fnmatch.fnmatch(case, what)), None)
+            exact = steps(self.kafka[client] | different_steps(client), case)
+            if exact not in (kafka, here):
+                reason, kafka = None, exact
             verdict = "differs" if reason else "no"
             changed = next(((mine, theirs) for mine, theirs in zip(here + [""], kafka + [""]) if mine != theirs), ("", ""))
             if reason:

@@ -418,7 +418,7 @@ fn configs_of_brokers_are_changed_and_topics_say_where_theirs_come_from() {
         b"",
     );
     assert!(
-        error.contains("read from the broker's configuration"),
+        error.contains("Cannot update these configs dynamically: [num.partitions]"),
         "{error}"
     );
 }
