@@ -192,6 +192,7 @@ fn a_lost_object_of_evicted_records_fails_the_health_check_until_it_returns() {
         "{status}"
     );
     site.bucket.wait_collection();
+    assert!(site.fails("cluster health").contains("objects are missing"));
     site.restart();
     site.wait_logged(&["the previous controller has found missing objects"]);
     objects[0].repair();

@@ -48,7 +48,7 @@ impl Losses {
         if self.count < CONFIRMATIONS_MAX {
             let cause = match visit.damage {
                 Some(error) => error,
-                None => match remote.check_size(visit.node.extent).await {
+                None => match remote.recheck_size(visit.node.extent).await {
                     Err(error) if error.is_damage() => RemoteError::Unreadable {
                         offsets: offsets.clone(),
                         cause: Box::new(error),
