@@ -168,10 +168,7 @@ fn run(cluster: &Cluster, ids: Range<usize>, operation: Operation) -> f64 {
 #[test]
 fn an_operation_costs_the_same_among_10000_and_100000_groups_and_transactional_ids() {
     let _alone = alone();
-    let flags = [
-        "--coordinator-groups=1",
-        "--group-initial-rebalance-delay-ms=0",
-    ];
+    let flags = ["--coordinator-groups=1"];
     let cluster = Cluster::start_with(1, &flags);
     cluster.kafka().create(TOPIC, 1, &[]);
     groups::commit(&cluster.kafka(), TOPIC, "first", 0, "");
