@@ -255,6 +255,26 @@ fn a_bucket_is_adopted_after_the_restore_unless_the_original_has_continued() {
 }
 
 #[test]
+fn a_lost_object_from_before_an_adoption_fails_the_health_check_until_it_is_replaced() {
+    const RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
+    let mut source = Site::start(&[]);
+    let topic = source.create("orders", &[]);
+    topic.write_batches(6, 900_000);
+    source.wait_backup();
+    let object = source.bucket.object_with(&topic.key(5));
+    source.set(RATE, "1");
+    let restore = lose(&mut source);
+    let site = Site::start_on(&source.bucket);
+    site.set(RATE, "1");
+    site.run(&format!("{restore} --adopt"));
+    std::fs::remove_file(object.path).unwrap();
+    site.wait_logged(&["objects are missing", "orders-0"]);
+    assert!(site.fails("cluster health").contains("objects are missing"));
+    site.set(RATE, "1000000000");
+    site.wait_logged(&["no longer fails", "integrity"]);
+}
+
+#[test]
 fn an_adopted_bucket_belongs_to_the_restored_cluster() {
     let mut source = Site::start(&[]);
     let mut written = source.tiered("orders", &[]).write_large();

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::ledger::Ledger;
-use super::references::Owner;
+use super::ledger::{Batch, Ledger};
+use super::references::{Owner, References};
 use super::walk::Visit;
 use crate::Remote;
 use crate::error::RemoteError;
@@ -27,7 +27,23 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    pub(super) async fn examine(
+    /// Counts the references into a batch, and examines those whose objects it lacks.
+    pub(super) async fn search(
+        &mut self,
+        remote: &Remote,
+        references: &References,
+        batch: &mut Batch,
+    ) -> Result<(), RemoteError> {
+        let mut census = references.census(&*remote.bucket, batch);
+        while let Some(suspects) = census.step().await? {
+            for (owner, visit) in suspects {
+                self.examine(remote, owner, visit).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn examine(
         &mut self,
         remote: &Remote,
         owner: &Owner,

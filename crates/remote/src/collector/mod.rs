@@ -198,10 +198,14 @@ impl Collector<'_> {
             self.fail(RemoteError::Unreported(published.unreported));
         }
 
-        let (mut batch, losses) = self
+        let (mut batch, mut losses) = self
             .count(references_of(remote, &published), window, now_seconds)
             .await?;
         let (mut unused, mut sparse) = self.judge(&store, &mut batch, now_seconds).await?;
+        // After the verdicts, because this counts the same nodes again. No leader can repair them.
+        let repairs = std::mem::take(&mut losses.offsets);
+        let earlier = earlier_references(&published);
+        losses.search(remote, &earlier, &mut batch).await?;
         let end = batch.end;
         self.ledger.settle(batch);
         losses.touch(&mut self.ledger);
@@ -213,7 +217,7 @@ impl Collector<'_> {
                 .bucket
                 .problems
                 .report::<()>(Activity::Integrity, &Err(error));
-            broadcast(remote, &Repair(losses.offsets)).await;
+            broadcast(remote, &Repair(repairs)).await;
         }
         if is_restoring || published.unreported > 0 {
             (unused, sparse) = Default::default();
@@ -256,12 +260,9 @@ impl Collector<'_> {
                 .await?;
         }
         let (mut batch, mut losses) = (self.ledger.select(window, now_seconds), Losses::default());
-        let mut census = self.references.insert(references).census(pages, &mut batch);
-        while let Some(suspects) = census.step().await? {
-            for (owner, visit) in suspects {
-                losses.examine(self.remote, owner, visit).await?;
-            }
-        }
+        losses
+            .search(self.remote, self.references.insert(references), &mut batch)
+            .await?;
         Ok((batch, losses))
     }
 
@@ -346,6 +347,33 @@ fn references_of(remote: &Remote, published: &Published) -> References {
                     group: it.group,
                     erasure_seconds,
                 });
+        }
+    }
+    references
+}
+
+/// The manifests that a restore reads instead of the current ones: those of the consistent point,
+/// and those from before an adoption.
+fn earlier_references(published: &Published) -> References {
+    let (catalog, mut references) = (&published.catalog, References::default());
+    for (id, _) in catalog
+        .topics
+        .iter()
+        .filter(|(_, it)| it.deleted_at_ms.is_none())
+    {
+        let restorable = catalog.restorable(*id);
+        let entry = &catalog.topics[&restorable];
+        for (index, partition) in entry.partitions.iter().enumerate() {
+            let point = partition.point.as_ref().and_then(|it| it.manifest.as_ref());
+            if let Some(manifest) = point.or((restorable != *id).then_some(&partition.manifest)) {
+                let versions = references.0.entry((*id, index)).or_default();
+                versions.manifests.push(manifest.clone());
+                versions.owner = Some(Owner {
+                    name: format!("{}-{index}", entry.name),
+                    group: 0,
+                    erasure_seconds: 0,
+                });
+            }
         }
     }
     references
