@@ -1,6 +1,6 @@
 //! Type parameters and settings of openraft.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use openraft::impls::EmptyNode;
@@ -46,9 +46,16 @@ impl openraft::RaftTypeConfig for Types {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// openraft's settings for a group. Its own timers are off, since liveness is per node
-/// (`crate::node::election_schedule`): a group at rest costs nothing.
-pub(crate) fn raft_config() -> Arc<openraft::Config> {
+/// openraft's settings for an instance. With `resumes_term`, a replica whose stored vote names it as
+/// the leader leads that term again. Otherwise it has to be elected.
+pub(crate) fn raft_config(resumes_term: bool) -> Arc<openraft::Config> {
+    static CONFIGS: LazyLock<[Arc<openraft::Config>; 2]> =
+        LazyLock::new(|| [false, true].map(new_config));
+    CONFIGS[usize::from(resumes_term)].clone()
+}
+
+/// openraft's own timers are off, since liveness is per node (`crate::node::election_schedule`).
+fn new_config(resumes_term: bool) -> Arc<openraft::Config> {
     let lease_ms = OPENRAFT_LEASE.as_millis() as u64;
     Arc::new(openraft::Config {
         cluster_name: "drave".into(),
@@ -59,8 +66,7 @@ pub(crate) fn raft_config() -> Arc<openraft::Config> {
         enable_heartbeat: false,
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A restarted leader has to be elected again.
-        enable_leader_restore: Some(false),
+        enable_leader_restore: Some(resumes_term),
         max_payload_entries: APPEND_ENTRIES_MAX,
         max_append_entries: Some(APPEND_ENTRIES_MAX),
         snapshot_policy: SnapshotPolicy::Never,

@@ -46,6 +46,7 @@ pub use machine::state_machine::{Applied, COMMAND_TAG_MIN, Command, Parts, State
 pub use node::clock::Clock;
 pub use node::disk_states::DiskState;
 pub use node::lifecycle::{COMMIT_NOTICE_WAIT, DataAfterClose, GroupSpec};
+pub use node::parking::ParkingPolicy;
 pub use node::raft_node::{CallError, NodeConfig, RaftNode};
 pub use node::state::Service;
 pub use recovery::error::RecoveryError;

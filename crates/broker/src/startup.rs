@@ -9,6 +9,7 @@ use drave_auth::accounts::Accounts;
 use drave_auth::audit::recorder::Recorder;
 use drave_auth::authorizer::Authorizer;
 use drave_auth::oauth::Provider;
+use drave_config::memory::Memory;
 use drave_config::{AuditFailurePolicy, Config};
 use drave_groups::{Groups, GroupsConfig, offset_expiry};
 use drave_kafka_server::Options;
@@ -21,7 +22,7 @@ use drave_metadata::{Metadata, PersistClusterId};
 use drave_mirror::Mirroring;
 use drave_partition::Partitions;
 use drave_partition::disk::Disk;
-use drave_raft::RaftNode;
+use drave_raft::{ParkingPolicy, RaftNode};
 use drave_remote::{Connector, Remote};
 use drave_storage::SharedStore;
 use futures_util::FutureExt;
@@ -73,6 +74,10 @@ pub(crate) async fn assemble(
     persist_cluster_id: PersistClusterId,
     connector: Connector,
 ) -> anyhow::Result<Started> {
+    raft.set_parking(ParkingPolicy {
+        idle: Duration::from_millis(config.replica_park_after_ms),
+        budget_bytes: Memory::of(&config).running_replicas,
+    });
     let accounts = Accounts::load(config.sasl_admin_password_file.as_deref())?;
     let token_provider = Provider::load(&config).await?;
     let settings = drave_metadata::Settings {

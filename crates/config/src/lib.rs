@@ -363,6 +363,9 @@ settings! {
     "peer_dead_after_ms" peer_dead_after_ms: u64 = 1_000, min 100;
     /// A replica that has not reached the end of its leader's log for this long is out of sync.
     "replica.lag.time.max.ms" replica_lag_time_max_ms: u64 = 30_000, min 1;
+    /// A partition replica without writes for this long is parked: it releases its Raft instance
+    /// until the next write. It is parked sooner if the instances exceed 1/4 of memory.max.bytes.
+    "replica.park.after.ms" replica_park_after_ms: u64 = 30_000, min 10;
     /// Maximum number of idempotent producers tracked per partition, at about 200 bytes each. The
     /// longest idle are evicted. Set the same value on all brokers.
     "producers_per_partition_max" producers_per_partition_max: u32 = PRODUCERS_MAX_DEFAULT, min 16;

@@ -1,6 +1,6 @@
 //! The memory budget: divides `memory.max.bytes` among caches, queues and unsent responses.
 //!
-//! The memory for each partition, connection and idempotent producer is not part of the budget. It
+//! The memory for each parked replica, connection and idempotent producer is not part of the budget. It
 //! grows with their number, not with the load.
 
 use std::fs;
@@ -44,6 +44,8 @@ pub struct Memory {
     pub responses: usize,
     /// Records in flight to this broker's disk, and those in flight to its followers.
     pub in_flight: usize,
+    /// The Raft instances of partition replicas that are not parked.
+    pub running_replicas: usize,
     /// Writes that are queued for the disk.
     pub store_queue: usize,
     /// The store's cache, and each of its memtables.
@@ -75,6 +77,7 @@ impl Memory {
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             in_flight: share(4),
+            running_replicas: share(4),
             store_queue: share(4).max(PARTITION_QUEUED_BYTES_MAX),
             store_cache: share(BYTES / STORE_CACHE_BYTES).clamp(4 << 20, 64 << 20),
         }

@@ -193,6 +193,11 @@ impl Partition {
         served.map(|term| i32::try_from(term).unwrap_or(i32::MAX))
     }
 
+    /// Whether the replica has released its Raft instance until it is needed again.
+    pub fn is_parked(&self) -> bool {
+        self.group.is_parked()
+    }
+
     /// Raft entries in the log that are not applied yet.
     pub fn pending_entries(&self) -> u64 {
         self.group.pending_entries()

@@ -83,6 +83,10 @@ impl Lifecycle {
         self.blocked_readers.load(Ordering::Relaxed) > 0
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        *self.phase.borrow() == Phase::Closed
+    }
+
     /// Notes that the group is open. From now on, its readers wait for a repair as long as it takes.
     pub(crate) fn opened(&self) {
         self.phase.send_replace(Phase::Open);

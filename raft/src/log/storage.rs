@@ -116,6 +116,8 @@ pub(crate) struct LogStorage {
     pulse: Arc<Pulse>,
     flow: Arc<Flow>,
     head: Arc<Mutex<Head>>,
+    /// Also held by each append until it is synced.
+    unsynced: Arc<Arc<()>>,
 }
 
 impl LogStorage {
@@ -162,6 +164,7 @@ impl LogStorage {
             pulse: Arc::new(Pulse::new(group, services.activity)),
             flow: services.flow,
             head: Arc::new(Mutex::new(head)),
+            unsynced: Arc::default(),
         })
     }
 
@@ -172,6 +175,17 @@ impl LogStorage {
 
     fn head(&self) -> MutexGuard<'_, Head> {
         self.head.lock().unpoisoned()
+    }
+
+    pub(crate) fn has_unsynced_appends(&self) -> bool {
+        Arc::strong_count(&*self.unsynced) > 1
+    }
+
+    /// Whether `vote` is the stored vote, and no other one is being stored. Without a stored vote,
+    /// openraft's is in term 0.
+    pub(crate) fn has_vote(&self, vote: &RaftVote) -> bool {
+        let head = self.head();
+        !head.is_voting && head.vote.map_or(vote.leader_id.term == 0, |it| it == *vote)
     }
 
     /// Index after the last entry that is known to be committed, and the terms of the log.
@@ -479,8 +493,9 @@ impl RaftLogStorage<Types> for LogStorage {
             (head.lineage).append(entries.iter().map(|entry| (entry.index, entry.term)));
             head.appended_bytes += bytes as u64;
         }
-        let metered = self.flow.disk.begin(bytes);
+        let (metered, unsynced) = (self.flow.disk.begin(bytes), Arc::clone(&*self.unsynced));
         let done = Box::new(move |result| {
+            drop(unsynced);
             callback.io_completed(result);
             (credits.into_iter()).for_each(|credit| credit.complete(metered.began.elapsed()));
             drop(metered);

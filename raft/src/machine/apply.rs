@@ -13,7 +13,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use drave_storage::{Checkpoint, GroupId, SharedLog, Write};
@@ -22,7 +22,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotMetaOf;
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use tokio::sync::{Notify, RwLock, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedMutexGuard, RwLock, mpsc, oneshot};
 use tracing::{debug, error};
 
 use crate::blocking;
@@ -46,6 +46,8 @@ pub(crate) struct Progress {
     pub(crate) checkpoints: Checkpoints,
     /// Shared by the appends in openraft, and exclusive to the installation of a snapshot.
     pub(crate) install_gate: RwLock<()>,
+    /// Whether openraft is loading the state of a parked replica.
+    is_waking: AtomicBool,
 }
 
 impl Progress {
@@ -62,6 +64,10 @@ impl Progress {
     /// Waits until an entry of Raft itself is applied: a new leader's first one.
     pub(crate) async fn raft_entry_applied(&self) {
         self.raft_entry.notified().await;
+    }
+
+    pub(crate) fn set_waking(&self, is_waking: bool) {
+        self.is_waking.store(is_waking, Ordering::Release);
     }
 
     fn set(&self, id: &EntryId) {
@@ -333,7 +339,8 @@ async fn read_checkpoint(log: &SharedLog, index: u64) -> io::Result<Option<Check
     read.await?.map_err(io::Error::other)
 }
 
-impl RaftStateMachine<Types> for Driver {
+/// An instance borrows the driver, which outlives it when the replica is parked.
+impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
     type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
@@ -463,6 +470,16 @@ impl RaftStateMachine<Types> for Driver {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<GroupSnapshot>> {
+        if self.progress.is_waking.load(Ordering::Acquire) {
+            // A starting instance keeps only the id, so waking reads nothing from the disk.
+            return Ok(self.log.state().purged.map(|(index, term)| GroupSnapshot {
+                meta: SnapshotMetaOf::<Types> {
+                    last_log_id: Some(entry_id(term, index)),
+                    last_membership: StoredMembership::default(),
+                },
+                snapshot: Bytes::new(),
+            }));
+        }
         let Some(index) = self.progress.checkpoints.boundary() else {
             return Ok(None);
         };

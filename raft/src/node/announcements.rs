@@ -4,7 +4,7 @@
 //! A new leadership is announced immediately to every live peer. A peer that may have missed
 //! announcements receives all leaderships again. This applies to a peer with a new connection, and
 //! to a peer that cannot reach a leader that this node reaches. Shortly afterwards, the commit
-//! index is also sent to that peer's replicas again (see `crate::node::nudge`).
+//! index is also sent to that peer's replicas again (`crate::node::commit_resends`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use crate::codec;
 use crate::limits::LEADERSHIPS_PER_MESSAGE_MAX;
-use crate::node::state::NodeInner;
+use crate::node::state::{NodeInner, WakeTurns};
 use crate::replica::leadership::{Action, Event};
 use crate::replication::messages::{self, kind};
 use crate::transport::Message;
@@ -59,31 +59,6 @@ impl NodeInner {
         for leader in std::iter::once(self.transport.identity()).chain(leaders) {
             let groups = self.leaders.led_by(leader);
             self.send_leaderships(broker, leader, &groups).await;
-        }
-    }
-
-    /// Sends the commit index of the groups led here again. openraft sends it once: if it is lost
-    /// with its connection, a replica would keep the old one until the next write.
-    /// Each call also repeats the unacknowledged requests, because a starting broker drops the
-    /// requests for groups that it has not opened yet.
-    pub(crate) async fn resend_commits(&self) {
-        let brokers = std::mem::take(&mut *self.resyncs.resynced());
-        let mut due = std::mem::take(&mut *self.resyncs.unacknowledged());
-        for broker in brokers {
-            due.extend(self.open_groups().iter().map(|group| (group.id, broker)));
-        }
-        for (id, broker) in due {
-            let Some(group) = self.group(id) else {
-                continue;
-            };
-            let raft = group.raft.view();
-            let mut voters = raft.voters.iter().filter(|voter| voter.broker == broker);
-            if raft.leads && voters.any(|voter| self.is_replica_alive(*voter)) {
-                self.resyncs.unacknowledged().insert((id, broker));
-                if !self.flow.disk.times().is_hung() {
-                    group.raft.resend_commit().await;
-                }
-            }
         }
     }
 
@@ -134,9 +109,14 @@ impl NodeInner {
     /// the groups that this node led without one.
     async fn resume(&self) {
         let mut asked = JoinSet::new();
-        for group in self.open_groups() {
+        let turns = WakeTurns::default();
+        for group in self.groups_running_first() {
             if group.step(Event::PeerUp).contains(&Action::AskQuorum) {
-                asked.spawn(async move { group.reconfirm_quorum().await });
+                let turn = turns.of(&group);
+                asked.spawn(async move {
+                    let _turn = turn.await;
+                    group.reconfirm_quorum().await;
+                });
             }
         }
         asked.join_all().await;

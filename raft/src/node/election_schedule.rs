@@ -6,7 +6,7 @@
 //!
 //! Thousands of groups may need a leader at the same moment, but at most [`CAMPAIGNS_MAX`] campaign
 //! at once. An election is wasted if it outlasts the candidate's wait for votes, which would happen
-//! if all groups campaigned together.
+//! if all groups campaigned together. Parked replicas go last, and take at most half of the places.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};
@@ -28,23 +28,48 @@ struct Campaign {
     refusals_left: usize,
 }
 
+/// Whether clients are likely to wait for a group's leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Urgency {
+    Active,
+    Parked,
+}
+
+impl Urgency {
+    pub(crate) fn of(is_parked: bool) -> Urgency {
+        if is_parked {
+            Urgency::Parked
+        } else {
+            Urgency::Active
+        }
+    }
+
+    /// A check waits while this many groups campaign.
+    fn campaigns_max(self) -> usize {
+        match self {
+            Urgency::Active => CAMPAIGNS_MAX,
+            Urgency::Parked => CAMPAIGNS_MAX / 2,
+        }
+    }
+}
+
 #[derive(Default)]
 struct Schedule {
-    /// The scheduled checks by time; at most one for each group.
-    queue: BTreeSet<(Instant, GroupId)>,
+    /// The scheduled checks by urgency and time; at most one for each group.
+    queues: [BTreeSet<(Instant, GroupId)>; 2],
     /// The same by group.
-    due_at: HashMap<GroupId, Instant>,
+    due_at: HashMap<GroupId, (Instant, Urgency)>,
     campaigns: HashMap<GroupId, Campaign>,
 }
 
 impl Schedule {
-    fn set(&mut self, group: GroupId, at: Instant) {
-        if let Some(before) = self.due_at.insert(group, at) {
-            self.queue.remove(&(before, group));
+    fn set(&mut self, group: GroupId, at: Instant, urgency: Urgency) {
+        if let Some((at, urgency)) = self.due_at.insert(group, (at, urgency)) {
+            self.queues[urgency as usize].remove(&(at, group));
         }
-        self.queue.insert((at, group));
+        self.queues[urgency as usize].insert((at, group));
         assert_eq!(
-            self.queue.len(),
+            self.queues.iter().map(BTreeSet::len).sum::<usize>(),
             self.due_at.len(),
             "{group} has two scheduled leader checks"
         );
@@ -52,19 +77,27 @@ impl Schedule {
 
     /// Takes the next group that is due. If there is none, returns when to try again.
     fn take_due(&mut self, now: Instant) -> Result<GroupId, Option<Instant>> {
-        let Some(&(at, group)) = self.queue.first() else {
+        self.take_from(Urgency::Active, now).or_else(|active| {
+            let parked = self.take_from(Urgency::Parked, now);
+            parked.map_err(|parked| active.into_iter().chain(parked).min())
+        })
+    }
+
+    fn take_from(&mut self, urgency: Urgency, now: Instant) -> Result<GroupId, Option<Instant>> {
+        let queue = &mut self.queues[urgency as usize];
+        let Some(&(at, group)) = queue.first() else {
             return Err(None);
         };
         if at > now {
             return Err(Some(at));
         }
-        if self.campaigns.len() >= CAMPAIGNS_MAX {
+        if self.campaigns.len() >= urgency.campaigns_max() {
             self.campaigns.retain(|_, campaign| campaign.until > now);
         }
-        if self.campaigns.len() >= CAMPAIGNS_MAX {
+        if self.campaigns.len() >= urgency.campaigns_max() {
             return Err(self.campaigns.values().map(|campaign| campaign.until).min());
         }
-        self.queue.remove(&(at, group));
+        queue.remove(&(at, group));
         self.due_at.remove(&group);
         Ok(group)
     }
@@ -82,22 +115,26 @@ impl Elections {
         self.schedule.lock().unpoisoned()
     }
 
-    /// Schedules a check for now, unless the group has one at any time.
+    /// Schedules a check for now, unless the group has one at any time. A client waits for it.
     pub(crate) fn check_soon(&self, group: GroupId) {
-        let is_scheduled = self.schedule().due_at.contains_key(&group);
-        if !is_scheduled {
-            self.check_at(group, Instant::now());
-        }
+        let scheduled = self.schedule().due_at.get(&group).map(|(at, _)| *at);
+        self.check_at(
+            group,
+            scheduled.unwrap_or_else(Instant::now),
+            Urgency::Active,
+        );
     }
 
-    /// Schedules a check for `at`, unless the group has an earlier one.
-    pub(crate) fn check_at(&self, group: GroupId, at: Instant) {
+    /// Schedules a check for `at`. A scheduled check only becomes earlier or more urgent.
+    pub(crate) fn check_at(&self, group: GroupId, at: Instant, urgency: Urgency) {
         let mut schedule = self.schedule();
-        if schedule.due_at.get(&group).is_some_and(|due| *due <= at) {
+        let before = schedule.due_at.get(&group).copied();
+        let (at, urgency) = before.map_or((at, urgency), |it| (it.0.min(at), it.1.min(urgency)));
+        if before == Some((at, urgency)) {
             return;
         }
-        schedule.set(group, at);
-        let is_first = schedule.queue.first() == Some(&(at, group));
+        schedule.set(group, at, urgency);
+        let is_first = schedule.queues[urgency as usize].first() == Some(&(at, group));
         drop(schedule);
         if is_first {
             self.wake.notify_one();
@@ -107,8 +144,8 @@ impl Elections {
     /// Postpones an earlier check until `at`: another replica stands with this one's vote.
     pub(crate) fn postpone(&self, group: GroupId, at: Instant) {
         let mut schedule = self.schedule();
-        if schedule.due_at.get(&group).is_some_and(|due| *due < at) {
-            schedule.set(group, at);
+        if let Some(&(_, urgency)) = schedule.due_at.get(&group).filter(|(due, _)| *due < at) {
+            schedule.set(group, at, urgency);
         }
     }
 
@@ -153,7 +190,7 @@ impl Elections {
     }
 
     fn end(&self, mut schedule: MutexGuard<'_, Schedule>, group: GroupId) {
-        let was_full = schedule.campaigns.len() >= CAMPAIGNS_MAX;
+        let was_full = schedule.campaigns.len() >= Urgency::Parked.campaigns_max();
         let has_ended = schedule.campaigns.remove(&group).is_some();
         drop(schedule);
         if was_full && has_ended {
@@ -187,9 +224,13 @@ mod tests {
     async fn checks_come_in_the_order_of_their_time_and_once_a_group() {
         let elections = Elections::default();
         let now = Instant::now();
-        elections.check_at(GroupId(1), now + Duration::from_millis(100));
-        elections.check_at(GroupId(2), now + Duration::from_millis(50));
-        elections.check_at(GroupId(1), now + Duration::from_secs(3600));
+        elections.check_at(
+            GroupId(1),
+            now + Duration::from_millis(100),
+            Urgency::Active,
+        );
+        elections.check_at(GroupId(2), now + Duration::from_millis(50), Urgency::Active);
+        elections.check_at(GroupId(1), now + Duration::from_secs(3600), Urgency::Active);
         elections.check_soon(GroupId(2));
         assert_eq!(elections.next().await, GroupId(2));
         assert_eq!(elections.next().await, GroupId(1));
@@ -204,7 +245,11 @@ mod tests {
         let now = Instant::now();
         let last = CAMPAIGNS_MAX as u64;
         for group in 0..=last {
-            elections.check_at(GroupId(group), now + Duration::from_micros(group));
+            elections.check_at(
+                GroupId(group),
+                now + Duration::from_micros(group),
+                Urgency::Active,
+            );
         }
         for group in 0..last {
             assert_eq!(elections.next().await, GroupId(group));
@@ -235,7 +280,7 @@ mod tests {
     async fn a_replica_that_votes_for_another_one_stands_later() {
         let elections = Elections::default();
         let now = Instant::now();
-        elections.check_at(GroupId(1), now);
+        elections.check_at(GroupId(1), now, Urgency::Active);
         elections.postpone(GroupId(1), now + Duration::from_millis(50));
         elections.postpone(GroupId(1), now + Duration::from_millis(10));
         elections.postpone(GroupId(2), now);
@@ -243,5 +288,25 @@ mod tests {
         assert!(now.elapsed() >= Duration::from_millis(50));
         let nothing = tokio::time::timeout(Duration::from_millis(20), elections.next());
         assert!(nothing.await.is_err(), "group 2 had no check to postpone");
+    }
+
+    #[test]
+    fn parked_replicas_campaign_last_and_leave_half_of_the_places() {
+        let (elections, now) = (Elections::default(), Instant::now());
+        let (half, later) = (CAMPAIGNS_MAX as u64 / 2, now + Duration::from_millis(1));
+        for group in 0..=half + 1 {
+            elections.check_at(GroupId(group), now, Urgency::Parked);
+        }
+        elections.check_at(GroupId(1_000), later, Urgency::Active);
+        let next = || elections.schedule().take_due(later).ok();
+        assert_eq!(next(), Some(GroupId(1_000)));
+        for group in 0..half {
+            assert_eq!(next(), Some(GroupId(group)));
+            elections.campaign_started(GroupId(group), 2);
+        }
+        assert_eq!(next(), None);
+        // A write makes the check urgent.
+        elections.check_soon(GroupId(half + 1));
+        assert_eq!(next(), Some(GroupId(half + 1)));
     }
 }

@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
@@ -17,7 +18,7 @@ use crate::limits::HAND_BACKS_PER_ROUND_MAX;
 use crate::log::activity::Selection;
 use crate::log::entry::entry_id;
 use crate::node::disk_states::DiskState;
-use crate::node::state::NodeInner;
+use crate::node::state::{NodeInner, WakeTurns};
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
 use crate::types::ReplicaId;
@@ -28,6 +29,8 @@ const BALANCE_EVERY: Duration = Duration::from_secs(5);
 const BALANCE_CALM: Duration = Duration::from_secs(5);
 /// A preferred leader that lacks more entries than this has to catch up first.
 const BALANCE_LAG_ENTRIES: u64 = 16;
+/// How long a stopping node waits for other leaders.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a stopping node checks whether there still is a voter to take over.
 const SUCCESSOR_POLL: Duration = Duration::from_millis(50);
 /// How long one voter has to take over, in addition to the measured latencies.
@@ -44,6 +47,35 @@ pub(crate) async fn hand_over(node: Arc<NodeInner>, group: Arc<ReplicaInner>, to
     if actions.iter().any(is_attempt) {
         let is_proven = keeps_up(&group, to).await;
         transfer(&node, &group, to, is_proven, actions).await;
+    }
+}
+
+/// Transfers all leaderships of a stopping node, those of parked replicas last.
+pub(crate) async fn hand_over_all(node: &Arc<NodeInner>) {
+    let (mut transfers, turns) = (JoinSet::new(), WakeTurns::default());
+    for group in node.groups_running_first() {
+        if group.raft.leading_term().is_some()
+            && let Some(to) = successor(node, &group)
+        {
+            let (node, turn) = (node.clone(), turns.of(&group));
+            transfers.spawn(async move {
+                let _turn = turn.await;
+                let handed = async {
+                    hand_over(node.clone(), group.clone(), to).await;
+                    leads_no_more(&group).await;
+                };
+                tokio::select! {
+                    biased;
+                    // The last voters to take over are stopping too.
+                    () = no_successor(&node, &group) => {}
+                    () = Box::pin(handed) => {}
+                }
+            });
+        }
+    }
+    let all = async { while transfers.join_next().await.is_some() {} };
+    if timeout(STOP_TIMEOUT, all).await.is_err() {
+        warn!("some leadership transfers timed out");
     }
 }
 
@@ -78,12 +110,14 @@ async fn transfer(
     is_proven: bool,
     mut actions: Vec<Action>,
 ) {
+    // A woken leader would accept writes again.
+    let _instance = group.raft.instance.wake().await;
     let mut attempts_left = if is_proven { PROVEN_ATTEMPTS } else { 1 };
     while let Some(attempt) = actions.into_iter().find(is_attempt) {
         if let Action::TransferTo(successor) = attempt {
             debug!(group = %group.id, to = %successor, "transferring leadership");
             group.raft.transfer_to(successor).await;
-        } else if group.raft.is_only_voter().await {
+        } else if group.raft.is_only_voter() {
             // The other voters were removed after `to` was chosen, so no successor will appear.
             let last = group.log.state().last;
             let last = last.map(|(index, term)| entry_id(term, index));
@@ -114,7 +148,7 @@ fn is_attempt(action: &Action) -> bool {
 /// Waits until this replica no longer leads, or is closed.
 pub(crate) async fn leads_no_more(group: &ReplicaInner) {
     let term = group.raft.leading_term();
-    let mut changes = group.raft.changes();
+    let mut changes = group.raft.instance.server_changes();
     while term.is_some() && group.raft.leading_term() == term {
         tokio::select! {
             changed = changes.next() => if !changed { return },
@@ -147,7 +181,7 @@ fn successor_within(node: &NodeInner, group: &ReplicaInner, lag_max: u64) -> Opt
 }
 
 /// Waits until no other voter of the group is alive.
-pub(crate) async fn no_successor(node: &NodeInner, group: &ReplicaInner) {
+async fn no_successor(node: &NodeInner, group: &ReplicaInner) {
     while successor(node, group).is_some() {
         tokio::time::sleep(SUCCESSOR_POLL).await;
     }

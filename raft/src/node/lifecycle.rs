@@ -9,9 +9,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use drave_storage::{GroupId, Unpoisoned, Write};
 use futures_util::future::BoxFuture;
-use openraft::Raft;
 use tokio::sync::watch;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use crate::blocking;
 use crate::log::entry::membership_entry;
@@ -24,6 +23,7 @@ use crate::node::state::NodeInner;
 use crate::recovery::restoration;
 use crate::replica::handle::Replica;
 use crate::replica::inner::ReplicaInner;
+use crate::replica::instance::{InstanceCell, Parts};
 use crate::replica::leadership::{Event, Record};
 use crate::replica::leadership_cell::LeadershipCell;
 use crate::replica::openraft_group::OpenraftGroup;
@@ -33,6 +33,7 @@ use crate::replication::messages::{RaftVote, encode_vote};
 use crate::replication::network::Network;
 use crate::replication::notices::ServingFollowers;
 use crate::replication::past::ReplicaHistory;
+use crate::replication::replay::Replay;
 use crate::replication::streams::Streams;
 use crate::runtime::Tasks;
 use crate::types::ReplicaId;
@@ -176,7 +177,7 @@ async fn open(
     let network = Arc::new(Network {
         group: id,
         replica: spec.replica,
-        log: log.clone(),
+        log,
         has_records: spec.purge_behind_checkpoints.is_none(),
         transport: inner.transport.clone(),
         flow: inner.flow.clone(),
@@ -185,6 +186,7 @@ async fn open(
         serving_followers: ServingFollowers::default(),
         confirmations: Confirmations::default(),
         streams: Streams::default(),
+        replay: Replay::default(),
         voters: Arc::default(),
         votes: Votes::default(),
         lifecycle: lifecycle.clone(),
@@ -195,27 +197,18 @@ async fn open(
         replica.is_on(inner.replica),
         "{id} is opened as a replica of another node"
     );
-    let config = inner.raft_config.clone();
-    let raft = Raft::build(replica, config, network.clone(), log, driver).await;
-    let raft = match raft {
-        Ok(raft) => raft,
-        Err(error) => {
-            inner.repairs.close(id);
-            return Err(error.into());
-        }
-    };
-    network.log.opened();
     let tasks = Tasks::default();
-    if spec.purge_behind_checkpoints.is_none() {
-        tasks.scope(async { raft.run() }).await;
-    } else {
-        // The state replaces the log, and can be large. Encoding it must not block the Raft core,
-        // so each of openraft's tasks gets a set of its own.
-        raft.run();
-    }
+    let instance = InstanceCell::open(Parts {
+        driver: Arc::new(driver.into()),
+        progress: progress.clone(),
+        network: network.clone(),
+        tasks: tasks.clone(),
+        parking: inner.parking.clone(),
+    });
+    let instance = instance.await.inspect_err(|_| inner.repairs.close(id))?;
     lifecycle.opened();
-    let raft = OpenraftGroup::new(replica, raft);
-    let is_only_voter = raft.is_only_voter().await;
+    let raft = OpenraftGroup::new(replica, instance);
+    let is_only_voter = raft.is_only_voter();
     let record = Record::new(replica, spec.voters, id.0 as usize, stored_leadership);
     let group = Arc::new(ReplicaInner {
         id,
@@ -244,6 +237,9 @@ async fn open(
     });
     let replaced = inner.groups.write().unpoisoned().insert(id, group.clone());
     assert!(replaced.is_none(), "{id} has two open replicas on one node");
+    if group.purged_by_owner && !group.raft.instance.is_parked() {
+        inner.parking.started(id);
+    }
     group.step(Event::Opened {
         is_new,
         is_only_voter,
@@ -282,14 +278,6 @@ pub(crate) async fn close_group(inner: &NodeInner, group: GroupId, data: DataAft
 pub(crate) async fn stop(node: &NodeInner, group: &ReplicaInner) {
     group.close();
     node.repairs.close(group.id);
-    let checkpoint = (group.raft.core)
-        .with_state_machine(|driver: &mut Driver| Box::pin(driver.store_last_checkpoint()));
-    let checkpoint = checkpoint.await.map_err(std::io::Error::other).flatten();
-    if let Err(error) = checkpoint {
-        debug!(group = %group.id, %error, "failed to store a checkpoint at shutdown");
-    }
-    if let Err(error) = group.raft.core.shutdown().await {
-        warn!(group = %group.id, %error, "group did not stop cleanly");
-    }
+    group.raft.instance.close().await;
     node.commit_notes.finish(group.id);
 }

@@ -3,12 +3,15 @@
 
 pub(crate) mod announcements;
 pub(crate) mod clock;
+pub(crate) mod commit_resends;
 pub(crate) mod disk_states;
 pub(crate) mod election_schedule;
 pub(crate) mod hand_over;
 pub(crate) mod leaders;
 pub(crate) mod lifecycle;
 pub(crate) mod nudge;
+pub(crate) mod parker;
+pub(crate) mod parking;
 pub(crate) mod raft_node;
 pub(crate) mod resyncs;
 pub(crate) mod stalled_disks;

@@ -17,6 +17,7 @@ use tracing::{debug, info};
 
 use crate::limits::NUDGES_PER_ROUND_MAX;
 use crate::log::activity::Selection;
+use crate::node::commit_resends::resend_commits;
 use crate::node::state::NodeInner;
 use crate::planted_bugs;
 use crate::replica::inner::ReplicaInner;
@@ -37,7 +38,7 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
     let mut incomplete = HashSet::new();
     for round in 0u64.. {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        node.resend_commits().await;
+        resend_commits(&node).await;
         let mut behind = HashMap::new();
         let mut stalled = Vec::new();
         let mut groups = if round.is_multiple_of(AT_REST_ROUNDS) {
@@ -62,6 +63,10 @@ pub(crate) async fn run_nudges(node: Arc<NodeInner>) {
             let Some(position) = group.raft.slowest_follower(is_alive) else {
                 continue;
             };
+            if group.raft.instance.is_parked() {
+                node.parking.wake_later(group.id);
+                continue;
+            }
             let could_move = |it| is_alive(it) && !is_held_back(&node, group.id, it);
             if before.get(&group.id) == Some(&position)
                 && group.raft.slowest_follower(could_move) == Some(position)

@@ -16,7 +16,6 @@ use tracing::warn;
 
 use crate::address::HostPort;
 use crate::blocking;
-use crate::config::raft_config;
 use crate::flow::Flow;
 use crate::flow::throttle::Throttle;
 use crate::limits::PURGES_QUEUED_MAX;
@@ -29,10 +28,12 @@ use crate::node::announcements::{run_announcements, run_resyncs};
 use crate::node::clock::Clock;
 use crate::node::disk_states::{DiskState, DiskStates};
 use crate::node::hand_over::{
-    hand_over, is_avoided, leads_no_more, no_successor, run_balance, successor,
+    hand_over, hand_over_all, is_avoided, leads_no_more, run_balance, successor,
 };
 use crate::node::lifecycle::{self, DataAfterClose, GroupSpec, OpenWith, stop};
 use crate::node::nudge::run_nudges;
+use crate::node::parker::run_parker;
+use crate::node::parking::ParkingPolicy;
 use crate::node::stalled_disks::run_stalled_disks;
 use crate::node::state::{NodeInner, Service, run_elections, run_purges};
 use crate::replica::group::Group;
@@ -88,8 +89,6 @@ pub enum CallError {
 
 /// Polling interval of [`RaftNode::rejected`].
 const REJECTED_POLL: Duration = Duration::from_millis(250);
-/// How long [`RaftNode::hand_over`] waits for other leaders.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One node of the cluster: its groups and its connections to peers.
 pub struct RaftNode {
@@ -155,7 +154,7 @@ impl RaftNode {
                 purge_due,
                 resyncs: Arc::default(),
                 up_since: Mutex::default(),
-                raft_config: raft_config(),
+                parking: Arc::default(),
             }
         });
         let answers = past_requests::service(Arc::downgrade(&inner));
@@ -172,6 +171,7 @@ impl RaftNode {
         tasks.spawn(run_resyncs(inner.clone()));
         tasks.spawn(run_balance(inner.clone()));
         tasks.spawn(run_nudges(inner.clone()));
+        tasks.spawn(run_parker(inner.clone()));
         tasks.spawn(run_stalled_disks(
             inner.clone(),
             store_path.unwrap_or_default(),
@@ -453,6 +453,16 @@ impl RaftNode {
         self.inner.flow.set_budget(bytes);
     }
 
+    /// Sets when idle replicas are parked. Call this before opening any group.
+    pub fn set_parking(&self, policy: ParkingPolicy) {
+        self.inner.parking.set_policy(policy);
+    }
+
+    /// Estimated memory of the Raft instances that can be parked.
+    pub fn running_replica_bytes(&self) -> usize {
+        self.inner.parking.bytes()
+    }
+
     /// The duration of the current or last sync, while this node's disk is stalled: hung, or far
     /// slower than the disks of most peers.
     pub fn disk_stall(&self) -> Option<Duration> {
@@ -561,32 +571,6 @@ impl RaftNode {
     /// Transfers all leaderships of this node to live voters, and waits for a few seconds until
     /// they lead.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.hand_over_all())
-    }
-
-    async fn hand_over_all(&self) {
-        let mut transfers = JoinSet::new();
-        for group in self.inner.open_groups() {
-            if group.raft.leading_term().is_some()
-                && let Some(to) = successor(&self.inner, &group)
-            {
-                let node = self.inner.clone();
-                transfers.spawn(async move {
-                    let handed = async {
-                        hand_over(node.clone(), group.clone(), to).await;
-                        leads_no_more(&group).await;
-                    };
-                    tokio::select! {
-                        () = handed => {}
-                        // The last voters to take over are stopping too.
-                        () = no_successor(&node, &group) => {}
-                    }
-                });
-            }
-        }
-        let all = async { while transfers.join_next().await.is_some() {} };
-        if tokio::time::timeout(HAND_OVER_TIMEOUT, all).await.is_err() {
-            warn!("some leadership transfers timed out");
-        }
+        Box::pin(hand_over_all(&self.inner))
     }
 }

@@ -50,13 +50,15 @@ pub(crate) async fn run_stalled_disks(node: Arc<NodeInner>, store: PathBuf) {
 
 /// Transfers the groups that this node is unfit to lead, and checks those led by `overdue` brokers.
 fn relieve(node: &Arc<NodeInner>, overdue: &BTreeSet<u32>) {
-    for group in node.open_groups() {
+    for group in node.groups_running_first() {
         let raft = group.raft.view();
         let heard = node.leaders.get(group.id).map(|it| it.leader.replica);
         let mut leaders = raft.leader.iter().chain(&heard);
         if raft.leads && node.flow.is_stalled(node.replica.broker) {
             group.step(Event::Changed);
+            // A woken leader could not be parked again. The other voters elect its successor.
             if group.is_unfit(group.replica, &raft.voters)
+                && !group.raft.instance.is_parked()
                 && let Some(to) = successor(node, &group)
             {
                 tokio::spawn(hand_over(node.clone(), group, to));

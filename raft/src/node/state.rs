@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drave_storage::{GroupId, SharedStore, Unpoisoned};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::flow::Flow;
+use crate::limits::BACKGROUND_WAKES_MAX;
 use crate::log::activity::{Activity, Selection};
 use crate::log::commit_notes::CommitNotes;
 use crate::log::repairs::Repairs;
@@ -22,6 +23,7 @@ use crate::machine::side_data::SideDataSlot;
 use crate::node::disk_states::DiskStates;
 use crate::node::election_schedule::Elections;
 use crate::node::leaders::Leaders;
+use crate::node::parking::Parking;
 use crate::node::resyncs::Resyncs;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
@@ -57,7 +59,7 @@ pub(crate) struct NodeInner {
     pub(crate) resyncs: Arc<Resyncs>,
     /// When the present process of each node came up.
     pub(crate) up_since: Mutex<HashMap<ReplicaId, Instant>>,
-    pub(crate) raft_config: Arc<openraft::Config>,
+    pub(crate) parking: Arc<Parking>,
 }
 
 impl NodeInner {
@@ -67,6 +69,13 @@ impl NodeInner {
 
     pub(crate) fn open_groups(&self) -> Vec<Arc<ReplicaInner>> {
         self.groups.read().unpoisoned().values().cloned().collect()
+    }
+
+    /// The open groups, the parked replicas last: clients are less likely to wait for those.
+    pub(crate) fn groups_running_first(&self) -> Vec<Arc<ReplicaInner>> {
+        let mut groups = self.open_groups();
+        groups.sort_by_cached_key(|group| (group.raft.instance.is_parked(), group.id));
+        groups
     }
 
     /// Those of `groups` that this node leads and serves.
@@ -157,7 +166,7 @@ impl NodeInner {
     /// Tells every group that a broker is down or has restarted.
     fn node_gone(&self, broker: u32, restarted: bool) {
         let (mut orphans, mut without_quorum) = (0u32, 0u32);
-        for group in self.open_groups() {
+        for group in self.groups_running_first() {
             let actions = group.step(Event::NodeDown {
                 broker,
                 restarted,
@@ -182,6 +191,26 @@ impl NodeInner {
     }
 }
 
+/// Limits the parked replicas that one job wakes at a time.
+pub(crate) struct WakeTurns(Arc<Semaphore>);
+
+impl Default for WakeTurns {
+    fn default() -> WakeTurns {
+        WakeTurns(Arc::new(Semaphore::new(BACKGROUND_WAKES_MAX)))
+    }
+}
+
+impl WakeTurns {
+    /// Resolves at once for a running replica, and otherwise with a turn to hold while it is used.
+    pub(crate) fn of(
+        &self,
+        group: &ReplicaInner,
+    ) -> impl Future<Output = Option<OwnedSemaphorePermit>> + use<> {
+        let turns = group.raft.instance.is_parked().then(|| self.0.clone());
+        async move { turns?.acquire_owned().await.ok() }
+    }
+}
+
 /// Checks the groups that are due for a leader, one after the other, and lets them stand for
 /// election.
 pub(crate) async fn run_elections(node: Arc<NodeInner>) {
@@ -196,7 +225,11 @@ pub(crate) async fn run_elections(node: Arc<NodeInner>) {
         });
         let campaigns = |action: &Action| matches!(action, Action::Campaign { .. });
         if actions.iter().any(campaigns) && group.reaches_floor() {
-            group.raft.campaign().await;
+            if group.raft.instance.is_parked() {
+                tokio::spawn(async move { group.raft.campaign().await });
+            } else {
+                group.raft.campaign().await;
+            }
         }
     }
 }

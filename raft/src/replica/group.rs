@@ -132,6 +132,8 @@ impl<M: StateMachine> Group<M> {
             // No later entry could be committed behind it.
             return Err(ProposeError::TooLarge);
         }
+        let instance = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;
+        instance.note_command();
         let command = RawCommand {
             tag,
             stamp: inner.clock.now_ms(),
@@ -139,16 +141,12 @@ impl<M: StateMachine> Group<M> {
             credit: credit.map(Arc::new),
         };
         let (responder, outcome) = Responder::new();
-        match inner
-            .raft
-            .core
-            .client_write_ff(command, Some(responder))
-            .await
-        {
+        match instance.client_write_ff(command, Some(responder)).await {
             Ok(()) => Ok(PendingProposal {
                 outcome,
                 lost_quorum,
                 group: inner.clone(),
+                _instance: instance,
                 reply: PhantomData,
             }),
             Err(_) => Err(ProposeError::Closed),

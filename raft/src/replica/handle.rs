@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drave_storage::{Block, Entry, GroupId, SharedLog, StorageError, Unpoisoned};
-use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
 use crate::blocking;
@@ -61,29 +60,29 @@ impl Replica {
 
     /// Returns the present status without waiting.
     pub fn status(&self) -> GroupStatus {
-        let metrics = self.inner.raft.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        let matched = metrics.replication.iter().flatten();
-        let next_voters = match membership.get_joint_config().as_slice() {
-            [_, .., next] => Some(next.iter().copied().collect()),
-            _ => None,
-        };
-        let applied = self.inner.progress.applied();
-        let members_at = metrics.membership_config.log_id().as_ref();
-        GroupStatus {
-            leadership: self.inner.leadership.published(),
-            ready: self.inner.leadership.ready_term().is_some(),
-            last_index: metrics.last_log_index,
-            applied,
-            voters: membership.voter_ids().collect(),
-            next_voters,
-            members_committed: members_at.map(|id| id.index()) <= applied,
-            learners: membership.learner_ids().collect(),
-            matched: matched
-                .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
-                .collect(),
-        }
+        self.inner.raft.instance.metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            let matched = metrics.replication.iter().flatten();
+            let next_voters = match membership.get_joint_config().as_slice() {
+                [_, .., next] => Some(next.iter().copied().collect()),
+                _ => None,
+            };
+            let applied = self.inner.progress.applied();
+            let members_at = metrics.membership_config.log_id().as_ref();
+            GroupStatus {
+                leadership: self.inner.leadership.published(),
+                ready: self.inner.leadership.ready_term().is_some(),
+                last_index: metrics.last_log_index,
+                applied,
+                voters: membership.voter_ids().collect(),
+                next_voters,
+                members_committed: members_at.map(|id| id.index()) <= applied,
+                learners: membership.learner_ids().collect(),
+                matched: matched
+                    .map(|(replica, id)| (*replica, id.as_ref().map(|id| id.index())))
+                    .collect(),
+            }
+        })
     }
 
     /// Whether this replica votes, and no other one of its broker does: one on a lost disk counts for the majority until it is
@@ -94,15 +93,20 @@ impl Replica {
 
     /// As [`GroupStatus::voters`].
     pub fn voters(&self) -> Vec<ReplicaId> {
-        let metrics = self.inner.raft.core.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.membership_config.membership().voter_ids().collect()
+        self.inner
+            .raft
+            .instance
+            .metrics(|metrics| metrics.membership_config.membership().voter_ids().collect())
+    }
+
+    /// Whether the replica has closed its Raft instance until it is needed again.
+    pub fn is_parked(&self) -> bool {
+        self.inner.raft.instance.is_parked()
     }
 
     /// Entries in the log that are not applied yet.
     pub fn pending_entries(&self) -> u64 {
-        let metrics = self.inner.raft.core.metrics();
-        let last_index = metrics.borrow_watched().last_log_index;
+        let last_index = self.inner.raft.instance.metrics(|it| it.last_log_index);
         let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
         // They are read one after the other, so the second can be ahead.
         end(last_index).saturating_sub(end(self.inner.progress.applied()))

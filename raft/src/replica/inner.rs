@@ -18,7 +18,7 @@ use crate::log::entry::{EntryId, entry_id};
 use crate::log::repairs::{Lifecycle, Repairs};
 use crate::machine::apply::Progress;
 use crate::node::clock::Clock;
-use crate::node::election_schedule::Elections;
+use crate::node::election_schedule::{Elections, Urgency};
 use crate::node::leaders::Leaders;
 use crate::replica::leadership::{Action, Event, GroupView, LEASE};
 use crate::replica::leadership_cell::LeadershipCell;
@@ -183,7 +183,10 @@ impl ReplicaInner {
                 let process = self.transport.identity();
                 self.leaders.announce(process, self.id, term);
             }
-            Action::CheckAt(at) => self.elections.check_at(self.id, at),
+            Action::CheckAt(at) => {
+                let urgency = Urgency::of(self.raft.instance.is_parked());
+                self.elections.check_at(self.id, at, urgency);
+            }
             Action::CheckSoon => self.elections.check_soon(self.id),
             Action::CheckNotBefore(until) => self.elections.postpone(self.id, until),
             Action::EndElection => self.elections.campaign_ended(self.id),
@@ -221,7 +224,7 @@ impl ReplicaInner {
 
     /// Reports changes of openraft's state to the record, until the replica is closed.
     pub(crate) async fn follow(&self) {
-        let mut changes = self.raft.changes();
+        let mut changes = self.raft.instance.server_changes();
         loop {
             self.step(Event::Changed);
             let goes_on = tokio::select! {
@@ -298,6 +301,10 @@ impl ReplicaInner {
     /// One attempt of [`ReplicaInner::confirm_quorum`]; `None` without a quorum within `wait`.
     async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
         let Some(term) = self.raft.leading_term() else {
+            return Some(false);
+        };
+        // Before the round begins: the heartbeats of a waking leader are not sent.
+        let Some(_instance) = self.raft.instance.wake().await else {
             return Some(false);
         };
         let confirmations = &self.network.confirmations;

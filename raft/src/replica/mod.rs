@@ -3,6 +3,7 @@
 pub(crate) mod group;
 pub(crate) mod handle;
 pub(crate) mod inner;
+pub(crate) mod instance;
 pub(crate) mod leadership;
 pub(crate) mod leadership_cell;
 pub(crate) mod openraft_group;

@@ -1,23 +1,21 @@
 //! [`OpenraftGroup`]: wraps the leadership queries and commands that this crate sends to a group's
-//! openraft instance.
+//! openraft instance. A command wakes a parked replica, and a query does not.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::LinearizableReadError;
-use openraft::metrics::RaftServerMetrics;
+use openraft::errors::{Fatal, LinearizableReadError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
-use openraft::type_config::alias::WatchReceiverOf;
-use openraft::{Raft, ServerState};
 use tracing::debug;
 
 use crate::config::Types;
 use crate::log::entry::EntryId;
-use crate::machine::apply::Driver;
+use crate::replica::instance::{Instance, InstanceCell};
 use crate::replica::leadership::RaftView;
 use crate::replication::messages::RaftVote;
 use crate::types::ReplicaId;
@@ -26,17 +24,7 @@ use crate::types::ReplicaId;
 pub(crate) struct OpenraftGroup {
     replica: ReplicaId,
     /// For entries, the membership, and requests of peers.
-    pub(crate) core: Raft<Types, Driver>,
-}
-
-/// Follows the state of a replica.
-pub(crate) struct Changes(WatchReceiverOf<Types, RaftServerMetrics<Types>>);
-
-impl Changes {
-    /// Waits for the next change. Returns `false` if openraft has stopped.
-    pub(crate) async fn next(&mut self) -> bool {
-        self.0.changed().await.is_ok()
-    }
+    pub(crate) instance: Arc<InstanceCell>,
 }
 
 fn end_of(last: &Option<EntryId>) -> u64 {
@@ -44,88 +32,80 @@ fn end_of(last: &Option<EntryId>) -> u64 {
 }
 
 impl OpenraftGroup {
-    pub(crate) fn new(replica: ReplicaId, core: Raft<Types, Driver>) -> OpenraftGroup {
-        OpenraftGroup { replica, core }
+    pub(crate) fn new(replica: ReplicaId, instance: Arc<InstanceCell>) -> OpenraftGroup {
+        OpenraftGroup { replica, instance }
     }
 
     /// The present leader, term and voters.
     pub(crate) fn view(&self) -> RaftView {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let leads = metrics.state == ServerState::Leader;
-        // openraft names the replica in the vote: after a restart that may be the one of this
-        // broker, which no longer leads.
-        let other = metrics
-            .current_leader
-            .filter(|leader| leader.broker != self.replica.broker);
-        RaftView {
-            term: metrics.vote.leader_id.term,
-            leader: if leads { Some(self.replica) } else { other },
-            leads,
-            voters: metrics.membership_config.membership().voter_ids().collect(),
-        }
+        self.instance.server_metrics(|metrics| {
+            let leads = metrics.state == ServerState::Leader;
+            // openraft names the replica in the vote: after a restart that may be the one of this
+            // broker, which no longer leads.
+            let other = metrics
+                .current_leader
+                .filter(|leader| leader.broker != self.replica.broker);
+            RaftView {
+                term: metrics.vote.leader_id.term,
+                leader: if leads { Some(self.replica) } else { other },
+                leads,
+                voters: metrics.membership_config.membership().voter_ids().collect(),
+            }
+        })
     }
 
     /// The voters: one set, or two during a change.
     pub(crate) fn voter_sets(&self) -> Vec<BTreeSet<ReplicaId>> {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics
-            .membership_config
-            .membership()
-            .get_joint_config()
-            .clone()
+        self.instance.server_metrics(|metrics| {
+            metrics
+                .membership_config
+                .membership()
+                .get_joint_config()
+                .clone()
+        })
     }
 
     /// Whether the group is between its old voters and new ones.
     pub(crate) fn is_changing_voters(&self) -> bool {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let membership = metrics.membership_config.membership();
-        membership.get_joint_config().len() > 1
+        self.instance.server_metrics(|metrics| {
+            let membership = metrics.membership_config.membership();
+            membership.get_joint_config().len() > 1
+        })
     }
 
     /// The term that this replica leads, whether it may serve yet or not.
     pub(crate) fn leading_term(&self) -> Option<u64> {
-        let metrics = self.core.server_metrics();
-        let metrics = metrics.borrow_watched();
-        (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
+        self.instance.server_metrics(|metrics| {
+            (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
+        })
     }
 
     pub(crate) fn vote(&self) -> RaftVote {
-        self.core.server_metrics().borrow_watched().vote
+        self.instance.server_metrics(|metrics| metrics.vote)
     }
 
     /// Returns whether this replica is the only voter, as far as its own log tells.
-    pub(crate) async fn is_only_voter(&self) -> bool {
-        let replica = self.replica;
-        let is_only = self.core.with_raft_state(move |state| {
-            let membership = state.membership_state.effective();
-            membership.voter_ids().eq([replica])
-        });
-        is_only.await.unwrap_or(false)
-    }
-
-    /// Follows the leader, the term and the voters.
-    pub(crate) fn changes(&self) -> Changes {
-        Changes(self.core.server_metrics())
+    pub(crate) fn is_only_voter(&self) -> bool {
+        self.view().voters == [self.replica]
     }
 
     /// Why openraft has stopped this replica, if it has.
     pub(crate) fn failure(&self) -> Option<String> {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let failure = metrics.running_state.as_ref().err();
-        failure.map(|failure| format!("{failure:?}"))
+        self.instance.metrics(|metrics| {
+            let failure = metrics.running_state.as_ref().err();
+            failure.map(|failure| format!("{failure:?}"))
+        })
     }
 
     /// Stands for election, with a pre-vote first.
     pub(crate) async fn campaign(&self) {
         // A transfer to no replica ends openraft's lease on the last leader, which never expires.
         let release = TransferLeaderRequest::new(self.vote(), ReplicaId::default(), None);
-        if self.core.handle_transfer_leader(release).await.is_ok() {
-            self.request(self.core.trigger().elect(true)).await;
-        }
+        self.request(async |core| {
+            drop(core.handle_transfer_leader(release).await?);
+            core.trigger().elect(true).await
+        })
+        .await;
     }
 
     /// Answers a pre-vote as openraft would without its lease. Returns `None` if it has stopped.
@@ -133,7 +113,13 @@ impl OpenraftGroup {
         &self,
         request: VoteRequest<Types>,
     ) -> Option<VoteResponse<Types>> {
-        let response = self.core.pre_vote(request.clone()).await.ok()?;
+        let response = self
+            .instance
+            .wake()
+            .await?
+            .pre_vote(request.clone())
+            .await
+            .ok()?;
         Some(VoteResponse {
             vote_granted: request.vote >= response.vote
                 && request.last_log_id >= response.last_log_id,
@@ -145,7 +131,10 @@ impl OpenraftGroup {
     /// leader. Returns `None` if no quorum has responded within `wait`.
     pub(crate) async fn ask_quorum(&self, wait: Duration) -> Option<bool> {
         let read_index = LinearizerOption::new(Some(Duration::ZERO), true).with_wait_timeout(wait);
-        let asked = self.core.ensure_linearizable(read_index).await;
+        let Some(core) = self.instance.wake().await else {
+            return Some(false);
+        };
+        let asked = core.ensure_linearizable(read_index).await;
         match asked.as_ref().map_err(|error| error.api_error()) {
             Err(Some(LinearizableReadError::QuorumNotEnough(_))) => None,
             asked => Some(asked.is_ok()),
@@ -154,17 +143,18 @@ impl OpenraftGroup {
 
     /// Writes a blank entry. Returns its index if it was committed.
     pub(crate) async fn write_blank(&self) -> Option<u64> {
-        Some(self.core.write_blank().await.ok()?.log_id.index())
+        let core = self.instance.wake().await?;
+        Some(core.write_blank().await.ok()?.log_id.index())
     }
 
     /// Waits until `follower` has synced the entry at `index`. Returns `false` if this replica stops
     /// replicating to it.
     pub(crate) async fn wait_synced(&self, follower: ReplicaId, index: u64) -> bool {
-        let mut metrics = self.core.metrics();
+        let mut changes = self.instance.metrics_changes();
         loop {
             match self.follower_ends().iter().find(|(it, _)| *it == follower) {
                 Some((_, end)) if *end > index => return true,
-                Some(_) if metrics.changed().await.is_ok() => {}
+                Some(_) if changes.next().await => {}
                 _ => return false,
             }
         }
@@ -172,23 +162,22 @@ impl OpenraftGroup {
 
     /// The index after the last entry that each follower is known to have.
     pub(crate) fn follower_ends(&self) -> Vec<(ReplicaId, u64)> {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let replicas = metrics.replication.iter().flatten();
-        let followers = replicas.filter(|(replica, _)| **replica != self.replica);
-        (followers.map(|(replica, last)| (*replica, end_of(last)))).collect()
+        self.instance.metrics(|metrics| {
+            let replicas = metrics.replication.iter().flatten();
+            let followers = replicas.filter(|(replica, _)| **replica != self.replica);
+            (followers.map(|(replica, last)| (*replica, end_of(last)))).collect()
+        })
     }
 
     /// The entries that are in the snapshot, and that openraft has not purged yet.
     pub(crate) fn postponed_purge(&self) -> Range<u64> {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        end_of(&metrics.purged)..end_of(&metrics.snapshot)
+        self.instance
+            .metrics(|metrics| end_of(&metrics.purged)..end_of(&metrics.snapshot))
     }
 
     /// Asks another replica to take over. From then on, this leader takes no more writes.
     pub(crate) async fn transfer_to(&self, successor: ReplicaId) {
-        self.request(self.core.trigger().transfer_leader(successor))
+        self.request(async |core| core.trigger().transfer_leader(successor).await)
             .await;
     }
 
@@ -204,38 +193,32 @@ impl OpenraftGroup {
             last_log_id: last,
             leadership_transfer: true,
         };
-        let response = self.core.vote(request).await;
+        let Some(core) = self.instance.wake().await else {
+            return;
+        };
+        let response = core.vote(request).await;
         if response.is_ok_and(|response| response.vote_granted) {
             self.take_over().await;
         }
     }
 
-    /// Whether this replica has written nothing since it was opened, and found all up to `last` then, as a follower of
-    /// that leader. openraft doesn't know that this is on the disk, and would refuse to take over for as long as the
-    /// leader writes nothing more, which one that hands over never does.
-    pub(crate) fn has_only_found(&self, leader: RaftVote, last: Option<EntryId>) -> bool {
-        let written = self.core.watch_log_progress().get();
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        written.is_none_or(|written| written.last_log_id.is_none())
-            && metrics.vote == leader
-            && metrics.last_log_index == last.map(|id| id.index())
-    }
-
     /// Stands for election in place of a leader that hands over, which has told all voters.
     pub(crate) async fn take_over(&self) {
-        self.request(self.core.trigger().elect(false)).await;
+        self.request(async |core| core.trigger().elect(false).await)
+            .await;
     }
 
     /// Sends the commit index to all replicas again.
     pub(crate) async fn resend_commit(&self) {
-        self.request(self.core.trigger().heartbeat()).await;
+        self.request(async |core| core.trigger().heartbeat().await)
+            .await;
     }
 
     /// Makes the checkpoint at the purge boundary the group's snapshot, and purges up to it.
     /// Returns whether openraft has taken the request.
     pub(crate) async fn purge(&self) -> bool {
-        self.request(self.core.trigger().snapshot()).await
+        self.request(async |core| core.trigger().snapshot().await)
+            .await
     }
 
     /// Purges up to the group's snapshot, which is at `boundary` or before it. openraft purges only
@@ -243,15 +226,19 @@ impl OpenraftGroup {
     /// postponed as the leader.
     pub(crate) async fn resume_purge(&self, boundary: u64) {
         // openraft ignores an index that is scheduled, and limits a later one to the snapshot.
-        self.request(self.core.trigger().purge_log(boundary + 1))
+        self.request(async |core| core.trigger().purge_log(boundary + 1).await)
             .await;
     }
 
-    async fn request<E: std::fmt::Display>(
+    /// Wakes the replica and makes a call. Returns whether openraft has taken it.
+    async fn request(
         &self,
-        call: impl Future<Output = Result<(), E>>,
+        call: impl AsyncFnOnce(Arc<Instance>) -> Result<(), Fatal<Types>>,
     ) -> bool {
-        call.await
+        let Some(core) = self.instance.wake().await else {
+            return false;
+        };
+        (call(core).await)
             .inspect_err(|error| debug!(%error, "a group is closing"))
             .is_ok()
     }
@@ -262,37 +249,49 @@ impl OpenraftGroup {
         order: &[ReplicaId],
         is_alive: impl Fn(ReplicaId) -> bool,
     ) -> Option<ReplicaId> {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref();
-        let voters = metrics.membership_config.membership().voter_ids();
-        let others = voters.filter(|voter| *voter != self.replica && is_alive(*voter));
-        others.max_by_key(|voter| {
-            let last = matched.and_then(|matched| matched.get(voter).cloned().flatten());
-            (last, order.iter().rev().position(|it| it == voter))
+        self.instance.metrics(|metrics| {
+            let matched = metrics.replication.as_ref();
+            let voters = metrics.membership_config.membership().voter_ids();
+            let others = voters.filter(|voter| *voter != self.replica && is_alive(*voter));
+            others.max_by_key(|voter| {
+                let last = matched.and_then(|matched| matched.get(voter).cloned().flatten());
+                (last, order.iter().rev().position(|it| it == voter))
+            })
         })
     }
 
     /// Number of entries that a replica lacks, as its leader knows.
     pub(crate) fn lag_entries(&self, replica: ReplicaId) -> u64 {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref();
-        let matched = matched.and_then(|matched| matched.get(&replica).cloned().flatten());
-        let end = metrics.last_log_index.map_or(0, |index| index + 1);
-        end.saturating_sub(matched.map_or(0, |id| id.index() + 1))
+        self.instance.metrics(|metrics| {
+            let matched = metrics.replication.as_ref();
+            let matched = matched.and_then(|matched| matched.get(&replica).cloned().flatten());
+            let end = metrics.last_log_index.map_or(0, |index| index + 1);
+            end.saturating_sub(matched.map_or(0, |id| id.index() + 1))
+        })
     }
 
     /// Next index of the live replica that is furthest behind this leader, if one is behind.
     pub(crate) fn slowest_follower(&self, is_alive: impl Fn(ReplicaId) -> bool) -> Option<u64> {
-        let metrics = self.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let end = metrics.last_log_index.map_or(0, |index| index + 1);
-        let replicas = metrics.replication.iter().flatten();
-        let live = replicas.filter(|(replica, _)| is_alive(**replica));
-        let next = live
-            .map(|(_, id)| id.as_ref().map_or(0, |id| id.index() + 1))
-            .min()?;
-        (next < end).then_some(next)
+        self.instance.metrics(|metrics| {
+            let end = metrics.last_log_index.map_or(0, |index| index + 1);
+            let replicas = metrics.replication.iter().flatten();
+            let live = replicas.filter(|(replica, _)| is_alive(**replica));
+            let next = live
+                .map(|(_, id)| id.as_ref().map_or(0, |id| id.index() + 1))
+                .min()?;
+            (next < end).then_some(next)
+        })
     }
+}
+
+/// Whether the instance has written nothing since it started, and found all entries up to `last`
+/// then, as a follower of `leader`. openraft does not know that those entries are durable. It would
+/// refuse to take over until the leader writes again, which a transferring leader never does.
+pub(crate) fn has_only_found(instance: &Instance, leader: RaftVote, last: Option<EntryId>) -> bool {
+    let written = instance.watch_log_progress().get();
+    let metrics = instance.metrics();
+    let metrics = metrics.borrow_watched();
+    written.is_none_or(|written| written.last_log_id.is_none())
+        && metrics.vote == leader
+        && metrics.last_log_index == last.map(|id| id.index())
 }

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::config::Types;
 use crate::replica::inner::ReplicaInner;
+use crate::replica::instance::Instance;
 use crate::types::ProposeError;
 
 /// A committed and applied command.
@@ -31,6 +32,8 @@ pub struct PendingProposal<R> {
     /// Resolves when this leader loses its quorum.
     pub(crate) lost_quorum: Pin<Box<OwnedNotified>>,
     pub(crate) group: std::sync::Arc<ReplicaInner>,
+    /// Keeps the replica from being parked.
+    pub(crate) _instance: std::sync::Arc<Instance>,
     pub(crate) reply: PhantomData<fn() -> R>,
 }
 

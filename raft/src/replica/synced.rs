@@ -1,12 +1,9 @@
 //! [`Synced`]: the leader's view of how far each voter has synced the group's log.
 
 use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
-use openraft::metrics::RaftMetrics;
-use openraft::type_config::alias::WatchReceiverOf;
 
-use crate::config::Types;
 use crate::replica::handle::Replica;
+use crate::replica::instance::{Changes, Metrics};
 use crate::replica::votes::common_end;
 use crate::types::ReplicaId;
 
@@ -14,51 +11,62 @@ use crate::types::ReplicaId;
 const FIRST_LEADER_INDEX: u64 = 1;
 
 /// Follows what the voters of a group have synced.
-pub struct Synced(WatchReceiverOf<Types, RaftMetrics<Types>>);
+pub struct Synced {
+    replica: Replica,
+    changes: Changes<Metrics>,
+}
 
 impl Synced {
     /// Index after the last entry that `count` voters have synced, or all of them if there are fewer. `None` unless this
     /// replica leads `term`, whether it may serve or not.
     pub fn end(&self, term: u64, count: usize) -> Option<u64> {
-        let metrics = self.0.borrow_watched();
-        if metrics.state != ServerState::Leader || metrics.current_term != term {
-            return None;
-        }
-        let known = metrics.replication.as_ref()?;
-        let voters = metrics.membership_config.membership().voter_ids();
-        let ends = voters.map(|voter| {
-            let last = known.get(&voter).and_then(Option::as_ref);
-            last.map_or(0, |id| id.index() + 1)
-        });
-        Some(common_end(ends.collect(), count))
+        self.replica.inner.raft.instance.metrics(|metrics| {
+            if metrics.state != ServerState::Leader || metrics.current_term != term {
+                return None;
+            }
+            let known = metrics.replication.as_ref()?;
+            let voters = metrics.membership_config.membership().voter_ids();
+            let ends = voters.map(|voter| {
+                let last = known.get(&voter).and_then(Option::as_ref);
+                last.map_or(0, |id| id.index() + 1)
+            });
+            Some(common_end(ends.collect(), count))
+        })
     }
 
     /// Waits for a change. Returns `false` if the replica is closed.
     pub async fn changed(&mut self) -> bool {
-        self.0.changed().await.is_ok()
+        tokio::select! {
+            biased;
+            is_running = self.changes.next() => is_running,
+            () = self.replica.inner.closed() => false,
+        }
     }
 }
 
 impl Replica {
     /// Follows what the voters have synced, while this replica leads.
     pub fn synced(&self) -> Synced {
-        Synced(self.inner.raft.core.metrics())
+        Synced {
+            replica: self.clone(),
+            changes: self.inner.raft.instance.metrics_changes(),
+        }
     }
 
     /// Followers that are not known to have the log as it was when this replica was elected: they
     /// have not acknowledged an entry of its term. In a new group no follower can lack anything.
     pub fn followers_behind_election(&self) -> Vec<ReplicaId> {
-        let metrics = self.inner.raft.core.metrics();
-        let metrics = metrics.borrow_watched();
-        if metrics.last_log_index <= Some(FIRST_LEADER_INDEX) {
-            return Vec::new();
-        }
-        let followers = metrics.replication.iter().flatten();
-        let behind = followers.filter(|(replica, last)| {
-            let term = last.as_ref().map(|id| id.committed_leader_id().term);
-            **replica != self.inner.replica && term < Some(metrics.current_term)
-        });
-        behind.map(|(replica, _)| *replica).collect()
+        self.inner.raft.instance.metrics(|metrics| {
+            if metrics.last_log_index <= Some(FIRST_LEADER_INDEX) {
+                return Vec::new();
+            }
+            let followers = metrics.replication.iter().flatten();
+            let behind = followers.filter(|(replica, last)| {
+                let term = last.as_ref().map(|id| id.committed_leader_id().term);
+                **replica != self.inner.replica && term < Some(metrics.current_term)
+            });
+            behind.map(|(replica, _)| *replica).collect()
+        })
     }
 
     /// Term of the last entry that this replica has applied.
@@ -69,9 +77,7 @@ impl Replica {
     /// Index of the first entry that fewer than `count` voters can have had when this replica was elected for `term`. `None` if there is
     /// none: who has not voted may have had everything.
     pub fn never_common_from(&self, term: u64, count: usize) -> Option<u64> {
-        let metrics = self.inner.raft.core.metrics();
-        let metrics = metrics.borrow_watched();
-        let voters = metrics.membership_config.membership().voter_ids();
+        let voters = self.voters().into_iter();
         (self.inner.network.votes).never_common_from(term, count, voters)
     }
 }

@@ -130,12 +130,12 @@ impl LeaderTerm {
         keep_as_learners: bool,
     ) -> Result<(), ProposeError> {
         let inner = &self.group.inner;
+        let core = (inner.raft.instance.wake().await).ok_or(ProposeError::Closed)?;
         loop {
             inner.confirm_quorum().await?;
             let in_term = Precondition::CommittedLeaderId {
                 committed_leader_id: CommittedLeaderId::new(self.term),
             };
-            let core = &inner.raft.core;
             let changed = core.change_membership_if(change.clone(), keep_as_learners, [in_term]);
             let Err(error) = changed.await else {
                 return Ok(());

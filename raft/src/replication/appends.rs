@@ -73,6 +73,9 @@ impl Client {
     }
 
     async fn send_heartbeat(&self, heartbeat: Append) -> Reply {
+        if self.network.replay.of(self.route.target).is_some() {
+            return Ok(Ok(heartbeat.prev_log_id));
+        }
         let confirmations = &self.network.confirmations;
         let round = confirmations.current(heartbeat.vote.leader_id.term);
         let response = self.send(heartbeat, None).await.await?;
@@ -179,6 +182,9 @@ impl Client {
     where
         S: Stream<Item = Append> + Send + Unpin + 'static,
     {
+        if let Some(last) = self.follower.lock().unpoisoned().replay.take() {
+            return Box::pin(stream::once(ready(Ok(Ok(Some(last))))));
+        }
         let registration = self.network.streams.register(self.route.target);
         let interrupted = stream::once(ready(registration.handle()))
             .filter(|handle| ready(handle.is_aborted()))

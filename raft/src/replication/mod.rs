@@ -13,6 +13,7 @@ pub(crate) mod past_requests;
 pub(crate) mod peer_requests;
 #[cfg(test)]
 mod peer_requests_tests;
+pub(crate) mod replay;
 mod search;
 mod snapshot_install;
 pub(crate) mod snapshot_pieces;

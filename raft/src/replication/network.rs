@@ -40,6 +40,7 @@ use crate::replica::votes::Votes;
 use crate::replication::confirmations::Confirmations;
 use crate::replication::messages::{self, RaftVote, kind};
 use crate::replication::notices::ServingFollowers;
+use crate::replication::replay::Replay;
 use crate::replication::snapshot_pieces;
 use crate::replication::streams::Streams;
 use crate::transport::{Message, Transport, TransportError};
@@ -63,6 +64,7 @@ pub(crate) struct Network {
     pub(crate) commit_notice_wait: Duration,
     pub(crate) serving_followers: ServingFollowers,
     pub(crate) streams: Streams,
+    pub(crate) replay: Replay,
     pub(crate) confirmations: Confirmations,
     pub(crate) voters: Arc<Voters>,
     pub(crate) votes: Votes,
@@ -72,6 +74,7 @@ pub(crate) struct Network {
 
 impl Network {
     fn client(self: &Arc<Self>, target: ReplicaId, purpose: Purpose) -> Client {
+        let replay = self.replay.of(target);
         Client {
             network: self.clone(),
             route: Arc::new(Route {
@@ -83,7 +86,11 @@ impl Network {
                 has_records: self.has_records,
             }),
             purpose,
-            follower: Mutex::default(),
+            follower: Mutex::new(Follower {
+                end: replay.map(|last| last.index() + 1),
+                replay,
+                failures: 0,
+            }),
         }
     }
 }
@@ -114,10 +121,11 @@ pub(super) enum Purpose {
 }
 
 /// What a client has learned about its follower.
-#[derive(Default)]
 pub(super) struct Follower {
     /// The index after the last matching entry, as found by the search.
     pub(super) end: Option<u64>,
+    /// The response to the first stream of a woken leader; see [`Replay`].
+    pub(super) replay: Option<EntryId>,
     /// Consecutive streams that have failed.
     pub(super) failures: u32,
 }
@@ -306,6 +314,11 @@ impl NetSnapshot<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let replay = self.network.replay.of(self.route.target);
+        if replay.is_some() && replay >= snapshot.meta.last_log_id {
+            // A woken leader without entries has nothing else to probe with.
+            return Ok(SnapshotResponse { vote });
+        }
         if !self.network.transport.is_replica_alive(self.route.target) {
             // openraft reads a new snapshot for each attempt. Encoding a large state delays the
             // group's writes, so the next attempt waits until the replica is back.

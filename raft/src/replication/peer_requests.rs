@@ -25,6 +25,7 @@ use crate::node::hand_over::ATTEMPT;
 use crate::node::state::NodeInner;
 use crate::replica::inner::ReplicaInner;
 use crate::replica::leadership::{Action, Event};
+use crate::replica::openraft_group::has_only_found;
 use crate::replication::admission;
 use crate::replication::messages::{self, Append, AppendReply, kind};
 use crate::replication::network::VOTE_TIMEOUT;
@@ -106,7 +107,12 @@ async fn run_feed(
 ) {
     let work = async {
         while let Some(first) = next_or_end(&mut items, &feeds, (group.id, from)).await {
-            if is_shared(&group, from, &first.0.vote).await {
+            if !is_shared(&group, from, &first.0.vote).await {
+                continue;
+            }
+            if group.raft.instance.accepts_while_parked(&first.0) {
+                first.1.send(append_reply(Ok(first.0.prev_log_id)));
+            } else {
                 pass_on(&group, first, &mut items).await;
             }
         }
@@ -141,14 +147,20 @@ async fn next_or_end(
 /// Runs one pipelined stream into openraft. Returns when no append is in flight, after one that
 /// openraft refused, which ends its stream, or when the past has to be compared again.
 async fn pass_on(group: &ReplicaInner, first: FeedItem, items: &mut mpsc::Receiver<FeedItem>) {
+    let Some(instance) = group.raft.instance.wake().await else {
+        return;
+    };
     let _appending = group.progress.install_gate.read().await;
     let (appends, mut queue) = mpsc::channel::<Append>(APPENDS_QUEUED_MAX);
     let input = futures_util::stream::poll_fn(move |context| queue.poll_recv(context));
-    let mut results = std::pin::pin!(group.raft.core.stream_append(input));
+    let mut results = std::pin::pin!(instance.stream_append(input));
     let mut waiting = VecDeque::new();
     let mut next = Some(first);
     loop {
         if let Some((append, reply)) = next.take() {
+            if (append.entries.last()).is_some_and(|entry| entry.command().is_some()) {
+                instance.note_command();
+            }
             if appends.send(append).await.is_err() {
                 return;
             }
@@ -230,7 +242,7 @@ async fn on_vote(group: Arc<ReplicaInner>, message: Message, reply: ReplySender)
     };
     let answer = async {
         match message.kind {
-            kind::VOTE => group.raft.core.vote(request).await.ok(),
+            kind::VOTE => group.raft.instance.wake().await?.vote(request).await.ok(),
             _ => group.raft.pre_vote(request).await,
         }
     };
@@ -274,13 +286,16 @@ async fn on_transfer(group: Arc<ReplicaInner>, message: Message, reply: ReplySen
         return;
     };
     let (from, last) = (header.from.into(), header.last.map(messages::id_from));
-    if header.to == group.replica && group.raft.has_only_found(from, last) {
+    let Some(instance) = group.raft.instance.wake().await else {
+        return;
+    };
+    if header.to == group.replica && has_only_found(&instance, from, last) {
         group.raft.take_over().await;
         return reply.send(header_only(kind::TRANSFER, &true));
     }
     let request = TransferLeaderRequest::new(from, header.to, last);
     // The successor first syncs the leader's last entry.
-    let handled = group.raft.core.handle_transfer_leader(request);
+    let handled = instance.handle_transfer_leader(request);
     let accepted = matches!(group.within_patience(ATTEMPT, handled).await, Some(Ok(_)));
     reply.send(header_only(kind::TRANSFER, &accepted));
 }
@@ -365,6 +380,10 @@ impl Inbound for Receiver {
         let Some(group) = node.group(GroupId(message.group)) else {
             return;
         };
+        if group.raft.instance.is_parked() && node.flow.disk.times().is_hung() {
+            // A woken replica could store nothing, and could not be parked again.
+            return;
+        }
         match message.kind {
             kind::APPEND => self.on_append(&node, &group, from, &message, reply),
             kind::VOTE | kind::PRE_VOTE => {

@@ -21,7 +21,7 @@ pub(super) async fn install(
     vote: RaftVote,
     snapshot: GroupSnapshot,
 ) -> Option<SnapshotResponse<Types>> {
-    let core = &group.raft.core;
+    let core = group.raft.instance.wake().await?;
     let _exclusive = group.progress.install_gate.write().await;
     // openraft responds to an empty append once every write that it has accepted is durable.
     let barrier = Append {

@@ -24,6 +24,11 @@ impl Streams {
         registration
     }
 
+    /// Forgets the streams of an instance that has stopped. Their wakers refer to its tasks.
+    pub(crate) fn clear(&self) {
+        *self.0.lock().unpoisoned() = BTreeMap::new();
+    }
+
     pub(crate) fn interrupt(&self, follower: ReplicaId) {
         let handle = self.0.lock().unpoisoned().remove(&follower);
         handle.inspect(AbortHandle::abort);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use drave_raft::COMMIT_NOTICE_WAIT;
 use drave_raft::{
     Applied, COMMAND_TAG_MIN, Command, FormatError, Group, GroupId, GroupSpec, Levels, NodeConfig,
-    Parts, RaftNode, ReplicaId, StateMachine,
+    ParkingPolicy, Parts, RaftNode, ReplicaId, StateMachine,
 };
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -48,6 +48,7 @@ pub(crate) struct Groups {
     placed: u64,
     /// Voters of each of the others. If there are more nodes, groups change their voters.
     voters: usize,
+    parking: ParkingPolicy,
 }
 
 impl Groups {
@@ -65,6 +66,12 @@ pub(crate) fn choose_shape(rng: &mut StdRng) -> (Shape, Groups) {
         count,
         placed: one_of(&[0, 1, 2]).min(count),
         voters,
+        parking: ParkingPolicy {
+            // Mostly short enough to park replicas between two writes.
+            idle: Duration::from_millis(one_of(&[3, 3, 15, 30_000])),
+            // Without memory, replicas are parked when they are opened.
+            budget_bytes: one_of(&[0, 1 << 30]) as usize,
+        },
     };
     // Moves take their time: with a fault at every moment, few would end.
     let fault_pauses: &[u64] = match groups.placed {
@@ -96,6 +103,8 @@ pub(crate) struct Cluster {
     replicas: Mutex<BTreeMap<(usize, u64), Group<Machine>>>,
     oracle: Mutex<Oracle>,
     commands: AtomicU64,
+    /// Acknowledged commands that were proposed to a parked leader.
+    pub(crate) wakes: AtomicU64,
 }
 
 impl Deref for Cluster {
@@ -129,6 +138,7 @@ impl Cluster {
             replicas: Mutex::default(),
             oracle: Mutex::default(),
             commands: AtomicU64::new(0),
+            wakes: AtomicU64::new(0),
         })
     }
 
@@ -252,6 +262,7 @@ pub(crate) async fn run_node(
         security: None,
     };
     let raft = RaftNode::start(config, disk).await?;
+    raft.set_parking(cluster.groups.parking);
     let placed = residents::host(&cluster, &raft, node);
     let mut clients = Vec::new();
     for group in 1..*cluster.groups.placed().start() {
@@ -336,14 +347,13 @@ async fn write(cluster: Arc<Cluster>, group: Group<Machine>, node: usize) {
         let command = cluster.new_command();
         let number = command.id;
         let before = cluster.oracle().before(id, now_ms());
+        let wakes = group.is_parked();
         match group.propose(command, PROPOSE_TIMEOUT).await {
-            Ok(proposed) => cluster.oracle().acknowledged(
-                node,
-                id,
-                (proposed.index, proposed.term),
-                number,
-                before,
-            ),
+            Ok(proposed) => {
+                cluster.wakes.fetch_add(u64::from(wakes), Ordering::Relaxed);
+                let at = (proposed.index, proposed.term);
+                cluster.oracle().acknowledged(node, id, at, number, before);
+            }
             Err(_) => sleep(cluster.random_ms(50, 300)).await,
         }
     }

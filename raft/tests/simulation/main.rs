@@ -69,6 +69,27 @@ fn a_build_that_gives_returning_replicas_their_old_ids_is_caught() {
     assert_caught(Breakage::ReusesReplicaIds, &lost);
 }
 
+#[test]
+fn seeds_write_to_parked_leaders() {
+    let has_wakes = |ended: &Ended| ended.passed && !ended.outcome().contains(" wakes 0 ");
+    assert!(run_until(1, 10, Breakage::None, has_wakes).1.is_some());
+}
+
+#[test]
+#[cfg(feature = "planted-bugs")]
+fn each_planted_bug_of_parking_is_caught() {
+    for bug in ["resume-term-after-crash", "parked-accepts-any-leader"] {
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["hundreds_of_seeds", "--nocapture"])
+            .env("DRAVE_PLANTED_BUG", bug)
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stderr);
+        let violation = printed.lines().find(|line| line.starts_with("violation: "));
+        println!("{bug}: {}", violation.expect(bug));
+    }
+}
+
 /// How every other test runs its seeds.
 #[test]
 fn one_seed() {

@@ -31,6 +31,7 @@ pub(crate) struct Outcome {
     faults: usize,
     terms: usize,
     acknowledged: usize,
+    wakes: u64,
     recovered_ms: u64,
     ended_ms: u64,
 }
@@ -39,12 +40,13 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {} trace {:016x} faults {} terms {} acknowledged {} recovered_ms {} ended_ms {}",
+            "seed {} trace {:016x} faults {} terms {} acknowledged {} wakes {} recovered_ms {} ended_ms {}",
             self.seed,
             self.trace,
             self.faults,
             self.terms,
             self.acknowledged,
+            self.wakes,
             self.recovered_ms,
             self.ended_ms
         )
@@ -85,6 +87,7 @@ pub(crate) fn run(seed: u64, breakage: Breakage) -> Outcome {
         faults: faults.count(),
         terms: oracle.terms_count(),
         acknowledged: oracle.acknowledged_count(),
+        wakes: cluster.wakes.load(Ordering::Relaxed),
         recovered_ms,
         ended_ms: trace::now_ms(),
     }

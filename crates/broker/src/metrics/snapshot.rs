@@ -32,6 +32,10 @@ pub(crate) struct Snapshot {
     /// Replicas that are dead or out of sync, on any broker. See [`UnhealthyPartitions`] for the
     /// partitions that count.
     pub replicas_behind: usize,
+    /// Partition replicas on this broker that are parked.
+    pub replicas_parked: usize,
+    /// Estimated memory of the Raft instances of the other partition replicas.
+    pub replicas_running_bytes: usize,
     pub unhealthy: UnhealthyPartitions,
     /// Elections that this broker has won, over all Raft groups.
     pub leaderships_won: u64,
@@ -179,6 +183,7 @@ impl Snapshot {
             denials: broker.authorizer.denied(),
             audit: broker.audit.counts(),
             groups_led: groups_led(broker),
+            replicas_running_bytes: broker.raft.running_replica_bytes(),
             store,
             cleaned: broker.partitions.cleaning.cleaned(),
             cleaner_postponements: broker.partitions.cleaning.postponements(),
@@ -221,6 +226,7 @@ impl Snapshot {
                 let Some(replica) = slot.replica() else {
                     continue;
                 };
+                snapshot.replicas_parked += usize::from(replica.is_parked());
                 if replica.serving_epoch().is_some() || cluster.leader(placement).is_none() {
                     let shown = cluster.partition(placement);
                     let in_sync = shown.in_sync.len();

@@ -90,6 +90,8 @@ pub(crate) struct Cluster {
     pub(crate) links: OnceLock<Arc<Links>>,
     /// The problems that each broker last reported in `/health`.
     pub(crate) health: Mutex<BTreeMap<usize, Vec<String>>>,
+    /// In half of the runs, replicas are parked between two writes.
+    park_after_ms: u64,
     brokers: Mutex<BTreeMap<usize, Arc<SimulatedBroker>>>,
     /// The id of each node's data directory, and the cluster that it has joined.
     directories: Mutex<Vec<(u128, Arc<OnceLock<u128>>)>>,
@@ -120,6 +122,7 @@ impl Cluster {
             remote_storage: OnceLock::new(),
             links: OnceLock::new(),
             health: Mutex::default(),
+            park_after_ms: [20, 30_000][seed as usize % 2],
             brokers: Mutex::default(),
             directories: Mutex::new(directories.collect()),
             oracle: Mutex::default(),
@@ -196,6 +199,7 @@ impl Cluster {
             // A run is over soon.
             log_cleaner_backoff_ms: 250,
             log_retention_check_interval_ms: 500,
+            replica_park_after_ms: self.park_after_ms,
             ..Config::default()
         }
     }

@@ -107,6 +107,20 @@ pub(super) const SERIES: &[Series] = &[
         samples: |now| per_partition(now, |offsets| offsets.pending_entries as i64),
     },
     Series {
+        name: "replicas_parked",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Idle partition replicas that have released their Raft instance.",
+        samples: |now| one(Value::Gauge(now.replicas_parked as i64)),
+    },
+    Series {
+        name: "replicas_running_bytes",
+        kind: MetricType::Gauge,
+        labels: &[],
+        help: "Estimated memory of the Raft instances of the partition replicas that are not parked.",
+        samples: |now| one(Value::Gauge(now.replicas_running_bytes as i64)),
+    },
+    Series {
         name: "partition_received_bytes",
         kind: MetricType::Counter,
         labels: &["topic", "partition"],

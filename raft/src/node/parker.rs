@@ -1,0 +1,214 @@
+//! The task that parks idle replicas (`crate::replica::instance`), and wakes the parked leaders that
+//! a follower needs. It visits only running replicas.
+//!
+//! A restart, a failover or a returning broker concerns every replica of a node. Such work wakes
+//! few replicas at a time, and they are parked again as soon as memory is short.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_storage::GroupId;
+use openraft::ServerState;
+use tokio::time::{Instant, sleep};
+
+use crate::limits::{
+    BACKGROUND_WAKES_MAX, INSTANCE_BYTES_MAX, INSTANCE_BYTES_MIN, INSTANCE_BYTES_PER_ENTRY,
+};
+use crate::node::parking::ParkingPolicy;
+use crate::node::state::NodeInner;
+use crate::replica::inner::ReplicaInner;
+use crate::replica::instance::Metrics;
+
+/// Time between two rounds, unless replicas are parked sooner than that.
+const ROUND: Duration = Duration::from_millis(250);
+/// While memory is short, a replica that has had commands is parked after this time. Parking it
+/// between the writes of a slow producer would cost more CPU time than the writes.
+const WRITTEN_IDLE_MIN: Duration = Duration::from_secs(5);
+/// A leader that has not finished its catch-up in this time no longer keeps others parked.
+const CATCH_UP_TURN: Duration = Duration::from_secs(30);
+/// A leader that is woken for a follower runs for at least this long.
+const RESPONSE_WAIT: Duration = Duration::from_millis(500);
+
+/// A running replica, as of the last round.
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    /// The last round that found it used.
+    used_at: Instant,
+    has_commands: bool,
+    bytes: usize,
+}
+
+/// Chooses the replicas to park, among those that `is_quiet` accepts: all that have been idle for
+/// long, and the least recently used of the others while they exceed the budget.
+fn choose(
+    running: &BTreeMap<GroupId, Running>,
+    policy: ParkingPolicy,
+    now: Instant,
+    is_quiet: impl Fn(GroupId) -> bool,
+) -> Vec<GroupId> {
+    let mut bytes: usize = running.values().map(|it| it.bytes).sum();
+    let mut unused = Vec::from_iter(running.iter().filter(|(_, it)| it.used_at < now));
+    unused.sort_by_key(|(_, it)| it.used_at);
+    let mut chosen = Vec::new();
+    for (group, replica) in unused {
+        let idle = now - replica.used_at;
+        let may_yield = !replica.has_commands || idle >= WRITTEN_IDLE_MIN;
+        let is_due = idle >= policy.idle || may_yield && bytes > policy.budget_bytes;
+        if is_due && is_quiet(*group) {
+            bytes -= replica.bytes;
+            chosen.push(*group);
+        }
+    }
+    chosen
+}
+
+/// Whether the instance has nothing to do until a client or a peer needs it.
+fn is_quiet(node: &NodeInner, group: &ReplicaInner, metrics: &Metrics) -> bool {
+    let members = metrics.membership_config.membership();
+    let is_complete = |last: Option<u64>| last == metrics.last_log_index;
+    let has_finished = match metrics.state {
+        ServerState::Leader => {
+            // The parker wakes the leader when a follower that lacks entries is back.
+            let mut replicas = metrics.replication.iter().flatten();
+            members.voter_ids().any(|voter| voter == group.replica)
+                && replicas.all(|(replica, last)| {
+                    is_complete(last.map(|id| id.index())) || !node.is_replica_alive(*replica)
+                })
+        }
+        ServerState::Follower | ServerState::Learner => !node.elections.is_campaigning(group.id),
+        // A vote from a slow disk may be on its way.
+        ServerState::Candidate | ServerState::Shutdown => false,
+    };
+    has_finished
+        && is_complete(metrics.last_applied.map(|id| id.index()))
+        && metrics.snapshot <= metrics.purged
+        && members.get_joint_config().len() <= 1
+        && !group.lifecycle.is_blocked()
+}
+
+fn is_quiet_now(node: &NodeInner, group: GroupId) -> bool {
+    let is_quiet = |group: Arc<ReplicaInner>| {
+        (group.raft.instance).metrics(|metrics| is_quiet(node, &group, metrics))
+    };
+    node.group(group).is_some_and(is_quiet)
+}
+
+async fn park(node: Arc<NodeInner>, group: Arc<ReplicaInner>) {
+    let instance = &group.raft.instance;
+    if instance.park(|it| is_quiet(&node, &group, it)).await {
+        // openraft does not report whether its last commit notice has arrived.
+        let followers = group.raft.follower_ends().into_iter();
+        (node.resyncs.unacknowledged()).extend(followers.map(|(it, _)| (group.id, it.broker)));
+    }
+}
+
+#[derive(Default)]
+struct Parker {
+    running: BTreeMap<GroupId, Running>,
+    /// The leaders that were woken for a follower and are not quiet yet, and since when.
+    catching_up: BTreeMap<GroupId, Instant>,
+}
+
+impl Parker {
+    fn update_usage(&mut self, node: &NodeInner, now: Instant) {
+        let started = Running {
+            used_at: now,
+            has_commands: false,
+            bytes: INSTANCE_BYTES_MIN,
+        };
+        let groups = node.parking.take_started().into_iter();
+        self.running.extend(groups.map(|group| (group, started)));
+        self.running.retain(|id, running| {
+            let group = node.group(*id);
+            let Some(usage) = group.and_then(|group| group.raft.instance.take_usage()) else {
+                return false;
+            };
+            let grown = usage.entries.saturating_mul(INSTANCE_BYTES_PER_ENTRY);
+            *running = Running {
+                used_at: if usage.is_used { now } else { running.used_at },
+                has_commands: usage.has_commands,
+                bytes: INSTANCE_BYTES_MIN
+                    + grown.min((INSTANCE_BYTES_MAX - INSTANCE_BYTES_MIN) as u64) as usize,
+            };
+            true
+        });
+        (node.parking).set_bytes(self.running.values().map(|it| it.bytes).sum());
+    }
+
+    fn wake_wanted(&mut self, node: &NodeInner, now: Instant) {
+        self.catching_up.retain(|id, since| {
+            now - *since < CATCH_UP_TURN && node.group(*id).is_some() && !is_quiet_now(node, *id)
+        });
+        while self.catching_up.len() < BACKGROUND_WAKES_MAX
+            && let Some(id) = node.parking.take_wanted()
+        {
+            if let Some(group) = node.group(id).filter(|it| it.raft.instance.is_parked()) {
+                self.catching_up.insert(id, now);
+                tokio::spawn(async move {
+                    // The response to this heartbeat may be a higher term.
+                    let _instance = group.raft.instance.wake().await;
+                    group.raft.resend_commit().await;
+                    sleep(RESPONSE_WAIT).await;
+                });
+            }
+        }
+    }
+}
+
+/// Runs for as long as the node does.
+pub(crate) async fn run_parker(node: Arc<NodeInner>) {
+    let mut parker = Parker::default();
+    loop {
+        sleep(ROUND.min(node.parking.policy().idle)).await;
+        let (policy, now) = (node.parking.policy(), Instant::now());
+        parker.update_usage(&node, now);
+        parker.wake_wanted(&node, now);
+        let chosen = choose(&parker.running, policy, now, |id| is_quiet_now(&node, id));
+        for group in chosen.into_iter().filter_map(|id| node.group(id)) {
+            tokio::spawn(park(node.clone(), group));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Replicas of 100 bytes each, given as idle seconds and whether they have had commands.
+    fn chosen(replicas: &[(u64, bool)], budget_bytes: usize, busy: u64) -> Vec<u64> {
+        let now = Instant::now() + Duration::from_secs(3_600);
+        let running = (1..).zip(replicas).map(|(id, &(idle, has_commands))| {
+            let running = Running {
+                used_at: now - Duration::from_secs(idle),
+                has_commands,
+                bytes: 100,
+            };
+            (GroupId(id), running)
+        });
+        let policy = ParkingPolicy {
+            idle: Duration::from_secs(30),
+            budget_bytes,
+        };
+        let chosen = choose(&running.collect(), policy, now, |id| id.0 != busy);
+        chosen.into_iter().map(|id| id.0).collect()
+    }
+
+    #[test]
+    fn within_the_budget_only_quiet_replicas_past_the_idle_time_are_parked() {
+        let replicas = [(29, false), (30, true), (31, false), (90, false)];
+        assert_eq!(chosen(&replicas, 400, 4), [3, 2]);
+    }
+
+    #[test]
+    fn above_the_budget_the_least_recently_used_are_parked_until_the_rest_fits() {
+        let replicas = [(1, false), (9, true), (3, false), (2, false)];
+        assert_eq!(chosen(&replicas, 399, 0), [2]);
+        assert_eq!(chosen(&replicas, 200, 3), [2, 4]);
+    }
+
+    #[test]
+    fn used_and_recently_written_replicas_may_exceed_the_budget() {
+        assert_eq!(chosen(&[(0, false), (4, true), (5, true)], 0, 0), [3]);
+    }
+}

@@ -1,0 +1,469 @@
+//! [`InstanceCell`]: a replica's openraft instance, which an idle replica closes.
+//!
+//! An instance takes up to 1.5 MiB. A *parked* replica has none. It keeps its log, its state machine
+//! and the last metrics of the instance, which answer all queries. A command *wakes* the replica: it
+//! starts a new instance on the same log and state machine. `crate::node::parker` decides when to
+//! park.
+//!
+//! For Raft, parking and waking are a restart that loses nothing. These rules keep it so:
+//!
+//! - A new instance starts after the old one has released the state machine, and after all its
+//!   appends are synced. openraft takes every entry that it finds for durable.
+//! - A leader resumes its term only if it was parked as the leader by this process. After a crash,
+//!   followers may have entries of that term that the leader has lost.
+//! - A replica is not parked while anything holds its [`Instance`].
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use drave_storage::abort;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::{RaftMetrics, RaftServerMetrics};
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{Raft, ServerState};
+use tokio::sync::{Mutex, OwnedMutexGuard, watch};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use crate::config::{Types, raft_config};
+use crate::log::entry::EntryId;
+use crate::machine::apply::{Driver, Progress};
+use crate::node::parking::Parking;
+use crate::planted_bugs;
+use crate::replication::messages::Append;
+use crate::replication::network::Network;
+use crate::runtime::Tasks;
+use crate::types::ReplicaId;
+
+/// Polling interval while the appends of a closed instance are being synced.
+const SYNC_POLL: Duration = Duration::from_millis(1);
+/// Bounds the wait for a woken leader's replayed acknowledgements, which need no network.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) type Metrics = RaftMetrics<Types>;
+/// The part of the metrics that changes only with the leader, the term or the members.
+pub(crate) type ServerMetrics = RaftServerMetrics<Types>;
+type Core = Raft<Types, OwnedMutexGuard<Driver>>;
+
+/// A running openraft instance.
+pub(crate) struct Instance {
+    core: Core,
+    metrics: WatchReceiverOf<Types, Metrics>,
+    server: WatchReceiverOf<Types, ServerMetrics>,
+    /// Whether the instance was used since [`InstanceCell::take_usage`].
+    is_used: AtomicBool,
+    /// Whether a command was proposed to the instance or replicated to it.
+    has_commands: AtomicBool,
+    applied_at_start: Option<u64>,
+}
+
+impl Deref for Instance {
+    type Target = Core;
+
+    fn deref(&self) -> &Core {
+        &self.core
+    }
+}
+
+impl Instance {
+    /// Notes that the group has writers, as opposed to an election or a catch-up.
+    pub(crate) fn note_command(&self) {
+        self.has_commands.store(true, Ordering::Relaxed);
+    }
+
+    /// Waits until openraft has published its first metrics, and has taken all earlier calls.
+    async fn round_trip(&self) -> Result<(), Fatal<Types>> {
+        self.core.with_raft_state(|_| ()).await
+    }
+}
+
+/// The last state of a closed instance.
+struct Parked {
+    metrics: Metrics,
+    server: ServerMetrics,
+}
+
+impl Parked {
+    fn of(instance: &Instance) -> Parked {
+        let mut metrics = instance.metrics.borrow_watched().clone();
+        metrics.heartbeat = None;
+        let server = instance.server.borrow_watched().clone();
+        Parked { metrics, server }
+    }
+
+    /// The followers that have acknowledged the whole log, each with its last entry.
+    fn complete_followers(&self) -> Vec<(ReplicaId, EntryId)> {
+        let replicas = self.metrics.replication.iter().flatten();
+        let followers = replicas.filter_map(|(replica, last)| Some((*replica, (*last)?)));
+        let is_complete = |(replica, last): &(ReplicaId, EntryId)| {
+            *replica != self.metrics.id && Some(last.index()) == self.metrics.last_log_index
+        };
+        followers.filter(is_complete).collect()
+    }
+}
+
+enum Slot {
+    Running(Arc<Instance>),
+    Parked(Box<Parked>),
+}
+
+/// How a running instance was used.
+pub(crate) struct Usage {
+    /// Whether it was used since the last call of [`InstanceCell::take_usage`].
+    pub(crate) is_used: bool,
+    /// See [`Instance::note_command`].
+    pub(crate) has_commands: bool,
+    /// Entries that it has applied.
+    pub(crate) entries: u64,
+}
+
+/// The parts of a replica that outlive its instances.
+pub(crate) struct Parts {
+    pub(crate) driver: Arc<Mutex<Driver>>,
+    pub(crate) progress: Arc<Progress>,
+    pub(crate) network: Arc<Network>,
+    pub(crate) tasks: Tasks,
+    pub(crate) parking: Arc<Parking>,
+}
+
+impl Parts {
+    /// Starts an instance. `parked` is the state of the previous one.
+    async fn start(&self, parked: Option<&Parked>) -> Result<Instance, Fatal<Types>> {
+        let (network, log) = (&self.network, &self.network.log);
+        let driver = self.driver.clone().lock_owned().await;
+        while log.has_unsynced_appends() {
+            sleep(SYNC_POLL).await;
+        }
+        let leader = parked.filter(|parked| {
+            parked.metrics.state == ServerState::Leader && log.has_vote(&parked.metrics.vote)
+        });
+        let resumes = leader.is_some() || planted_bugs::RESUME_TERM_AFTER_CRASH.is_planted();
+        let followers = leader.map(Parked::complete_followers).unwrap_or_default();
+        self.progress.set_waking(parked.is_some());
+        let config = raft_config(resumes);
+        let built = Raft::build(
+            network.replica,
+            config,
+            network.clone(),
+            log.clone(),
+            driver,
+        );
+        let core = built.await;
+        self.progress.set_waking(false);
+        let core = core?;
+        network.replay.set(followers.clone());
+        if network.has_records {
+            self.tasks.scope(async { core.run() }).await;
+        } else {
+            // The state replaces the log, and can be large. Encoding it must not block the Raft
+            // core, so each of openraft's tasks gets a set of its own.
+            core.run();
+        }
+        let instance = Instance {
+            metrics: core.metrics(),
+            server: core.server_metrics(),
+            core,
+            is_used: true.into(),
+            has_commands: false.into(),
+            applied_at_start: self.progress.applied(),
+        };
+        instance.round_trip().await?;
+        if leader.is_some() {
+            let resumed = timeout(RESUME_TIMEOUT, resume(&instance, &followers)).await;
+            network.replay.set(Vec::new());
+            if resumed.is_err() {
+                warn!(group = %network.group, "a woken leader has not resumed in time");
+            }
+        }
+        Ok(instance)
+    }
+}
+
+/// Waits until a woken leader has the acknowledgements that it had when it was parked, or no longer
+/// leads. openraft refuses writes until a quorum has acknowledged a heartbeat.
+async fn resume(instance: &Instance, followers: &[(ReplicaId, EntryId)]) {
+    let is_resumed = |metrics: &Metrics| {
+        let (Some(matched), Some(heard)) = (&metrics.replication, &metrics.heartbeat) else {
+            return true;
+        };
+        let is_replayed = |(follower, last): &(ReplicaId, EntryId)| {
+            matched.get(follower).is_none_or(|it| *it >= Some(*last))
+                && heard.get(follower).is_none_or(Option::is_some)
+        };
+        matched.get(&metrics.id).is_none_or(Option::is_some) && followers.iter().all(is_replayed)
+    };
+    let mut metrics = instance.metrics.clone();
+    if instance.trigger().heartbeat().await.is_ok() {
+        while !is_resumed(&metrics.borrow_watched()) && metrics.changed().await.is_ok() {}
+    }
+}
+
+/// The instance of one replica, or what is left of it while the replica is parked.
+pub(crate) struct InstanceCell {
+    slot: watch::Sender<Slot>,
+    /// Held while an instance starts or stops. The value is whether the replica is closed.
+    transition: Mutex<bool>,
+    parts: Parts,
+}
+
+impl InstanceCell {
+    /// Starts the first instance. If the running instances exceed their memory budget, the replica
+    /// of a partition is parked at once.
+    pub(crate) async fn open(parts: Parts) -> Result<Arc<InstanceCell>, Fatal<Types>> {
+        let instance = parts.start(None).await?;
+        let (network, parking) = (&parts.network, &parts.parking);
+        let is_leader = instance.metrics.borrow_watched().state == ServerState::Leader;
+        let slot = if network.has_records && parking.is_over_budget() && !is_leader {
+            let parked = Parked::of(&instance);
+            shut_down(&instance, network).await;
+            Slot::Parked(Box::new(parked))
+        } else {
+            network.log.opened();
+            Slot::Running(Arc::new(instance))
+        };
+        Ok(Arc::new(InstanceCell {
+            slot: watch::Sender::new(slot),
+            transition: Mutex::new(false),
+            parts,
+        }))
+    }
+
+    /// Reads the metrics. `read` must not use this cell.
+    pub(crate) fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
+        match &*self.slot.borrow() {
+            Slot::Running(instance) => read(&instance.metrics.borrow_watched()),
+            Slot::Parked(parked) => read(&parked.metrics),
+        }
+    }
+
+    /// As [`InstanceCell::metrics`]. openraft updates these first.
+    pub(crate) fn server_metrics<T>(&self, read: impl FnOnce(&ServerMetrics) -> T) -> T {
+        match &*self.slot.borrow() {
+            Slot::Running(instance) => read(&instance.server.borrow_watched()),
+            Slot::Parked(parked) => read(&parked.server),
+        }
+    }
+
+    /// Follows the metrics, across parking.
+    pub(crate) fn metrics_changes(&self) -> Changes<Metrics> {
+        Changes::new(self.slot.subscribe(), |instance| instance.metrics.clone())
+    }
+
+    /// Follows the leader, the term and the voters, across parking.
+    pub(crate) fn server_changes(&self) -> Changes<ServerMetrics> {
+        Changes::new(self.slot.subscribe(), |instance| instance.server.clone())
+    }
+
+    pub(crate) fn is_parked(&self) -> bool {
+        matches!(*self.slot.borrow(), Slot::Parked(_))
+    }
+
+    /// The running instance, if there is one. The replica is not parked while the result is held.
+    pub(crate) fn running(&self) -> Option<Arc<Instance>> {
+        let Slot::Running(instance) = &*self.slot.borrow() else {
+            return None;
+        };
+        instance.is_used.store(true, Ordering::Relaxed);
+        Some(instance.clone())
+    }
+
+    /// As [`InstanceCell::running`], but wakes a parked replica. Returns `None` if the replica was
+    /// closed while it was parked.
+    pub(crate) async fn wake(self: &Arc<Self>) -> Option<Arc<Instance>> {
+        if let Some(instance) = self.running() {
+            return Some(instance);
+        }
+        // A task, because the caller may be cancelled at any point.
+        let cell = self.clone();
+        let woken = tokio::spawn(async move {
+            let is_closed = cell.transition.lock().await;
+            if !*is_closed {
+                cell.restart().await;
+            }
+            cell.running()
+        });
+        woken.await.ok().flatten()
+    }
+
+    /// Starts an instance if the replica is parked. The caller holds the transition lock.
+    async fn restart(&self) {
+        let parked = match &*self.slot.borrow() {
+            Slot::Running(_) => return,
+            Slot::Parked(parked) => Parked {
+                metrics: parked.metrics.clone(),
+                server: parked.server.clone(),
+            },
+        };
+        let (network, group) = (&self.parts.network, self.parts.network.group);
+        let instance = match self.parts.start(Some(&parked)).await {
+            Ok(instance) => instance,
+            Err(_) if network.lifecycle.is_closed() => return,
+            // The runtime is being dropped.
+            Err(Fatal::Stopped) => return,
+            Err(error) => abort(&format_args!("failed to wake group {group}: {error}")),
+        };
+        debug!(%group, "woken");
+        network.log.opened();
+        self.slot.send_replace(Slot::Running(Arc::new(instance)));
+        self.parts.parking.started(group);
+    }
+
+    /// Returns how the instance was used, unless the replica is parked.
+    pub(crate) fn take_usage(&self) -> Option<Usage> {
+        let Slot::Running(instance) = &*self.slot.borrow() else {
+            return None;
+        };
+        let end = |last: Option<u64>| last.map_or(0, |index| index + 1);
+        Some(Usage {
+            is_used: instance.is_used.swap(false, Ordering::Relaxed)
+                || Arc::strong_count(instance) > 1,
+            has_commands: instance.has_commands.load(Ordering::Relaxed),
+            entries: end(self.parts.progress.applied()) - end(instance.applied_at_start),
+        })
+    }
+
+    /// Parks the replica, if it was not used since [`InstanceCell::take_usage`] and its metrics are
+    /// `is_quiet`. Returns whether it was parked. Must not be cancelled.
+    pub(crate) async fn park(&self, is_quiet: impl Fn(&Metrics) -> bool) -> bool {
+        let is_closed = self.transition.lock().await;
+        let instance = match &*self.slot.borrow() {
+            Slot::Running(instance) if !*is_closed => instance.clone(),
+            _ => return false,
+        };
+        if instance.round_trip().await.is_err() {
+            return false;
+        }
+        let network = &self.parts.network;
+        let is_parked = self.slot.send_if_modified(|slot| {
+            // The slot and this function hold the instance. All others take it from the slot.
+            let is_unused =
+                Arc::strong_count(&instance) == 2 && !instance.is_used.load(Ordering::Relaxed);
+            let parked = Parked::of(&instance);
+            let may_park = is_unused
+                && !network.log.has_unsynced_appends()
+                && network.log.has_vote(&parked.metrics.vote)
+                && is_quiet(&parked.metrics);
+            if may_park {
+                *slot = Slot::Parked(Box::new(parked));
+            }
+            may_park
+        });
+        if !is_parked {
+            return false;
+        }
+        shut_down(&instance, network).await;
+        debug!(group = %network.group, "parked");
+        // A response from a peer may have reached the instance before it stopped.
+        let state = |it: &Metrics| (it.vote, it.last_log_index, it.local_committed, it.purged);
+        let last = state(&instance.metrics.borrow_watched());
+        if self.metrics(state) != last || !network.log.has_vote(&last.0) {
+            self.restart().await;
+        }
+        true
+    }
+
+    /// The commit notice of a parked leader.
+    pub(crate) fn parked_notice(&self) -> Option<Append> {
+        let Slot::Parked(parked) = &*self.slot.borrow() else {
+            return None;
+        };
+        let metrics = &parked.metrics;
+        (metrics.state == ServerState::Leader).then_some(Append {
+            vote: metrics.vote,
+            prev_log_id: metrics.last_applied,
+            entries: Vec::new(),
+            leader_commit: metrics.last_applied,
+        })
+    }
+
+    /// Whether this replica is parked, and would accept `append` without any change.
+    pub(crate) fn accepts_while_parked(&self, append: &Append) -> bool {
+        let Slot::Parked(parked) = &*self.slot.borrow() else {
+            return false;
+        };
+        let (vote, applied) = (parked.metrics.vote, parked.metrics.last_applied);
+        let has_same_leader = append.vote == vote && self.parts.network.log.has_vote(&vote);
+        (has_same_leader || planted_bugs::PARKED_ACCEPTS_ANY_LEADER.is_planted())
+            && append.entries.is_empty()
+            && (append.prev_log_id.is_none() || append.prev_log_id == applied)
+            && append.leader_commit <= applied
+    }
+
+    /// Stores a last checkpoint and stops the instance. The replica is not woken again.
+    pub(crate) async fn close(&self) {
+        let mut is_closed = self.transition.lock().await;
+        *is_closed = true;
+        let (network, instance) = (&self.parts.network, self.running());
+        let checkpoint = match &instance {
+            Some(instance) => {
+                let stored =
+                    instance.with_state_machine(|driver| Box::pin(driver.store_last_checkpoint()));
+                stored.await.map_err(std::io::Error::other).flatten()
+            }
+            None => self.parts.driver.lock().await.store_last_checkpoint().await,
+        };
+        if let Err(error) = checkpoint {
+            debug!(group = %network.group, %error, "failed to store a checkpoint at shutdown");
+        }
+        if let Some(instance) = instance {
+            shut_down(&instance, network).await;
+        }
+    }
+}
+
+async fn shut_down(instance: &Instance, network: &Network) {
+    if let Err(error) = instance.shutdown().await {
+        warn!(group = %network.group, %error, "group did not stop cleanly");
+    }
+    network.streams.clear();
+}
+
+/// Follows one kind of metrics of a replica.
+pub(crate) struct Changes<T: Send + Sync + 'static> {
+    slot: watch::Receiver<Slot>,
+    /// `None` while the replica is parked.
+    metrics: Option<WatchReceiverOf<Types, T>>,
+    select: fn(&Instance) -> WatchReceiverOf<Types, T>,
+}
+
+impl<T: Send + Sync + 'static> Changes<T> {
+    fn new(
+        slot: watch::Receiver<Slot>,
+        select: fn(&Instance) -> WatchReceiverOf<Types, T>,
+    ) -> Self {
+        let mut changes = Changes {
+            slot,
+            metrics: None,
+            select,
+        };
+        changes.follow_slot();
+        changes
+    }
+
+    fn follow_slot(&mut self) {
+        self.metrics = match &*self.slot.borrow_and_update() {
+            Slot::Running(instance) => Some((self.select)(instance)),
+            Slot::Parked(_) => None,
+        };
+    }
+
+    /// Waits for the next change, and may return without one. Returns `false` if openraft has
+    /// stopped for another reason than parking.
+    pub(crate) async fn next(&mut self) -> bool {
+        let is_replaced = match &mut self.metrics {
+            Some(metrics) => {
+                if metrics.changed().await.is_ok() {
+                    return true;
+                }
+                // The slot changes before a parked instance stops.
+                self.slot.has_changed().unwrap_or(false)
+            }
+            None => self.slot.changed().await.is_ok(),
+        };
+        self.follow_slot();
+        is_replaced
+    }
+}
