@@ -1,10 +1,12 @@
 //! Measures appends to three engines on one disk, like three brokers on one machine. Prints
-//! throughput, CPU and bytes written to the device for each load.
+//! throughput, syncs, bytes written to the device and the CPU time of each thread for each load.
 //!
-//! `cargo bench -p drave-storage [-- DIRECTORY]`
+//! `cargo bench -p drave-storage --bench append [-- DIRECTORY]`. `DRAVE_LOAD=N` runs only the Nth
+//! load, `DRAVE_SECONDS` sets its duration, and `DRAVE_ENGINES` the number of engines.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark that can't go on stops")]
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
@@ -12,14 +14,19 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drave_storage::{Engine, EngineOptions, Entry, GroupId, LogStore, Write};
 
-const ENGINES: usize = 3;
 const GROUPS: u64 = 6;
-const SECONDS: u64 = 8;
 
 struct Load {
     entry_bytes: usize,
     /// Bytes appended to an engine and not yet completed.
     window_bytes: usize,
+    /// Appends per second and engine, if that is limited.
+    rate: Option<u32>,
+    duration: Duration,
+}
+
+fn variable(name: &str) -> Option<usize> {
+    Some(std::env::var(name).ok()?.parse().unwrap())
 }
 
 fn main() {
@@ -27,23 +34,33 @@ fn main() {
         Some(path) => tempfile::tempdir_in(path).unwrap(),
         None => tempfile::tempdir().unwrap(),
     };
-    println!("{ENGINES} engines, {GROUPS} groups each, {SECONDS} s, one thread of appends each");
-    for (entry_bytes, window_bytes) in [
-        (64 << 10, 4 << 20),
-        (16 << 10, 1 << 20),
-        (1 << 10, 256 << 10),
-        (1 << 10, 1 << 10),
-    ] {
+    let engines = variable("DRAVE_ENGINES").unwrap_or(3);
+    let duration = Duration::from_secs(variable("DRAVE_SECONDS").unwrap_or(8) as u64);
+    println!("{engines} engines, {GROUPS} groups each, {duration:?}, one thread of appends each");
+    let loads = [
+        (512 << 10, 64 << 20, None),
+        (64 << 10, 4 << 20, None),
+        (16 << 10, 1 << 20, None),
+        (1 << 10, 256 << 10, None),
+        (1 << 10, 16 << 10, None),
+        (1 << 10, 1 << 10, None),
+        (600, 4 << 20, Some(10_000)),
+    ];
+    for (number, (entry_bytes, window_bytes, rate)) in (1..).zip(loads) {
         let load = Load {
             entry_bytes,
             window_bytes,
+            rate,
+            duration,
         };
-        run(directory.path(), &load);
+        if variable("DRAVE_LOAD").is_none_or(|only| only == number) {
+            run(directory.path(), engines, &load);
+        }
     }
 }
 
-fn run(directory: &Path, load: &Load) {
-    let engines: Vec<_> = (0..ENGINES)
+fn run(directory: &Path, engines: usize, load: &Load) {
+    let engines: Vec<_> = (0..engines)
         .map(|engine| {
             let path = directory.join(format!("{}-{engine}", load.entry_bytes));
             Engine::open(&path, EngineOptions::default()).unwrap()
@@ -82,6 +99,18 @@ fn run(directory: &Path, load: &Load) {
         at(990),
         after.resident >> 20,
     );
+    let syncs: u64 = engines.iter().map(|it| it.activity().syncs.count()).sum();
+    print!(
+        "       {:.1} KiB per sync; µs of CPU per MB:",
+        bytes / syncs as f64 / 1024.0
+    );
+    for (name, seconds) in &after.threads {
+        let seconds = seconds - before.threads.get(name).unwrap_or(&0.0);
+        if seconds > 0.002 {
+            print!(" {name} {:.0}", seconds * 1e12 / bytes);
+        }
+    }
+    println!();
     drop(engines);
     std::fs::remove_dir_all(directory).unwrap();
     std::fs::create_dir_all(directory).unwrap();
@@ -103,9 +132,13 @@ fn append(engine: &Arc<Engine>, load: &Load) -> (usize, Vec<Duration>) {
     let logs: Vec<_> = (0..GROUPS)
         .map(|group| engine.log(GroupId(group)).unwrap())
         .collect();
-    let until = Instant::now() + Duration::from_secs(SECONDS);
+    let started = Instant::now();
     let mut entries = 0;
-    while Instant::now() < until {
+    while started.elapsed() < load.duration {
+        if let Some(rate) = load.rate {
+            let due = Duration::from_secs(entries as u64) / rate;
+            std::thread::sleep(due.saturating_sub(started.elapsed()));
+        }
         {
             let mut held = window.bytes.lock().unwrap();
             while held.0 + load.entry_bytes > load.window_bytes {
@@ -153,6 +186,8 @@ struct Usage {
     cpu_seconds: f64,
     written: u64,
     resident: u64,
+    /// CPU seconds of the running threads, by name.
+    threads: BTreeMap<String, f64>,
 }
 
 /// CPU time and bytes written of this process, as reported by Linux.
@@ -165,7 +200,16 @@ fn usage() -> Usage {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<_> = stat.rsplit(") ").next().unwrap().split(' ').collect();
     let ticks: f64 = fields[11].parse::<f64>().unwrap() + fields[12].parse::<f64>().unwrap();
+    let mut threads = BTreeMap::new();
+    for thread in std::fs::read_dir("/proc/self/task").unwrap().flatten() {
+        let read = |file| std::fs::read_to_string(thread.path().join(file));
+        if let (Ok(name), Ok(figures)) = (read("comm"), read("schedstat")) {
+            let nanoseconds: f64 = figures.split(' ').next().unwrap().parse().unwrap();
+            *threads.entry(name.trim().to_owned()).or_default() += nanoseconds / 1e9;
+        }
+    }
     Usage {
+        threads,
         cpu_seconds: ticks / 100.0,
         written: number("/proc/self/io", "write_bytes:"),
         resident: number("/proc/self/status", "VmRSS:") << 10,

@@ -1,18 +1,23 @@
 //! [`Engine`], the [`LogStore`] on disk: one journal and one RocksDB for all groups of a node.
 //!
-//! An engine has five threads: the committer ([`crate::engine::committer`]), the housekeeper
-//! ([`crate::background::upkeep`]), the reclaimer ([`crate::background::reclaim`]), the deleter
-//! ([`crate::background::deleter`]) and the read-ahead thread ([`crate::engine::read_ahead`]). The
-//! first four run step functions, which the simulation runs on one thread. Dropping the engine
-//! writes and syncs what is queued, and then stops the threads.
+//! An engine has six threads: the committer ([`crate::engine::committer`]), the indexer
+//! ([`crate::engine::indexer`]), the housekeeper ([`crate::background::upkeep`]), the reclaimer
+//! ([`crate::background::reclaim`]), the deleter ([`crate::background::deleter`]) and the
+//! read-ahead thread ([`crate::engine::read_ahead`]). The first five run step functions, which the
+//! simulation runs on one thread. Dropping the engine writes and syncs what is queued, and then
+//! stops the threads. Under heavy load, the journal starts more threads for direct writes.
 
+mod backlog;
 mod blocks;
+mod cache_bypass;
 pub(crate) mod committer;
 pub(crate) mod evictor;
 pub(crate) mod group_log;
+pub(crate) mod indexer;
 mod log;
 mod preread;
 pub(crate) mod read_ahead;
+mod record_size;
 pub(crate) mod recovery;
 #[cfg(test)]
 mod runs_tests;
@@ -34,7 +39,9 @@ use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
 use crate::background::reclaim::Reclaimer;
 use crate::background::{deleter, upkeep};
+use crate::engine::backlog::Backlog;
 use crate::engine::committer::Committer;
+use crate::engine::indexer::Indexer;
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::recovery::Refusal;
 use crate::engine::shared::Shared;
@@ -49,7 +56,7 @@ use crate::index::opening;
 pub use crate::index::options::EngineOptions;
 use crate::index::reader::{Reader, io_error};
 use crate::index::run_table;
-use crate::journal::{Ballast, Device, FileSystem, Journal, Segments};
+use crate::journal::{Ballast, Device, DirectWrites, FileSystem, Journal, Segments};
 use crate::log::{Completion, SharedLog};
 use crate::poison::Unpoisoned;
 use crate::scrub::cursor::{ScrubCursor, ScrubStep};
@@ -111,6 +118,7 @@ pub struct Engine {
 
 struct Threads {
     committer: JoinHandle<()>,
+    indexer: JoinHandle<()>,
     housekeeper: JoinHandle<()>,
     reclaimer: JoinHandle<()>,
     deleter: JoinHandle<()>,
@@ -121,6 +129,7 @@ struct Threads {
 pub(crate) struct Parts {
     pub(crate) shared: Arc<Shared>,
     pub(crate) committer: Committer,
+    pub(crate) indexer: Indexer,
     pub(crate) reclaimer: Reclaimer,
 }
 
@@ -195,7 +204,8 @@ impl Parts {
         let ends = log_ends::read(&index.db, end)
             .map_err(|error| io_error(&database, "reading the log end positions", error))?;
         let segments = index.segments.clone();
-        let journal = Journal::new(segments, ballast.clone(), end, sizes.segment_bytes);
+        let direct = DirectWrites::new(sizes.direct_threads(), sizes.direct_chunk_bytes());
+        let journal = Journal::new(segments, ballast.clone(), direct, end, sizes.segment_bytes);
         let shared = Arc::new(Shared {
             index,
             runs_options: families.runs,
@@ -204,6 +214,7 @@ impl Parts {
             unloaded_ends: Mutex::new(ends),
             moved_bytes: AtomicU64::new(0),
             packed_bytes: AtomicU64::new(0),
+            lagging_read_bytes: AtomicU64::new(0),
             is_packing_paused: AtomicBool::new(false),
             failures: Failures::default(),
             corrupt: Mutex::default(),
@@ -213,6 +224,7 @@ impl Parts {
             startup_reserve,
             ledger: Ledger::new(options.reserve_bytes),
             writer: Writer::new(options.queue_bytes_max),
+            backlog: Backlog::new(options.queue_bytes_max),
             housekeeper,
             read_ahead: ReadAhead::default(),
         });
@@ -222,7 +234,8 @@ impl Parts {
         shared.measure_space().map_err(io("measuring disk space"))?;
         Ok(Parts {
             reclaimer: Reclaimer::new(compacts),
-            committer: Committer::new(journal, options.tail_cache_bytes),
+            committer: Committer::new(journal),
+            indexer: Indexer::new(options.tail_cache_bytes),
             shared,
         })
     }
@@ -233,11 +246,12 @@ impl Parts {
             let thread = thread::Builder::new().name(name.into());
             thread.spawn(move || body(&shared))
         };
-        let (committer, reclaimer) = (self.committer, self.reclaimer);
+        let (committer, indexer, reclaimer) = (self.committer, self.indexer, self.reclaimer);
         Ok(Threads {
-            committer: spawn(
-                "store-writer",
-                Box::new(move |shared| committer.run(shared, on_damage)),
+            committer: spawn("store-writer", Box::new(|shared| committer.run(shared)))?,
+            indexer: spawn(
+                "store-indexer",
+                Box::new(move |shared| indexer.run(shared, on_damage)),
             )?,
             housekeeper: spawn("store-housekeep", Box::new(upkeep::run))?,
             reclaimer: spawn("store-reclaim", Box::new(|shared| reclaimer.run(shared)))?,
@@ -294,10 +308,11 @@ impl Drop for Engine {
         let Some(threads) = self.threads.take() else {
             return;
         };
-        if threads.committer.thread().id() != thread::current().id() {
+        let completing = [&threads.committer, &threads.indexer].map(|it| it.thread().id());
+        if !completing.contains(&thread::current().id()) {
             return threads.close(&self.shared);
         }
-        // A completion has dropped the last reference, and the committer cannot wait for itself.
+        // A completion has dropped the last reference, and its thread cannot wait for itself.
         let shared = self.shared.clone();
         let closing = thread::Builder::new().name("store-close".into());
         if let Err(error) = closing.spawn(move || threads.close(&shared)) {
@@ -327,6 +342,8 @@ impl Threads {
         join(self.deleter);
         shared.writer.close();
         join(self.committer);
+        shared.backlog.close();
+        join(self.indexer);
         finish(shared);
     }
 }
@@ -368,7 +385,7 @@ impl LogStore for Engine {
 
     fn groups(&self) -> Result<Vec<GroupId>, StorageError> {
         let writer = &self.shared.writer;
-        writer.wait_written(writer.last_ticket());
+        writer.wait_written(writer.push(None, None, 0));
         self.report_damage(Reader::new(&self.shared.index).groups())
     }
 

@@ -21,8 +21,12 @@ pub(crate) const SEGMENT_BYTES_MIN: u32 = 16 * MIB as u32;
 pub(crate) const SEGMENT_BYTES_MAX: u32 = 1_024 * MIB as u32;
 /// A segment's file grows by this many bytes at a time, so that a small store stays small.
 pub(crate) const SEGMENT_ALLOCATION_BYTES: u64 = 4 * MIB as u64;
+/// Bytes of a journal record, and thus of one sync, unless a single write is larger.
+pub(crate) const RECORD_BYTES_MAX: usize = 32 * MIB;
 /// Bytes after an empty record header that a startup searches for a sound record.
-pub(crate) const RECORD_SEARCH_BYTES: usize = 2 * WRITE_BATCH_BYTES_MAX;
+pub(crate) const RECORD_SEARCH_BYTES: usize = RECORD_BYTES_MAX + WRITE_BATCH_BYTES_MAX;
+/// That search passes over records with more bytes of contents and changes.
+pub(crate) const SEARCHED_FRAME_BYTES_MAX: usize = 2 * WRITE_BATCH_BYTES_MAX;
 /// Largest table that a compaction of RocksDB writes.
 pub(crate) const TABLE_BYTES_MAX: u64 = 64 * MIB as u64;
 /// Largest default of the reserve.
@@ -51,8 +55,14 @@ pub(crate) const PUNCHED_BYTES_MAX: u32 = 2 * MIB as u32;
 pub(crate) const READ_GAP_BYTES_MAX: u32 = 4 * KIB as u32;
 /// Default of the block cache: keys, indexes and state.
 pub(crate) const BLOCK_CACHE_BYTES_DEFAULT: usize = 16 * MIB;
-/// Bytes of one write batch, unless a single write is larger.
+/// Bytes of one write batch of RocksDB, unless a single write is larger.
 pub(crate) const WRITE_BATCH_BYTES_MAX: usize = 4 * MIB;
+/// Durable appends are indexed without delay once they total this many bytes.
+pub(crate) const INDEX_DELAY_BYTES_MAX: usize = 8 * MIB;
+/// Bytes of one direct write to the journal.
+pub(crate) const DIRECT_WRITE_BYTES_MAX: usize = MIB;
+/// The journal uses no direct writes while this much per second misses the tail cache.
+pub(crate) const LAGGING_READ_BYTES_MIN: u64 = MIB as u64;
 /// Read-ahead of sequential reads from disk.
 pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 /// The limit on the bytes that are being read from the device adapts between this …
@@ -92,6 +102,6 @@ pub(crate) const INCARNATIONS_MAX: usize = 64;
 /// Data directories of other brokers that one remembers.
 pub(crate) const PEER_DIRECTORIES_MAX: usize = 1_024;
 
-const _: () = assert!(WRITE_BATCH_BYTES_MAX <= QUEUE_BYTES_MAX_DEFAULT);
+const _: () = assert!(RECORD_BYTES_MAX <= QUEUE_BYTES_MAX_DEFAULT);
 const _: () = assert!(WRITE_BATCH_BYTES_MAX <= WRITE_BUFFER_BYTES_DEFAULT);
 const _: () = assert!(SMALL_LOG_BYTES_MAX as usize <= READ_AHEAD_BYTES);

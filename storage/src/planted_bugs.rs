@@ -97,6 +97,15 @@ pub(crate) const DELETE_KEYS_INCLUDES_END: PlantedBug =
 pub(crate) const PURGE_BOUNDARY_CHECKPOINT: PlantedBug =
     PlantedBug::named("purge-boundary-checkpoint");
 
+/// An append completes before an earlier write of its group, which waits for the indexer.
+pub(crate) const COMPLETE_OUT_OF_ORDER: PlantedBug = PlantedBug::named("complete-out-of-order");
+
+/// The journal continues before the database has the table of an earlier write.
+pub(crate) const WRITE_BEFORE_TABLE: PlantedBug = PlantedBug::named("write-before-table");
+
+/// A record is synced while one of its direct writes is unfinished.
+pub(crate) const SYNC_BEFORE_CHUNKS: PlantedBug = PlantedBug::named("sync-before-chunks");
+
 /// Steps of the store. Each can be the last thing that a process does.
 pub mod last_step {
     use super::PlantedBug;

@@ -364,12 +364,13 @@ mod tests {
         let Parts {
             shared,
             mut committer,
+            mut indexer,
             mut reclaimer,
         } = Parts::open(directory.path(), device, sizes, &options).unwrap();
         let group = shared.group(GroupId(1)).unwrap();
         let mut commit = |write: Write| {
             shared.submit(&group, write, None).unwrap();
-            while committer.step(&shared).unwrap() {}
+            while committer.step(&shared).unwrap() | indexer.step(&shared).unwrap() {}
         };
         let payload = Bytes::from(vec![0_u8; 400]);
         let entry = |index| Entry {

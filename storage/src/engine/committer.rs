@@ -1,91 +1,104 @@
 //! Group commit.
 //!
 //! The committer thread takes the queued writes of all groups, writes them to the journal as one
-//! record, and syncs it. It then updates the index. A record that holds only appends completes its
-//! writes right after the sync, and any other record after the index update. Meanwhile the queue
-//! fills again, so one sync covers more writes as the load rises.
+//! record, and syncs it. Meanwhile the queue fills again, so one sync covers more writes as the load
+//! rises. The indexer ([`crate::engine::indexer`]) applies the record to the index while the
+//! committer continues with the next one.
+//!
+//! These rules order the two threads:
+//!
+//! - An append completes right after its sync, because the tail cache serves it until it is
+//!   indexed. Every other write completes after its index update.
+//! - The writes of a group complete in order. An append therefore completes after its index update
+//!   too, if an earlier write of its group is waiting for the indexer.
+//! - The journal does not contain a table of run records. No record is written until the database
+//!   has the table, or a crash could keep a later write and lose the table.
+//! - The journal is ahead of the index by a bounded amount of changes, which a startup must have
+//!   the space to replay.
 //!
 //! The first failure aborts the process. A failed fsync may have dropped the dirty pages, so it is
 //! not safe to retry or to keep serving.
 
-use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::Path;
+use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rocksdb::WriteBatch;
 
-use crate::engine::evictor::{Evictor, IDLE_WINDOW};
+use crate::engine::backlog::Durable;
+use crate::engine::cache_bypass::CacheBypass;
+use crate::engine::record_size::RecordSize;
 use crate::engine::shared::Shared;
 use crate::engine::sync_probe::{SyncProbe, time_sync};
 use crate::engine::writer::Item;
 use crate::error::StorageError;
 use crate::fatal::{AbortOnPanic, fatal};
+use crate::group_id::GroupId;
 use crate::index::change::Families;
-use crate::index::reader::io_error;
-use crate::journal::{Content, Journal};
-use crate::limits::{RECORD_OVERHEAD_BYTES, WRITE_BATCH_BYTES_MAX};
+use crate::journal::{Content, Journal, Route};
 use crate::log::Write;
-use crate::planted_bugs::{self, last_step};
+use crate::planted_bugs::{self, COMPLETE_OUT_OF_ORDER, WRITE_BEFORE_TABLE, last_step};
+
+/// The journal may be ahead of the index by this fraction of the changes that cause a flush.
+const UNINDEXED_FRACTION: u64 = 4;
+/// A record is unsuitable for direct I/O if the packer will read more than this fraction of it.
+const SMALL_PAYLOAD_FRACTION: usize = 4;
 
 /// The owner of the journal's end.
 pub(crate) struct Committer {
     journal: Journal,
-    evictor: Evictor,
     items: VecDeque<Item>,
-    /// The first items, if they are durable and not yet in the database.
-    synced: Option<Synced>,
+    /// Ticket of the last item that was passed to the indexer.
+    ticket: u64,
+    /// No record is written until this ticket is indexed.
+    barrier: u64,
+    /// The last ticket of each group that the indexer completes. May include indexed tickets.
+    deferred: HashMap<GroupId, u64>,
+    /// The last ticket and the bytes of changes of each record. May include indexed records.
+    unindexed: VecDeque<(u64, u64)>,
+    /// The sum of those bytes.
+    unindexed_bytes: u64,
+    bypass: CacheBypass,
+    /// The route of all suitable records, which makes a simulation independent of the clock.
+    pub(crate) fixed_route: Option<Route>,
     /// The bytes and the duration of the last sync, until the probe has seen them.
     last_sync: Option<(usize, Duration)>,
 }
 
-struct Synced {
-    size: Size,
-    batch: WriteBatch,
-    contents: Vec<Content>,
-}
-
 impl Committer {
-    pub(crate) fn new(journal: Journal, tail_cache_bytes: usize) -> Committer {
+    pub(crate) fn new(journal: Journal) -> Committer {
         Committer {
             journal,
-            evictor: Evictor::new(tail_cache_bytes),
             items: VecDeque::new(),
-            synced: None,
+            ticket: 0,
+            barrier: 0,
+            deferred: HashMap::new(),
+            unindexed: VecDeque::new(),
+            unindexed_bytes: 0,
+            bypass: CacheBypass::default(),
+            fixed_route: None,
             last_sync: None,
         }
     }
 
     /// Body of the thread.
-    pub(crate) fn run(mut self, shared: &Shared, on_damage: fn(&StorageError)) {
+    pub(crate) fn run(mut self, shared: &Shared) {
         let _guard = AbortOnPanic;
-        let mut window_start = Instant::now();
         let mut probe = SyncProbe::default();
         let probe_path = shared.index.db.path().with_file_name("probe");
-        loop {
-            if let Some(sync) = self.last_sync.take_if(|_| self.synced.is_none()) {
-                (shared.writer).set_sync_floor(probe.update(sync, || time_sync(&probe_path)));
-            }
-            if window_start.elapsed() >= IDLE_WINDOW {
-                self.evictor.end_window();
-                window_start = Instant::now();
-            }
+        while !self.items.is_empty() || shared.writer.wait_for_items(None) {
             if planted_bugs::ACKNOWLEDGE_BEFORE_SYNC.is_planted() {
                 self.acknowledge_early(shared);
             }
-            let deadline = self
-                .evictor
-                .can_shrink()
-                .then(|| window_start + IDLE_WINDOW);
             match self.step(shared) {
-                Ok(has_worked) if has_worked || shared.writer.wait_for_items(deadline) => {}
-                Ok(_) => return,
+                Ok(true) => {}
+                Ok(false) => shared.writer.wait_written(self.barrier),
                 Err(StorageError::Io { doing, source }) => fatal(doing, &source),
-                Err(error) => {
-                    on_damage(&error);
-                    fatal("updating the database", &error)
-                }
+                Err(error) => fatal("writing to the journal", &error),
+            }
+            if let Some(sync) = self.last_sync.take() {
+                (shared.writer).set_sync_floor(probe.update(sync, || time_sync(&probe_path)));
             }
         }
     }
@@ -99,202 +112,127 @@ impl Committer {
         let (deadline, mut taken) = (Instant::now() + Duration::from_secs(1), VecDeque::new());
         while Instant::now() < deadline && shared.writer.wait_for_items(Some(deadline)) {
             shared.writer.take(&mut taken);
-            complete(taken.iter_mut());
+            taken.iter_mut().for_each(Item::complete);
             self.items.append(&mut taken);
         }
     }
 
-    /// Makes the next items durable, or applies them. Returns `false` if nothing is queued. No step
-    /// may follow an error.
+    /// Makes the next items durable, and passes them to the indexer. Returns `false` if nothing is
+    /// queued, or if the indexer must catch up first. No step may follow an error.
     pub(crate) fn step(&mut self, shared: &Shared) -> Result<bool, StorageError> {
-        if let Some(synced) = self.synced.take() {
-            return self.apply(shared, synced).map(|()| true);
+        if !shared.writer.is_written(self.barrier) {
+            return Ok(false);
         }
+        shared.writer.take(&mut self.items);
         if self.items.is_empty() {
-            shared.writer.take(&mut self.items);
+            return Ok(false);
         }
-        if !self.items.is_empty() {
-            let synced = self.write(shared).map_err(|source| StorageError::Io {
-                doing: "writing to the journal",
-                source,
-            });
-            self.synced = Some(synced?);
+        let size = RecordSize::of_next(&self.items, self.journal.record_bytes_max());
+        shared.writer.writing(size.bytes);
+        let (batch, contents) = (self.write(shared, &size)).map_err(|source| StorageError::Io {
+            doing: "writing to the journal",
+            source,
+        })?;
+        shared.writer.writing(0);
+        let mut record = Durable {
+            items: self.items.drain(..size.count).collect(),
+            bytes: size.bytes,
+            batch,
+            contents,
+            end: self.journal.end(),
+        };
+        let indexed = shared.writer.written_ticket();
+        let has_deferred = self.complete_appends(&mut record.items, indexed);
+        if self.must_wait_for(shared, &record, indexed) {
+            self.barrier = self.ticket;
         }
-        Ok(self.synced.is_some())
+        // Before the index changes: a deletion that is visible there can be put under the watermark.
+        shared.housekeeper.synced(record.end, size.bytes);
+        (shared.backlog).push(record, has_deferred || self.barrier == self.ticket);
+        Ok(true)
     }
 
-    fn write(&mut self, shared: &Shared) -> io::Result<Synced> {
-        let size = Size::of_next(&self.items);
-        shared.writer.writing(size.bytes);
-        let (mut batch, mut contents) = (WriteBatch::default(), Vec::new());
+    /// Writes and syncs the first items as one record.
+    fn write(
+        &mut self,
+        shared: &Shared,
+        size: &RecordSize,
+    ) -> io::Result<(WriteBatch, Vec<Content>)> {
+        let mut batch = WriteBatch::default();
         let items = self.items.range(..size.count);
         if items.clone().any(|item| item.rolls) {
             self.journal.roll()?;
         }
         let mut changes = items.filter_map(|item| item.change.as_ref()).peekable();
-        if changes.peek().is_some() {
-            let families = Families::of(&shared.index.db);
-            let mut record = self.journal.record(size.record_bytes())?;
-            for change in changes {
-                families.add(&mut batch, &mut record, change);
+        if changes.peek().is_none() {
+            return Ok((batch, Vec::new()));
+        }
+        let families = Families::of(&shared.index.db);
+        let mut record = self.journal.record(size.record_bytes())?;
+        for change in changes {
+            families.add(&mut batch, &mut record, change);
+        }
+        if !batch.is_empty() {
+            let (bytes, sizes) = (record.payload_bytes(), &shared.sizes);
+            let small_bytes = || record.payload_bytes_below(sizes.small_piece_bytes());
+            if bytes < sizes.direct_record_bytes() || small_bytes() > bytes / SMALL_PAYLOAD_FRACTION
+            {
+                self.journal.write(&record, batch.data(), Route::Cached)?;
+            } else {
+                let read_bytes = shared.lagging_read_bytes.load(Ordering::Relaxed);
+                let began = Instant::now();
+                let route = (self.fixed_route).unwrap_or(self.bypass.route(began, read_bytes));
+                let route = self.journal.write(&record, batch.data(), route)?;
+                self.bypass.written(route, bytes, began, began.elapsed());
             }
-            if !batch.is_empty() {
-                self.journal.write(&record, batch.data())?;
-                last_step::WRITTEN.end_here();
-                if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
-                    let began = Instant::now();
-                    self.journal.sync()?;
-                    let duration = began.elapsed();
-                    shared.writer.synced(duration);
-                    self.last_sync = Some((size.bytes, duration));
-                }
-                last_step::SYNCED.end_here();
+            last_step::WRITTEN.end_here();
+            if !planted_bugs::SKIP_RECORD_SYNC.is_planted() {
+                let began = Instant::now();
+                self.journal.sync()?;
+                let duration = began.elapsed();
+                shared.writer.synced(duration);
+                self.last_sync = Some((size.bytes, duration));
             }
-            contents = record.into_contents();
+            last_step::SYNCED.end_here();
         }
-        // Appended entries are read from memory until the database has them; whatever else is read must be there first.
-        if size.is_appends {
-            complete(self.items.range_mut(..size.count));
-        }
-        // Before the database changes: a deletion that is visible there can be put under the watermark.
-        shared.housekeeper.synced(self.journal.end(), size.bytes);
-        Ok(Synced {
-            size,
-            batch,
-            contents,
-        })
+        Ok((batch, record.into_contents()))
     }
 
-    fn apply(&mut self, shared: &Shared, synced: Synced) -> Result<(), StorageError> {
-        let (index, size) = (&shared.index, synced.size);
-        let failed = |doing| move |error| failure(index.db.path(), doing, error);
-        (index.apply(synced.batch, &synced.contents, self.journal.end()))
-            .map_err(failed("updating the database"))?;
-        last_step::APPLIED.end_here();
-        // If files of the database change, then with the last item.
-        if let Some(change) = &self.items[size.count - 1].change {
-            (change.change_files(&index.db)).map_err(failed("adding or deleting tables"))?;
-        }
-        complete(self.items.range_mut(..size.count));
-        shared.writer.applied(size.count);
-        for item in self.items.drain(..size.count) {
-            match item.change {
-                Some(change) if matches!(change.write, Write::Append(_)) => {
-                    (self.evictor).written(change.group, change.submission, item.bytes);
-                }
-                Some(change) => shared.removed(&change),
-                None => {}
-            }
-        }
-        self.evictor.evict();
-        shared.writer.release(size.bytes);
-        if index.has_much_unflushed(&shared.sizes) {
-            shared.housekeeper.request_flush();
-        }
-        Ok(())
-    }
-}
-
-/// Converts an error of a write to the database, which may have happened in the background.
-fn failure(path: &Path, doing: &'static str, error: rocksdb::Error) -> StorageError {
-    match io_error(path, doing, error.clone()) {
-        damaged @ StorageError::Damaged { .. } => damaged,
-        _ => StorageError::Io {
-            doing,
-            source: io::Error::other(cause(path, error.into_string())),
-        },
-    }
-}
-
-fn complete<'a>(items: impl Iterator<Item = &'a mut Item>) {
-    for completion in items.filter_map(|item| item.completion.take()) {
-        completion(Ok(()));
-    }
-}
-
-/// What is written together.
-struct Size {
-    count: usize,
-    bytes: usize,
-    /// Entries and other records.
-    records: usize,
-    /// There is nothing but appended entries.
-    is_appends: bool,
-}
-
-impl Size {
-    /// As many of the first items as are to be synced at once.
-    fn of_next(items: &VecDeque<Item>) -> Size {
-        let mut size = Size {
-            count: 0,
-            bytes: 0,
-            records: 0,
-            is_appends: true,
-        };
+    /// Completes the durable items that need not wait for the indexer, which has finished the
+    /// ticket `indexed`. Returns whether any item must wait.
+    fn complete_appends(&mut self, items: &mut [Item], indexed: u64) -> bool {
+        self.deferred.retain(|_, ticket| *ticket > indexed);
+        let mut has_deferred = false;
         for item in items {
-            if size.count > 0 && size.bytes + item.bytes > WRITE_BATCH_BYTES_MAX {
-                break;
-            }
-            size.bytes += item.bytes;
-            size.count += 1;
+            self.ticket += 1;
             let Some(change) = &item.change else {
+                has_deferred = true;
                 continue;
             };
-            size.records += match &change.write {
-                Write::Append(entries) | Write::Repair(entries) => entries.len(),
-                Write::Run { records, .. } => records.len(),
-                _ => 4,
-            };
-            size.is_appends &= matches!(change.write, Write::Append(_));
-            if change.changes_files() {
-                break;
+            let group = change.group.id;
+            let is_next = !self.deferred.contains_key(&group) || COMPLETE_OUT_OF_ORDER.is_planted();
+            if is_next && matches!(change.write, Write::Append(_)) {
+                item.complete();
+                continue;
+            }
+            has_deferred = true;
+            if item.completion.is_some() {
+                self.deferred.insert(group, self.ticket);
             }
         }
-        size
+        has_deferred
     }
 
-    /// About as many as the record of the journal will have.
-    fn record_bytes(&self) -> usize {
-        self.bytes + RECORD_OVERHEAD_BYTES * (self.records + 1)
-    }
-}
-
-/// Returns why a write failed. After a first failure, which may have been in a background thread,
-/// RocksDB only reports that there was one: then a test write to the disk shows the cause.
-fn cause(path: &Path, error: String) -> String {
-    if !error.contains("Seen error") && !error.contains("previous error") {
-        return error;
-    }
-    let probe = path.join("probe");
-    let written = File::create(&probe).and_then(|mut file| {
-        file.write_all(&[0; 4096])?;
-        file.sync_all()
-    });
-    drop(std::fs::remove_file(&probe));
-    match written {
-        Ok(()) => format!("{error} (a later test write to the disk succeeded)"),
-        Err(reason) => format!("{}: {reason}", path.display()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_earlier_failure_of_rocksdb_is_reported_with_the_error_of_the_disk() {
-        let removed = Path::new("/nowhere/store");
-        let reported = cause(
-            removed,
-            "IO error: Seen error. Skip writing buffer.".to_owned(),
-        );
-        assert!(
-            reported.starts_with("/nowhere/store: No such file"),
-            "{reported}"
-        );
-        assert_eq!(
-            cause(removed, "IO error: full".to_owned()),
-            "IO error: full"
-        );
+    /// Counts the newest record as unindexed. Returns whether the next one must wait for it.
+    fn must_wait_for(&mut self, shared: &Shared, record: &Durable, indexed: u64) -> bool {
+        while let Some((_, bytes)) = self.unindexed.pop_front_if(|it| it.0 <= indexed) {
+            self.unindexed_bytes -= bytes;
+        }
+        let bytes = record.batch.size_in_bytes() as u64;
+        self.unindexed.push_back((self.ticket, bytes));
+        self.unindexed_bytes += bytes;
+        let last = record.items.last().and_then(|item| item.change.as_ref());
+        last.is_some_and(|change| change.table.is_some() && !WRITE_BEFORE_TABLE.is_planted())
+            || self.unindexed_bytes >= shared.sizes.unflushed_changes_max() / UNINDEXED_FRACTION
     }
 }

@@ -1,6 +1,6 @@
 //! Bounds the total size of the tail caches of all groups.
 //!
-//! The committer thread owns the evictor, and reports each append once it is in the database. An
+//! The indexer thread owns the evictor, and reports each append once it is in the database. An
 //! entry is therefore never evicted before it can be read from disk. Entries are evicted in write
 //! order, across all groups. An idle store keeps only the newest part of its cache.
 

@@ -13,6 +13,7 @@ use rocksdb::Options;
 
 use crate::background::failures::Failures;
 use crate::background::housekeeper::Housekeeper;
+use crate::engine::backlog::Backlog;
 use crate::engine::group_log::{GroupLog, Inner};
 use crate::engine::read_ahead::ReadAhead;
 use crate::engine::writer::Writer;
@@ -48,6 +49,8 @@ pub(crate) struct Shared {
     pub(crate) moved_bytes: AtomicU64,
     /// Bytes that the packer has written.
     pub(crate) packed_bytes: AtomicU64,
+    /// Bytes that the readers of the logs have not found in the tail cache.
+    pub(crate) lagging_read_bytes: AtomicU64,
     /// Whether the packer lacks disk space, so that garbage collection must not wait for it.
     pub(crate) is_packing_paused: AtomicBool,
     pub(crate) failures: Failures,
@@ -60,6 +63,7 @@ pub(crate) struct Shared {
     pub(crate) startup_reserve: Ballast,
     pub(crate) ledger: Arc<Ledger>,
     pub(crate) writer: Writer,
+    pub(crate) backlog: Backlog,
     pub(crate) housekeeper: Housekeeper,
     pub(crate) read_ahead: ReadAhead,
 }
@@ -420,8 +424,9 @@ impl Shared {
                 disk_end = inner.tail.first_index().map_or(end, |first| first.min(end));
             }
             let reader = Reader::new(&self.index);
-            let before = out.entries.len();
+            let (before, bytes_before) = (out.entries.len(), out.bytes);
             let read = reader.entries(group.id, next..disk_end, &mut out);
+            self.count_lagging_read(out.bytes - bytes_before);
             let reached = out.entries.last().map_or(from, |entry| entry.index + 1);
             let inner = group.lock();
             if inner.truncations != truncations {
@@ -458,6 +463,10 @@ impl Shared {
             }
             next = reached;
         }
+    }
+
+    pub(super) fn count_lagging_read(&self, bytes: usize) {
+        (self.lagging_read_bytes).fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Queues a corrupt entry that a background job has met, for the owner to repair.

@@ -21,6 +21,15 @@ pub(crate) struct Item {
     pub(crate) rolls: bool,
 }
 
+impl Item {
+    /// Reports that the write is durable, unless that was reported before.
+    pub(crate) fn complete(&mut self) {
+        if let Some(completion) = self.completion.take() {
+            completion(Ok(()));
+        }
+    }
+}
+
 #[derive(Default)]
 struct Queue {
     items: VecDeque<Item>,
@@ -56,7 +65,7 @@ pub(crate) struct Writer {
     synced_at_ms: AtomicU64,
     sync_floor_us: AtomicU64,
     syncs: DurationHistogram,
-    /// In the simulation, a caller that would wait runs a step of the committer instead.
+    /// In the simulation, a caller that would wait runs a step of the commit path instead.
     #[cfg(test)]
     pub(crate) step: std::sync::OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -151,14 +160,14 @@ impl Writer {
         ticket
     }
 
-    /// Returns the ticket of the last item.
-    pub(crate) fn last_ticket(&self) -> u64 {
-        self.queue.lock().unpoisoned().tickets
+    /// Returns the ticket of the last item in the database.
+    pub(crate) fn written_ticket(&self) -> u64 {
+        self.written.lock().unpoisoned().ticket
     }
 
     /// Whether everything up to `ticket` is in the database.
     pub(crate) fn is_written(&self, ticket: u64) -> bool {
-        self.written.lock().unpoisoned().ticket >= ticket
+        self.written_ticket() >= ticket
     }
 
     /// Waits until everything up to `ticket` is in the database.
@@ -222,9 +231,14 @@ impl Writer {
         !queue.items.is_empty() || !queue.closing
     }
 
-    /// Moves all queued items into `items`, which is empty.
+    /// Moves all queued items to the end of `items`.
     pub(crate) fn take(&self, items: &mut VecDeque<Item>) {
-        std::mem::swap(&mut self.queue.lock().unpoisoned().items, items);
+        let queued = &mut self.queue.lock().unpoisoned().items;
+        if items.is_empty() {
+            std::mem::swap(queued, items);
+        } else {
+            items.append(queued);
+        }
     }
 
     /// Notes that `bytes` are being written and synced.
@@ -240,7 +254,6 @@ impl Writer {
 
     /// Notes that the next `count` items are in the database.
     pub(crate) fn applied(&self, count: usize) {
-        self.unsynced_bytes.store(0, Ordering::Relaxed);
         let mut written = self.written.lock().unpoisoned();
         written.ticket += count as u64;
         if written.waiting > 0 {

@@ -10,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::FallocateFlags;
+use rustix::fs::{FallocateFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::files::sync_directory;
@@ -26,6 +26,9 @@ pub(crate) trait Device: Send + Sync {
     /// Lists a directory, which is created if it is missing. The listed names are durable.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
+    /// Opens a file for writes of whole, aligned pages that bypass the page cache. They are durable
+    /// after a sync through any descriptor. This or a write may fail with `ErrorKind::InvalidInput`.
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
     /// Creates an empty file with a durable name.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>>;
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -74,6 +77,12 @@ impl Device for FileSystem {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
         Ok(Arc::new(File::options().read(true).write(true).open(path)?))
+    }
+
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
+        let flags = OFlags::WRONLY | OFlags::CLOEXEC | OFlags::DIRECT;
+        let file = rustix::fs::open(path, flags, Mode::empty())?;
+        Ok(Arc::new(File::from(file)))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {

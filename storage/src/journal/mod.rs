@@ -40,6 +40,7 @@ mod ballast;
 mod content;
 mod device;
 pub(crate) mod direct;
+mod direct_writes;
 mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
@@ -62,16 +63,22 @@ pub(crate) mod simulated_device;
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod tests;
 
+use std::io::ErrorKind::{InvalidInput, Unsupported};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::Arc;
 
+use device::DeviceFile;
+use direct_writes::cut;
 use segment::Segment;
 
+use crate::limits::{RECORD_BYTES_MAX, WRITE_BATCH_BYTES_MAX};
 use crate::planted_bugs::SKIP_HEADER_SYNC;
 
 pub(crate) use ballast::Ballast;
 pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
+pub(crate) use direct_writes::DirectWrites;
 pub(crate) use gather::Gather;
 pub(crate) use holdings::Held;
 pub(crate) use loading::Need;
@@ -108,12 +115,26 @@ impl Position {
 /// Of the system's memory for files.
 const PAGE_BYTES: usize = 4096;
 
+/// How the payloads of a record reach the device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// Through the page cache.
+    Cached,
+    /// With direct I/O. The first and the last pages of the record still go through the page cache,
+    /// so a direct write never touches a page that holds another record.
+    Direct,
+}
+
 /// The end of the journal, where one thread writes.
 pub(crate) struct Journal {
     segments: Arc<Segments>,
     ballast: Arc<Ballast>,
     /// A process writes only to segments that it has begun.
     current: Option<Arc<Segment>>,
+    /// `None` if the file system has refused a direct write.
+    direct: Option<DirectWrites>,
+    /// The current segment, opened for direct writes.
+    direct_file: Option<Arc<dyn DeviceFile>>,
     end: Position,
     /// Bytes of a segment, unless a single record is larger.
     segment_bytes: u32,
@@ -124,6 +145,7 @@ impl Journal {
     pub(crate) fn new(
         segments: Arc<Segments>,
         ballast: Arc<Ballast>,
+        direct: DirectWrites,
         end: Position,
         segment_bytes: u32,
     ) -> Journal {
@@ -131,6 +153,8 @@ impl Journal {
             segments,
             ballast,
             current: None,
+            direct: Some(direct),
+            direct_file: None,
             end,
             segment_bytes,
         }
@@ -139,6 +163,18 @@ impl Journal {
     /// The end of the last record.
     pub(crate) fn end(&self) -> Position {
         self.end
+    }
+
+    /// The size limit of the next record. A large record ends with its segment, so that it does not
+    /// leave much of the segment unused.
+    pub(crate) fn record_bytes_max(&self) -> usize {
+        let room = self.segment_bytes.saturating_sub(self.end.offset) as usize;
+        let room = if self.current.is_some() && room >= WRITE_BATCH_BYTES_MAX {
+            room
+        } else {
+            self.segment_bytes.saturating_sub(RECORDS_START) as usize
+        };
+        room.clamp(WRITE_BATCH_BYTES_MAX, RECORD_BYTES_MAX)
     }
 
     /// Begins a record of about so many bytes; in a new segment if the last one has no room.
@@ -161,25 +197,22 @@ impl Journal {
             segment: segment.number,
             offset: RECORDS_START,
         };
-        self.current = Some(segment);
+        (self.current, self.direct_file) = (Some(segment), None);
         Ok(())
     }
 
-    /// Writes a record behind the last one, with its changes to the database.
-    pub(crate) fn write(&mut self, record: &Record<'_>, changes: &[u8]) -> io::Result<()> {
-        let segment = self
-            .current
-            .as_ref()
-            .expect("a segment was opened when the record began");
+    /// Writes a record behind the last one, with its changes to the database. Returns the route
+    /// that its payloads took, which is the page cache if direct I/O is not possible.
+    pub(crate) fn write(
+        &mut self,
+        record: &Record<'_>,
+        changes: &[u8],
+        route: Route,
+    ) -> io::Result<Route> {
+        let segment = (self.current.clone()).expect("a segment was opened when the record began");
         assert_eq!(record.start(), self.end, "records are written in order");
         let (header, contents) = record.frame(segment.seed, changes)?;
-        let parts = || {
-            let payloads = record.payloads().iter().copied();
-            std::iter::once(&header[..])
-                .chain(payloads)
-                .chain([&contents[..], changes])
-        };
-        let bytes: usize = parts().map(<[u8]>::len).sum();
+        let bytes = header.len() + record.payload_bytes() + contents.len() + changes.len();
         let end = u32::try_from(self.end.offset as usize + bytes)
             .map_err(|_| io::Error::other("the journal record exceeds 4 GiB"))?;
         segment.allocate(end, self.segment_bytes)?;
@@ -187,13 +220,66 @@ impl Journal {
         let page_end = u64::from(end).next_multiple_of(PAGE_BYTES as u64);
         let padding =
             &[0; PAGE_BYTES][..(page_end.min(segment.length()) - u64::from(end)) as usize];
-        self.ballast.retry(|| {
-            let mut slices: Vec<_> = parts().chain([padding]).map(IoSlice::new).collect();
-            segment.write(self.end.offset, &mut slices)
-        })?;
+        let trailer = [&contents[..], changes, padding];
+        let (start, payloads) = (self.end.offset, record.payloads());
+        let payloads_start = start + header.len() as u32;
+        let direct = match route {
+            Route::Direct => self.write_direct(&segment, payloads_start, record)?,
+            Route::Cached => None,
+        };
+        let write = |offset, parts: &[&[u8]]| {
+            self.ballast.retry(|| {
+                let mut slices: Vec<_> = parts.iter().copied().map(IoSlice::new).collect();
+                segment.write(offset, &mut slices)
+            })
+        };
+        if let Some(direct) = &direct {
+            let [first, last] =
+                [0..direct.start, direct.end..usize::MAX].map(|it| cut(payloads, it).concat());
+            let last = [&[&last[..]][..], &trailer].concat();
+            write(payloads_start + direct.end as u32, &last)?;
+            write(start, &[&header, &first])?;
+        } else {
+            let payloads = payloads.iter().map(|payload| &payload[..]);
+            let parts = [&header[..]].into_iter().chain(payloads).chain(trailer);
+            write(start, &parts.collect::<Vec<_>>())?;
+        }
         self.segments.reads.written(bytes);
         self.end.offset = end;
-        Ok(())
+        Ok(direct.map_or(Route::Cached, |_| Route::Direct))
+    }
+
+    /// Writes the pages that hold only payloads, which begin at `start`, with direct I/O. Returns
+    /// their range within the payloads, or `None` if they must go through the page cache.
+    fn write_direct(
+        &mut self,
+        segment: &Segment,
+        start: u32,
+        record: &Record<'_>,
+    ) -> io::Result<Option<Range<usize>>> {
+        let (start, end) = (start as usize, start as usize + record.payload_bytes());
+        let (from, to) = (start.next_multiple_of(PAGE_BYTES), end - end % PAGE_BYTES);
+        let Some(direct) = self.direct.as_mut().filter(|_| from < to) else {
+            return Ok(None);
+        };
+        if self.direct_file.is_none() {
+            // Without a descriptor to spare, the next record tries again.
+            self.direct_file = segment.open_direct().ok();
+        }
+        let Some(file) = &self.direct_file else {
+            return Ok(None);
+        };
+        let range = from - start..to - start;
+        let write = || direct.write(file, from as u64, record.payloads(), range.clone());
+        match self.ballast.retry(write) {
+            Ok(()) => Ok(Some(range)),
+            Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => {
+                tracing::info!(%error, "direct writes failed; the journal uses the page cache");
+                (self.direct, self.direct_file) = (None, None);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Waits until all that was written is on the disk.

@@ -3,10 +3,14 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use super::segment::Segment;
 use super::{Content, Position, content};
 use crate::group_id::GroupId;
-use crate::limits::{READ_AHEAD_BYTES, READ_GAP_BYTES_MAX, RECORD_SEARCH_BYTES};
+use crate::limits::{
+    READ_AHEAD_BYTES, READ_GAP_BYTES_MAX, RECORD_SEARCH_BYTES, SEARCHED_FRAME_BYTES_MAX,
+};
 
 /// Checksum of what follows here and of all behind the payloads; bytes of the payloads, of what they are, of the changes.
 pub(crate) const HEADER_BYTES: usize = 4 + 3 * 4;
@@ -61,7 +65,7 @@ impl Place {
 /// A record that is being put together.
 pub(crate) struct Record<'a> {
     start: Position,
-    payloads: Vec<&'a [u8]>,
+    payloads: Vec<&'a Bytes>,
     payload_bytes: usize,
     contents: Vec<Content>,
 }
@@ -82,7 +86,7 @@ impl<'a> Record<'a> {
         group: GroupId,
         index: u64,
         checksum: u32,
-        payload: &'a [u8],
+        payload: &'a Bytes,
     ) -> Place {
         let offset = self.start.offset as usize + HEADER_BYTES + self.payload_bytes;
         self.payloads.push(payload);
@@ -116,8 +120,18 @@ impl<'a> Record<'a> {
         self.start
     }
 
-    pub(super) fn payloads(&self) -> &[&'a [u8]] {
+    pub(super) fn payloads(&self) -> &[&'a Bytes] {
         &self.payloads
+    }
+
+    pub(crate) fn payload_bytes(&self) -> usize {
+        self.payload_bytes
+    }
+
+    /// Bytes of the payloads that are shorter than `limit`.
+    pub(crate) fn payload_bytes_below(&self, limit: usize) -> usize {
+        let lengths = self.payloads.iter().map(|payload| payload.len());
+        lengths.filter(|bytes| *bytes < limit).sum()
     }
 
     /// What lies before and behind the payloads, the changes aside.
@@ -238,7 +252,7 @@ fn frame_bytes(header: &[u8], room: usize) -> Option<usize> {
     let (payloads, contents, changes) = (length(4)?, length(8)?, length(12)?);
     let is_plausible = changes > 0
         && contents % content::CONTENT_BYTES == 0
-        && contents + changes <= RECORD_SEARCH_BYTES
+        && contents + changes <= SEARCHED_FRAME_BYTES_MAX
         && (payloads == 0 || contents > 0)
         && HEADER_BYTES + payloads + contents + changes <= room;
     is_plausible.then_some(contents + changes)

@@ -176,6 +176,10 @@ impl Segment {
         }
     }
 
+    pub(super) fn open_direct(&self) -> io::Result<Arc<dyn DeviceFile>> {
+        self.device.open_direct(&self.path)
+    }
+
     /// Notes that a large range has missed the page cache.
     pub(super) fn note_miss(&self) {
         *self.missed.lock().unpoisoned() = Some(Instant::now());

@@ -11,8 +11,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::PAGE_BYTES;
 use super::device::{Device, DeviceFile, FileSize};
+use super::{PAGE_BYTES, Route};
 use crate::poison::Unpoisoned;
 use crate::space::disk_space::DiskSpace;
 
@@ -84,6 +84,10 @@ pub(crate) struct State {
     /// Bytes that another program has taken.
     pub(crate) foreign_bytes: u64,
     pub(crate) punches_holes: bool,
+    /// Direct writes fail, as on a file system that needs a larger alignment.
+    pub(crate) refuses_direct_writes: bool,
+    /// Bytes of the direct writes.
+    pub(crate) direct_bytes: usize,
     /// This many writes and syncs succeed, and the next one fails.
     pub(crate) fails_after: Option<u64>,
     /// Runs before the next read.
@@ -173,7 +177,20 @@ impl Device for SimulatedDevice {
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
         self.state().inode(path)?;
-        Ok(Arc::new(SimulatedFile(self.clone(), path.to_owned())))
+        Ok(Arc::new(SimulatedFile(
+            self.clone(),
+            path.to_owned(),
+            Route::Cached,
+        )))
+    }
+
+    fn open_direct(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
+        self.state().inode(path)?;
+        Ok(Arc::new(SimulatedFile(
+            self.clone(),
+            path.to_owned(),
+            Route::Direct,
+        )))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DeviceFile>> {
@@ -196,7 +213,7 @@ impl Device for SimulatedDevice {
     }
 }
 
-struct SimulatedFile(SimulatedDevice, PathBuf);
+struct SimulatedFile(SimulatedDevice, PathBuf, Route);
 
 impl DeviceFile for SimulatedFile {
     fn read(&self, offset: u64, bytes: usize) -> io::Result<Option<Vec<u8>>> {
@@ -220,6 +237,14 @@ impl DeviceFile for SimulatedFile {
             .iter()
             .for_each(|slice| bytes.extend_from_slice(slice));
         let mut state = self.0.state();
+        // A direct write is as volatile as any other, because the device has a cache too.
+        if self.2 == Route::Direct {
+            assert!((offset as usize | bytes.len()).is_multiple_of(PAGE_BYTES));
+            if state.refuses_direct_writes {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
+            state.direct_bytes += bytes.len();
+        }
         let fails = state.fails();
         if fails {
             bytes.truncate(state.random.below(bytes.len() as u64) as usize);

@@ -6,6 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::simulated_device::SimulatedDevice;
 use super::*;
 use crate::group_id::GroupId;
@@ -36,7 +38,8 @@ pub(super) fn open(folder: &Path) -> Arc<Segments> {
 pub(super) fn journal_at(segments: Arc<Segments>, end: Position) -> Journal {
     let no_disk = Arc::new(SimulatedDevice::new(0, 0));
     let ballast = Ballast::open(no_disk, "ballast".into(), 0, false).unwrap();
-    Journal::new(segments, Arc::new(ballast), end, SEGMENT_BYTES)
+    let direct = DirectWrites::new(3, 2 * PAGE_BYTES);
+    Journal::new(segments, Arc::new(ballast), direct, end, SEGMENT_BYTES)
 }
 
 fn payload(number: u64) -> Vec<u8> {
@@ -46,7 +49,7 @@ fn payload(number: u64) -> Vec<u8> {
 /// Writes records with numbers, each with two payloads.
 pub(super) fn write(journal: &mut Journal, numbers: std::ops::Range<u64>) {
     for number in numbers {
-        let payload = payload(number);
+        let payload = Bytes::from(payload(number));
         let key = EntryKey {
             group: GroupId(7),
             index: number,
@@ -59,7 +62,9 @@ pub(super) fn write(journal: &mut Journal, numbers: std::ops::Range<u64>) {
         let mut record = journal.record(2 * payload.len()).unwrap();
         record.add_payload(key.group, key.index, key.checksum, &payload);
         record.add_payload(key.group, key.index, key.checksum, &payload);
-        journal.write(&record, &number.to_be_bytes()).unwrap();
+        journal
+            .write(&record, &number.to_be_bytes(), Route::Cached)
+            .unwrap();
         journal.sync().unwrap();
     }
 }
@@ -100,11 +105,12 @@ fn the_layout_is_golden() {
         checksum: crc32c::crc32c(b"payload"),
         end: 0,
     };
+    let payload = Bytes::from_static(b"payload");
     let mut record = journal.record(100).unwrap();
-    let place = record.add_payload(key.group, key.index, key.checksum, b"payload");
+    let place = record.add_payload(key.group, key.index, key.checksum, &payload);
     record.add_content(Content::Purged(GroupId(0x33), 0x44));
     record.add_content(Content::Dropped(GroupId(0x55)));
-    journal.write(&record, b"changes").unwrap();
+    journal.write(&record, b"changes", Route::Cached).unwrap();
     assert_eq!(
         place.encode(),
         [0, 0, 0, 1, 0, 0, 16, 16, 0, 0, 0, 7],
@@ -338,7 +344,7 @@ fn a_record_is_on_the_disk_before_it_is_applied() {
         let mut journal = journal_at(Arc::new(open().unwrap()), START);
         write(&mut journal, 0..2);
         let record = journal.record(5_000).unwrap();
-        journal.write(&record, &[7; 5_000]).unwrap();
+        journal.write(&record, &[7; 5_000], Route::Cached).unwrap();
         device.state().fails_after = Some(0);
         journal.sync().unwrap_err();
         let mut applied = Durable(device.clone(), 0);
@@ -384,5 +390,86 @@ fn a_surplus_file_is_freed_in_steps_and_is_not_reused_meanwhile() {
     for mebibytes in [3, 2, 1, 0] {
         assert_eq!(device.state().used(), (mebibytes << 20) + next.bytes());
         assert_eq!(step(), mebibytes > 0);
+    }
+}
+
+/// Writes and syncs a record with payloads of these lengths. Returns its route and its payloads.
+fn write_direct(journal: &mut Journal, lengths: &[usize]) -> (Route, Vec<(Place, Bytes)>) {
+    let mut random = super::simulated_device::Random(journal.end().to_u64());
+    let mut noise = |bytes| (0..bytes).map(|_| random.below(256) as u8).collect();
+    let payloads: Vec<Bytes> = lengths.iter().map(|bytes| noise(*bytes)).collect();
+    let mut record = journal.record(lengths.iter().sum()).unwrap();
+    let mut places = Vec::new();
+    for payload in &payloads {
+        places.push(record.add_payload(GroupId(7), 0, crc32c::crc32c(payload), payload));
+    }
+    let route = journal.write(&record, &[0; 8], Route::Direct).unwrap();
+    journal.sync().unwrap();
+    (route, places.into_iter().zip(payloads).collect())
+}
+
+#[test]
+fn direct_writes_keep_every_byte_wherever_a_record_begins_and_ends_in_its_pages() {
+    let folder = tempfile::tempdir().unwrap();
+    let segments = open(folder.path());
+    let mut journal = journal_at(segments.clone(), START);
+    let (mut all, mut records) = (Vec::new(), 0);
+    // The distances of the first and the last payload byte from a page boundary.
+    let edges = [0, 1, 15, 16, 17, PAGE_BYTES - 1];
+    for (first, last) in edges.iter().flat_map(|it| edges.map(|last| (*it, last))) {
+        for pages in [1, 2, 6] {
+            journal.record(12 * PAGE_BYTES).unwrap();
+            // A header, two contents and the changes precede the next header.
+            let next = journal.end().offset as usize + (16 + 50 + 8) + 16;
+            let filler = PAGE_BYTES + (first + PAGE_BYTES - next % PAGE_BYTES) % PAGE_BYTES;
+            all.extend(write_direct(&mut journal, &[1, filler - 1]).1);
+            let bytes = pages * PAGE_BYTES + last - first;
+            let (_, written) = write_direct(&mut journal, &[bytes / 3, bytes - bytes / 3]);
+            assert_eq!(written[0].0.offset as usize % PAGE_BYTES, first);
+            // The kernel reads ahead into pages that the next record writes.
+            let (place, payload) = &written[1];
+            assert!(segments.payload(*place).unwrap() == payload);
+            all.extend(written);
+            records += 2;
+        }
+    }
+    for (place, payload) in all {
+        assert!(segments.payload(place).unwrap() == payload, "{place:?}");
+    }
+    let (numbers, end) = replayed(&open(folder.path())).unwrap();
+    assert_eq!((numbers.len(), end), (records, journal.end()));
+}
+
+fn simulated_journal(device: &SimulatedDevice) -> (Arc<Segments>, Journal) {
+    let segments = Segments::open(Arc::new(device.clone()), Path::new("j"), SEGMENT_BYTES, 8);
+    let segments = Arc::new(segments.unwrap());
+    (segments.clone(), journal_at(segments, START))
+}
+
+#[test]
+fn a_refused_direct_write_is_repeated_through_the_page_cache() {
+    let device = SimulatedDevice::new(0, 1 << 30);
+    let (segments, mut journal) = simulated_journal(&device);
+    assert_eq!(write_direct(&mut journal, &[9_000; 2]).0, Route::Direct);
+    assert_eq!(device.state().direct_bytes, 3 * PAGE_BYTES);
+    device.state().refuses_direct_writes = true;
+    let (route, written) = write_direct(&mut journal, &[9_000; 2]);
+    assert_eq!(route, Route::Cached);
+    device.state().cut_power();
+    for (place, payload) in written {
+        assert!(segments.payload(place).unwrap() == payload);
+    }
+}
+
+#[test]
+fn the_failure_of_any_direct_write_fails_the_record() {
+    let payload = Bytes::from(vec![7; 12 * PAGE_BYTES]);
+    for chunk in 0..6 {
+        let device = SimulatedDevice::new(chunk, 1 << 30);
+        let (_, mut journal) = simulated_journal(&device);
+        let mut record = journal.record(payload.len()).unwrap();
+        record.add_payload(GroupId(7), 0, crc32c::crc32c(&payload), &payload);
+        device.state().fails_after = Some(chunk);
+        journal.write(&record, &[0; 8], Route::Direct).unwrap_err();
     }
 }

@@ -239,6 +239,21 @@ impl World {
         Ok(())
     }
 
+    /// Commits writes without the indexer, and ends the process. The watermark may include them.
+    pub(super) fn crash_ahead_of_the_index(&mut self) -> Result<(), Violation> {
+        for _ in 0..1 + self.random.below(8) {
+            let group = self.random.pick(&GROUPS);
+            self.write(group)?;
+            while self.process().step(Job::Commit)? {}
+        }
+        if self.random.one_in(2) {
+            self.process().step(Job::Watermark)?;
+        }
+        let cuts_power = self.random.one_in(2);
+        self.crash(cuts_power);
+        self.start()
+    }
+
     pub(super) fn restart(&mut self) -> Result<(), Violation> {
         let process = self.process();
         match self.random.below(4) {

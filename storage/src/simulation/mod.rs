@@ -11,6 +11,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 mod cases;
+mod commit_cases;
 mod faults;
 mod housekeeping_cases;
 mod oracle;
@@ -94,6 +95,9 @@ planted! {
     finds_a_replay_that_skips_a_record: SKIP_RECORDS,
     finds_a_replay_that_stops_early: STOP_REPLAY_EARLY,
     finds_an_unsynced_record: SKIP_RECORD_SYNC,
+    finds_a_sync_before_a_direct_write: SYNC_BEFORE_CHUNKS,
+    finds_completions_out_of_order: COMPLETE_OUT_OF_ORDER,
+    finds_a_record_that_overtakes_a_table: WRITE_BEFORE_TABLE,
     finds_a_truncation_that_drops_a_pack: TRUNCATION_DROPS_PACK,
     finds_a_repair_that_drops_a_pack: REPAIR_DROPS_PACK,
     finds_an_unverified_block: SKIP_BLOCK_CHECKSUM,

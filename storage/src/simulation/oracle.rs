@@ -1,8 +1,8 @@
 //! The expected contents of the engine: the history of writes, applied to the in-memory model.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use super::process::Process;
 use crate::block::Block;
@@ -36,6 +36,8 @@ pub(super) struct Oracle {
     history: Vec<(GroupId, Write)>,
     /// This many writes of the history are acknowledged, or were served after a restart.
     durable: Arc<AtomicUsize>,
+    /// The positions in the history of each group's writes, in the order of their completion.
+    completed: Arc<Mutex<BTreeMap<GroupId, Vec<usize>>>>,
     /// Entries that may be corrupt, by group, index and checksum.
     pub(super) flipped: BTreeSet<(GroupId, u64, u32)>,
     /// Groups that have had a corrupt pack table. Their byte positions may be estimates.
@@ -48,6 +50,7 @@ impl Oracle {
             model: MemoryDisk::new(Sync::Always),
             history: Vec::new(),
             durable: Arc::default(),
+            completed: Arc::default(),
             flipped: BTreeSet::new(),
             estimated: BTreeSet::new(),
         }
@@ -62,8 +65,15 @@ impl Oracle {
         self.log(group).submit(write.clone(), None);
         self.history.push((group, write.clone()));
         let (durable, count) = (self.durable.clone(), self.history.len());
+        let completed = self.completed.clone();
         Box::new(move |result| {
             result.unwrap();
+            completed
+                .lock()
+                .unwrap()
+                .entry(group)
+                .or_default()
+                .push(count);
             durable.fetch_max(count, Ordering::Relaxed);
         })
     }
@@ -76,6 +86,7 @@ impl Oracle {
             self.durable.load(Ordering::Relaxed),
         );
         self.model = MemoryDisk::new(Sync::Always);
+        self.completed = Arc::default();
         let mut writes = history.into_iter();
         for (group, write) in writes.by_ref().take(durable) {
             drop(self.record(group, &write));
@@ -97,6 +108,10 @@ impl Oracle {
 
     /// Compares a group with the model, without waiting for any queued write.
     pub(super) fn check(&self, process: &Process, group: GroupId) -> Result<(), Violation> {
+        let completed = self.completed.lock().unwrap().get(&group).cloned();
+        ensure(completed.unwrap_or_default().is_sorted(), || {
+            format!("the writes of {group} complete out of order")
+        })?;
         let known = process.shared.groups.read().unwrap().get(&group).cloned();
         let (ticket, is_dropped) = known.map_or((0, false), |it| {
             let inner = it.lock();

@@ -9,10 +9,12 @@ use crate::background::packer::Packer;
 use crate::background::reclaim::Reclaimer;
 use crate::background::slices::Progress;
 use crate::engine::committer::Committer;
+use crate::engine::indexer::Indexer;
 use crate::engine::shared::Shared;
 use crate::engine::{self, Engine, EngineOptions, Parts};
 use crate::error::StorageError;
 use crate::index::reader::io_error;
+use crate::journal::Route;
 use crate::journal::simulated_device::SimulatedDevice;
 use crate::poison::Unpoisoned;
 use crate::space::ledger::Pressure;
@@ -22,6 +24,7 @@ use crate::space::sizes::Sizes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Job {
     Commit,
+    Index,
     Watermark,
     Estimate,
     FlushIfDue,
@@ -33,8 +36,9 @@ pub(super) enum Job {
 }
 
 impl Job {
-    pub(super) const ALL: [Job; 9] = [
+    pub(super) const ALL: [Job; 10] = [
         Job::Commit,
+        Job::Index,
         Job::Watermark,
         Job::Estimate,
         Job::FlushIfDue,
@@ -52,6 +56,7 @@ pub(super) struct Process {
     pub(super) shared: Arc<Shared>,
     device: SimulatedDevice,
     committer: Arc<Mutex<Committer>>,
+    indexer: Arc<Mutex<Indexer>>,
     collector: Mutex<Collector>,
     packer: Mutex<Packer>,
     reclaimer: Mutex<Reclaimer>,
@@ -73,12 +78,14 @@ impl Process {
             keeps_ballast: true,
             ..EngineOptions::default()
         };
-        let parts = Parts::open(path, Arc::new(device.clone()), sizes, &options)?;
+        let mut parts = Parts::open(path, Arc::new(device.clone()), sizes, &options)?;
+        parts.committer.fixed_route = Some(Route::Direct);
         let process = Process {
             engine: Engine::without_threads(parts.shared.clone()),
             shared: parts.shared,
             device: device.clone(),
             committer: Arc::new(Mutex::new(parts.committer)),
+            indexer: Arc::new(Mutex::new(parts.indexer)),
             collector: Mutex::default(),
             packer: Mutex::default(),
             reclaimer: Mutex::new(parts.reclaimer),
@@ -86,16 +93,18 @@ impl Process {
         };
         let shared = Arc::downgrade(&process.shared);
         let (committer, failure) = (process.committer.clone(), process.failure.clone());
-        let device = device.clone();
+        let (indexer, device) = (process.indexer.clone(), device.clone());
         let step = move || {
             let (shared, mut committer) =
                 (shared.upgrade().unwrap(), committer.lock().unpoisoned());
             // The caller cannot return the error, so the run ends after one more try with space.
-            if let Err(error) = committer.step(&shared) {
+            let has_committed = committer.step(&shared).unwrap_or_else(|error| {
                 *failure.lock().unpoisoned() = Some(error);
                 device.state().capacity = u64::MAX;
-                assert!(committer.step(&shared).unwrap());
-            }
+                committer.step(&shared).unwrap()
+            });
+            // The journal gets as far ahead of the index as it may.
+            assert!(has_committed || indexer.lock().unpoisoned().step(&shared).unwrap());
         };
         assert!(process.shared.writer.step.set(Box::new(step)).is_ok());
         process.count_tables();
@@ -126,6 +135,7 @@ impl Process {
         let (shared, index) = (&*self.shared, &self.shared.index);
         Ok(match job {
             Job::Commit => self.committer.lock().unpoisoned().step(shared)?,
+            Job::Index => self.indexer.lock().unpoisoned().step(shared)?,
             Job::Watermark => {
                 shared.housekeeper.write_watermark(&index.db).unwrap();
                 shared.restore_ballast();
@@ -177,9 +187,9 @@ impl Process {
         (Job::ALL.iter()).try_fold(false, |has_worked, job| Ok(self.step(*job)? | has_worked))
     }
 
-    /// Commits all that is queued.
+    /// Commits and indexes all that is queued.
     pub(super) fn drain(&self) -> Result<(), StorageError> {
-        while self.step(Job::Commit)? {}
+        while self.step(Job::Commit)? || self.step(Job::Index)? {}
         Ok(())
     }
 

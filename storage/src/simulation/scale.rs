@@ -55,7 +55,12 @@ impl Longest {
 fn commit(parts: &mut Parts, group: GroupId, write: Write) {
     let group = parts.shared.group(group).unwrap();
     parts.shared.submit(&group, write, None).unwrap();
-    while parts.committer.step(&parts.shared).unwrap() {}
+    drain(parts);
+}
+
+fn drain(parts: &mut Parts) {
+    let shared = &parts.shared;
+    while parts.committer.step(shared).unwrap() | parts.indexer.step(shared).unwrap() {}
 }
 
 fn next_checkpoint(state: &GroupState) -> Write {
@@ -139,7 +144,7 @@ fn measure(terabytes: u64) -> Longest {
     shared.housekeeper.start_packing(Duration::ZERO);
     for pressure in [[Pressure::None; 300], [Pressure::Critical; 300]].concat() {
         longest.time("collect", || collector.step(&shared, pressure).unwrap());
-        while parts.committer.step(&shared).unwrap() {}
+        drain(&mut parts);
     }
     let (from, to) = (Bytes::new(), Bytes::from_static(&[1]));
     longest.time("delete the index keys", || {

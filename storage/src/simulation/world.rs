@@ -68,6 +68,7 @@ impl World {
         let mut world = World::new(seed, capacity)?;
         world.device.state().foreign_bytes = foreign_bytes;
         world.device.state().punches_holes = !world.random.one_in(4);
+        world.device.state().refuses_direct_writes = seed % 7 == 6;
         // A quarter of the seeds never pack. A quarter convert the data of their first half.
         let packs_from = [0, 0, STEPS / 2, u64::MAX][(seed / 5 % 4) as usize];
         for step in 0..if fills { STEPS / 3 } else { STEPS } {
@@ -118,7 +119,9 @@ impl World {
         let group = self.random.pick(&GROUPS);
         match self.random.below(if self.packs { 250 } else { 200 }) {
             0..80 => return self.write(group),
-            80..110 => drop(self.process().step(Job::Commit)?),
+            80..97 => drop(self.process().step(Job::Commit)?),
+            97..109 => drop(self.process().step(Job::Index)?),
+            109 => return self.crash_ahead_of_the_index(),
             110..134 => self.collect()?,
             134 => return self.fail_in_collection(),
             135..155 => drop(self.process().step(self.random.pick(&Job::ALL))?),

@@ -3,8 +3,8 @@
 //! They bound the temporary space of every background job to a small fraction of any disk.
 
 use crate::limits::{
-    BALLAST_BYTES_MAX, PACK_BYTES_MAX, PACK_BYTES_MIN, RUN_TABLE_BYTES_MIN, SEGMENT_BYTES_MAX,
-    SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
+    BALLAST_BYTES_MAX, DIRECT_WRITE_BYTES_MAX, PACK_BYTES_MAX, PACK_BYTES_MIN, RUN_TABLE_BYTES_MIN,
+    SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENTS_OF_A_DISK, TABLE_BYTES_MAX, UNFLUSHED_BYTES_MAX,
 };
 
 /// A disk has room for at least this many segments …
@@ -15,6 +15,7 @@ const TABLES_MIN: u64 = 256;
 const PACK_FRACTION: u64 = 2_048;
 const BALLAST_FRACTION: u64 = 50;
 const STEP_KEYS: usize = 2_048;
+const DIRECT_THREADS: usize = 4;
 /// A compaction of RocksDB reads and writes at most about this many tables.
 const TABLES_OF_A_COMPACTION: u64 = 24;
 
@@ -63,6 +64,25 @@ impl Sizes {
     /// The packer rewrites entries and packs below this weight.
     pub(crate) fn small_piece_bytes(&self) -> usize {
         self.pack_bytes / 2
+    }
+
+    /// A record needs this many bytes of payloads to be written with direct I/O.
+    pub(crate) fn direct_record_bytes(&self) -> usize {
+        2 * self.pack_bytes
+    }
+
+    /// Bytes of one direct write.
+    pub(crate) fn direct_chunk_bytes(&self) -> usize {
+        if self.is_stepped {
+            PACK_BYTES_MIN as usize
+        } else {
+            DIRECT_WRITE_BYTES_MAX
+        }
+    }
+
+    /// Threads for direct writes, and thus requests in flight.
+    pub(crate) fn direct_threads(&self) -> usize {
+        if self.is_stepped { 0 } else { DIRECT_THREADS }
     }
 
     /// The space that a compaction needs beside `table_bytes` of existing tables.
