@@ -59,13 +59,11 @@ pub(crate) const READ_AHEAD_BYTES: usize = MIB;
 pub(crate) const DISK_DEPTH_BYTES_MIN: usize = 256 * KIB;
 /// … and this.
 pub(crate) const DISK_DEPTH_BYTES_MAX: usize = 8 * MIB;
-/// A device on which that limit reaches this is read with direct I/O …
-pub(crate) const DIRECT_DEPTH_BYTES_MIN: usize = 2 * MIB;
-/// … where a range has at least this many bytes.
-pub(crate) const DIRECT_READ_BYTES_MIN: usize = 128 * KIB;
-/// Default of the buffers for those reads.
+/// That limit after a startup.
+pub(crate) const DISK_DEPTH_BYTES_INITIAL: usize = 2 * MIB;
+/// Default of the reusable buffers for reads of blocks.
 pub(crate) const READ_BUFFER_BYTES_DEFAULT: usize = 32 * MIB;
-/// A smaller read counts for this many bytes against that limit.
+/// A smaller read counts for this many bytes against the limit on device reads.
 pub(crate) const DISK_READ_BYTES_MIN: usize = 64 * KIB;
 /// Most that is read from the disk without a pause after much was written.
 pub(crate) const DISK_READ_FREE_BYTES_MAX: usize = 16 * MIB;

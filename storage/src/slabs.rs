@@ -1,7 +1,6 @@
-//! Reusable memory for direct reads, in huge pages where the kernel offers them.
+//! Reusable memory for reads of blocks, in huge pages where the kernel offers them.
 //!
-//! A heap buffer must be zeroed before each read, and the kernel pins and submits each of its 4 KiB
-//! pages separately. That takes as much CPU time as verifying and sending the bytes.
+//! A heap buffer must be zeroed before each read, and a large one takes a page fault per 4 KiB.
 
 use std::sync::{Arc, Mutex};
 

@@ -70,8 +70,8 @@ impl Memory {
             requests: (set(config.request_bytes_in_flight_max)).unwrap_or(share(4).max(largest)),
             queued: (share(4) - remote_uploads - remote_collector - remote_repack)
                 .max(PARTITION_QUEUED_BYTES_MAX),
-            // `read_ahead` applies to the store's slabs, to its heap buffers, and to prefetching.
-            fetched: (share(4) - 3 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
+            // `read_ahead` applies to the store's slabs, and to prefetching.
+            fetched: (share(4) - 2 * share(32) - remote_cache).max(FETCH_BYTES_MAX + 1024),
             read_ahead: share(32),
             responses: share(2).max(2 * FETCH_BYTES_MAX),
             in_flight: share(4),

@@ -15,7 +15,6 @@ use crate::index::damage::Repair;
 use crate::index::entries::Collected;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
-use crate::journal::Need;
 use crate::limits::{MOVED_BYTES, WRITE_BATCH_BYTES_MAX};
 use crate::pack::{Pack, extent};
 use crate::planted_bugs::last_step;
@@ -177,7 +176,7 @@ impl Evacuation {
         }
         found.sort_by_key(|(.., place)| place.offset);
         let segments = &shared.index.segments;
-        segments.load(found.iter().map(|(.., place)| *place), Need::Now);
+        segments.load(found.iter().map(|(.., place)| *place));
         let singles = found
             .iter()
             .filter(|(_, it, _)| !matches!(it, Piece::Pack(_)));

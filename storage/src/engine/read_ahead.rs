@@ -1,6 +1,6 @@
-//! Loads the entries that follow a sequential read into memory, while the reader sends its
-//! result. The loads run on their own thread, under the same limits as all device reads. The thread
-//! also drops old read buffers.
+//! Loads the entries that follow a sequential read into the page cache, while the reader verifies
+//! and sends its result. The loads run on their own thread, under the same limits as all device
+//! reads. The thread also frees unused slabs.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,17 +13,20 @@ use crate::index::Index;
 use crate::index::entries::{Collected, ReadEnd};
 use crate::index::piece::Piece;
 use crate::index::reader::Reader;
-use crate::journal::{BUFFER_LIFETIME, Need, Segments};
+use crate::journal::Segments;
 use crate::limits::{DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 use crate::poison::Unpoisoned;
 
 /// Requests beyond this number are dropped.
 const REQUESTS_MAX: usize = 128;
+/// Only a log that was among this many previous reads is read ahead. This bounds the bytes that wait
+/// for their readers. A reader of more logs would return too late, and its data could be evicted.
+const RECENT_READS: usize = 16;
 /// One request loads at most this many pieces.
 const PIECES_MAX: usize = 256;
 /// A request loads this many times the bytes of its read.
 const READS_AHEAD: usize = 2;
-/// The thread looks for old read buffers at least at this interval.
+/// The thread looks for unused slabs at this interval.
 const IDLE_CHECK: Duration = Duration::from_secs(15);
 
 struct Request {
@@ -35,6 +38,8 @@ struct Request {
 #[derive(Default)]
 struct Queue {
     requests: VecDeque<Request>,
+    /// The logs of the last reads, the newest first.
+    recent: VecDeque<GroupId>,
     is_closed: bool,
 }
 
@@ -52,7 +57,10 @@ impl ReadAhead {
             return;
         }
         let mut queue = self.queue.lock().unpoisoned();
-        if queue.requests.len() < REQUESTS_MAX {
+        let is_recent = queue.recent.contains(&group);
+        queue.recent.truncate(RECENT_READS - 1);
+        queue.recent.push_front(group);
+        if is_recent && queue.requests.len() < REQUESTS_MAX {
             queue.requests.push_back(Request {
                 group,
                 indexes,
@@ -72,15 +80,9 @@ impl ReadAhead {
     fn next(&self, segments: &Segments) -> Option<Request> {
         let is_idle = |queue: &mut Queue| queue.requests.is_empty() && !queue.is_closed;
         loop {
-            // A read can add a buffer without a request, so the wait always has a limit.
-            let timeout = if segments.expire_buffers() {
-                BUFFER_LIFETIME
-            } else {
-                IDLE_CHECK
-            };
             let queue = self.queue.lock().unpoisoned();
             let (mut queue, _) =
-                (self.changed.wait_timeout_while(queue, timeout, is_idle)).unpoisoned();
+                (self.changed.wait_timeout_while(queue, IDLE_CHECK, is_idle)).unpoisoned();
             if queue.is_closed {
                 return None;
             }
@@ -88,9 +90,7 @@ impl ReadAhead {
                 return Some(request);
             }
             drop(queue);
-            if timeout == IDLE_CHECK {
-                segments.shrink_slabs();
-            }
+            segments.shrink_slabs();
         }
     }
 }
@@ -105,7 +105,26 @@ pub(crate) fn run(read_ahead: &ReadAhead, index: &Index) {
         );
         // The read that follows reports any error.
         if let Ok(listing) = reader.list(request.group, request.indexes, &out, PIECES_MAX) {
-            (reader.segments).load(listing.pieces.iter().filter_map(Piece::place), Need::Ahead);
+            (reader.segments).load(listing.pieces.iter().filter_map(Piece::place));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_log_that_was_read_recently_is_read_ahead() {
+        let requests = |logs: usize| {
+            let read_ahead = ReadAhead::default();
+            for log in (0..logs).chain(0..logs) {
+                read_ahead.request(GroupId(log as u64), 0..1, DISK_DEPTH_BYTES_MIN);
+            }
+            read_ahead.queue.lock().unpoisoned().requests.len()
+        };
+        assert_eq!(requests(1), 1);
+        assert_eq!(requests(RECENT_READS), RECENT_READS);
+        assert_eq!(requests(RECENT_READS + 1), 0);
     }
 }

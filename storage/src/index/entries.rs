@@ -14,7 +14,7 @@ use crate::group_id::GroupId;
 use crate::index::keys::EntryKey;
 use crate::index::piece::Piece;
 use crate::index::reader::{Reader, check};
-use crate::journal::{Need, Place};
+use crate::journal::Place;
 use crate::limits::{RECORD_OVERHEAD_BYTES, SMALL_LOG_BYTES_MAX, SMALL_LOG_ENTRIES_MAX};
 use crate::log::{Entry, GroupState};
 use crate::pack::Pack;
@@ -216,8 +216,7 @@ impl Reader<'_> {
         range: Range<u64>,
         out: &mut Collected,
     ) -> Result<(), Failure> {
-        self.segments
-            .load(pieces.iter().filter_map(Piece::place), Need::Now);
+        self.segments.load(pieces.iter().filter_map(Piece::place));
         // Of a pack at either end, only the entries that are needed are copied.
         let mut bytes = out.bytes;
         let is_whole = pieces.iter().map(|piece| {

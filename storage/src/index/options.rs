@@ -27,7 +27,7 @@ pub struct EngineOptions {
     pub write_buffer_bytes: usize,
     /// Bytes of the block cache: keys, indexes and state that were read from disk.
     pub block_cache_bytes: usize,
-    /// Bytes that are read ahead with direct I/O.
+    /// Bytes of the reusable buffers for reads of blocks.
     pub read_buffer_bytes: usize,
     /// Tables and files of the journal that are open at once. `None`: unlimited.
     pub open_files_max: Option<usize>,

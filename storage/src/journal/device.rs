@@ -4,14 +4,15 @@
 //! bits and run out of space.
 
 use std::fs::{self, File};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
+use rustix::fs::{Advice, FallocateFlags};
+use rustix::io::{Errno, ReadWriteFlags};
 
 use crate::files::sync_directory;
 use crate::space::disk_space::DiskSpace;
@@ -50,8 +51,16 @@ pub(crate) trait DeviceFile: Send + Sync {
     fn punch_hole(&self, range: Range<u64>) -> io::Result<()>;
     fn truncate(&self, length: u64) -> io::Result<()>;
     fn size(&self) -> io::Result<FileSize>;
-    /// The operating system's file, for control over the page cache.
-    fn os_file(&self) -> Option<&File>;
+    /// Whether a byte can be read without the device. It can, if the system cannot tell. A miss
+    /// starts a device read of the byte's page.
+    fn is_cached(&self, offset: u64) -> bool;
+    /// As [`DeviceFile::read_into`], but returns `false` instead of waiting for the device. A miss
+    /// starts a device read of the range.
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool>;
+    /// Starts a device read of the pages of a range that are not cached.
+    fn prefetch(&self, range: Range<u64>);
+    /// Keeps later reads from loading more than their own pages.
+    fn disable_read_ahead(&self);
 }
 
 /// The length of a file, and how much of it occupies the disk.
@@ -99,6 +108,17 @@ fn fallocate(file: &File, flags: FallocateFlags, range: Range<u64>) -> io::Resul
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Err(io::ErrorKind::Unsupported.into()),
             result => return Ok(result?),
         }
+    }
+}
+
+fn read_without_waiting(file: &File, offset: u64, buffer: &mut [u8]) -> Result<usize, Errno> {
+    let mut buffers = [IoSliceMut::new(buffer)];
+    rustix::io::preadv2(file, &mut buffers, offset, ReadWriteFlags::NOWAIT)
+}
+
+fn advise(file: &File, offset: u64, length: Option<NonZeroU64>, advice: Advice) {
+    if let Err(error) = rustix::fs::fadvise(file, offset, length, advice) {
+        tracing::trace!(%error, ?advice, "failed to advise the page cache");
     }
 }
 
@@ -164,8 +184,28 @@ impl DeviceFile for File {
         })
     }
 
-    fn os_file(&self) -> Option<&File> {
-        Some(self)
+    fn is_cached(&self, offset: u64) -> bool {
+        read_without_waiting(self, offset, &mut [0]) != Err(Errno::AGAIN)
+    }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        match read_without_waiting(self, offset, buffer) {
+            Ok(read) => Ok(read == buffer.len()),
+            Err(Errno::AGAIN) => Ok(false),
+            // The file system may not support `RWF_NOWAIT`.
+            Err(_) => self.read_into(offset, buffer).map(|()| true),
+        }
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        // A length of zero would mean the rest of the file.
+        if let Some(length) = NonZeroU64::new(range.end - range.start) {
+            advise(self, range.start, Some(length), Advice::WillNeed);
+        }
+    }
+
+    fn disable_read_ahead(&self) {
+        advise(self, 0, None, Advice::Random);
     }
 }
 

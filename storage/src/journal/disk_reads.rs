@@ -5,21 +5,12 @@
 //! pauses, so that a lagging reader catches up at any produce rate. Data in the page cache is read
 //! without throttling.
 
-use std::fs::File;
-use std::io::{self, IoSliceMut};
-use std::num::NonZeroU64;
-use std::sync::{Arc, Condvar, Mutex};
+use std::io;
+use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use rustix::fs::Advice;
-use rustix::io::{Errno, ReadWriteFlags};
-
-use super::PAGE_BYTES;
-use super::device::DeviceFile;
 use super::read_depth::ReadDepth;
-use crate::limits::{
-    DIRECT_DEPTH_BYTES_MIN, DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX,
-};
+use crate::limits::{DISK_DEPTH_BYTES_MIN, DISK_READ_BYTES_MIN, DISK_READ_FREE_BYTES_MAX};
 use crate::poison::Unpoisoned;
 
 /// There are writes if the last one was so short a time ago.
@@ -84,83 +75,14 @@ pub(super) struct Turn<'a> {
     began: Instant,
 }
 
-/// Loads ranges of files into the page cache. The requests of one turn are in flight together.
-/// Dropping the loader waits for them.
-pub(super) struct Loader<'a> {
-    reads: &'a DiskReads,
-    turn: Option<Turn<'a>>,
-    /// The file and the last byte of each request of the turn.
-    requests: Vec<(Arc<dyn DeviceFile>, u64)>,
-}
-
-impl Loader<'_> {
-    /// Requests a range.
-    pub(super) fn load(&mut self, device_file: Arc<dyn DeviceFile>, mut from: u64, bytes: usize) {
-        let (Some(file), end) = (device_file.os_file(), from + bytes as u64) else {
-            return;
-        };
-        while from < end {
-            let wanted = (end - from) as usize;
-            let extended = self.turn.as_mut().and_then(|turn| turn.extend(wanted));
-            let granted = extended.unwrap_or_else(|| {
-                self.wait();
-                self.turn.insert(self.reads.take(wanted)).bytes
-            });
-            let piece = granted.min(wanted) as u64;
-            let advised = rustix::fs::fadvise(file, from, NonZeroU64::new(piece), Advice::WillNeed);
-            if let Err(error) = advised {
-                tracing::trace!(%error, "failed to prefetch a file range");
-            }
-            from += piece;
-            self.requests.push((device_file.clone(), from - 1));
-        }
-    }
-
-    /// Waits for the requests, and ends the turn.
-    pub(super) fn wait(&mut self) {
-        for (file, last_byte) in self.requests.drain(..) {
-            if let Err(error) = file.read(last_byte, 1) {
-                tracing::trace!(%error, "failed to prefetch a file range");
-            }
-        }
-        self.turn = None;
-    }
-}
-
-impl Drop for Loader<'_> {
-    fn drop(&mut self) {
-        self.wait();
-    }
-}
-
 impl DiskReads {
-    pub(super) fn loader(&self) -> Loader<'_> {
-        Loader {
-            reads: self,
-            turn: None,
-            requests: Vec::new(),
-        }
-    }
-
-    /// Waits for a turn, and returns it with its bytes.
-    pub(super) fn admit(&self, wanted: usize) -> (usize, Turn<'_>) {
-        let turn = self.take(wanted);
-        (turn.bytes, turn)
-    }
-
     /// Whether a load has needed the device just now.
     pub(super) fn has_reads(&self) -> bool {
         (self.state.lock().unpoisoned().read).is_some_and(|read| read.elapsed() < READS_PRESENT)
     }
 
-    /// Whether the device delivers more than the page cache can take in cheaply.
-    pub(super) fn is_device_fast(&self) -> bool {
-        let state = self.state.lock().unpoisoned();
-        state.depth.bytes(state.has_writes(Instant::now())) >= DIRECT_DEPTH_BYTES_MIN
-    }
-
     /// Waits for a turn. It may be for fewer bytes than are `wanted`.
-    fn take(&self, wanted: usize) -> Turn<'_> {
+    pub(super) fn take(&self, wanted: usize) -> Turn<'_> {
         let _next = self.next.lock().unpoisoned();
         let mut state = self.state.lock().unpoisoned();
         let bytes = loop {
@@ -212,6 +134,12 @@ impl DiskReads {
         state.has_writes(Instant::now()) && state.record_bytes > WRITE_BOUND_RECORD_BYTES
     }
 
+    /// The number of turns since the start.
+    #[cfg(test)]
+    pub(super) fn turns(&self) -> u64 {
+        self.state.lock().unpoisoned().turns
+    }
+
     /// Bytes written since the start.
     pub(super) fn written_bytes(&self) -> u64 {
         self.state.lock().unpoisoned().written_bytes
@@ -224,8 +152,13 @@ impl DiskReads {
 }
 
 impl Turn<'_> {
+    /// The bytes that may be read.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds a request if there is room for it and nobody waits. Returns the granted bytes.
-    fn extend(&mut self, wanted: usize) -> Option<usize> {
+    pub(super) fn extend(&mut self, wanted: usize) -> Option<usize> {
         let _next = self.reads.next.try_lock().ok()?;
         let mut state = self.reads.state.lock().unpoisoned();
         let bytes = state.grant(wanted)?;
@@ -254,39 +187,6 @@ impl Drop for Turn<'_> {
         drop(state);
         self.reads.ended.notify_one();
     }
-}
-
-/// Whether both ends of a range are in the page cache.
-pub(super) fn is_cached(file: &File, offset: u64, bytes: usize) -> bool {
-    let last = offset + (bytes as u64).saturating_sub(1);
-    let is_one_page = offset / PAGE_BYTES as u64 == last / PAGE_BYTES as u64;
-    let is_cached = is_in_memory(file, offset) && (is_one_page || is_in_memory(file, last));
-    // Otherwise the kernel reads ahead into the data of other logs.
-    if !is_cached && let Err(error) = rustix::fs::fadvise(file, 0, None, Advice::Random) {
-        tracing::trace!(%error, "failed to disable the kernel's read-ahead");
-    }
-    is_cached
-}
-
-/// Drops the pages that [`is_cached`] has made the kernel load. Without the rest of the range,
-/// they would make the range appear to be cached.
-pub(super) fn evict_probed(file: &File, offset: u64, bytes: usize) {
-    let page = PAGE_BYTES as u64;
-    for byte in [offset, offset + (bytes as u64).saturating_sub(1)] {
-        let length = NonZeroU64::new(page);
-        if let Err(error) = rustix::fs::fadvise(file, byte - byte % page, length, Advice::DontNeed)
-        {
-            tracing::trace!(%error, "failed to evict a page");
-        }
-    }
-}
-
-/// Whether a byte can be read without the disk. Where the system can't tell, it is taken for one that can.
-fn is_in_memory(file: &File, at: u64) -> bool {
-    let mut byte = [0];
-    let mut buffers = [IoSliceMut::new(&mut byte)];
-    let read = rustix::io::preadv2(file, &mut buffers, at, ReadWriteFlags::NOWAIT);
-    !matches!(read, Err(Errno::AGAIN))
 }
 
 #[cfg(test)]

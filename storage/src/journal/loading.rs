@@ -1,47 +1,30 @@
-//! Loads places from the device before they are read, within the limits on device reads.
+//! Loads ranges of segments into the page cache, within the limits on device reads.
 //!
-//! A large range on a fast device goes to a [read buffer](super::read_buffers). Any other range
-//! goes to the page cache, where several readers can share it for longer.
+//! The page cache is the only cache of old payloads, so all readers of a range share one device
+//! read. The kernel's read-ahead is disabled, because it would load the payloads of other logs and
+//! escape the limits. [`super::claims`] keeps concurrent readers from counting a range twice, and
+//! [`super::windows`] replaces many small reads with a large one.
+//!
+//! To avoid deadlocks, a loader releases its turn before it waits for another turn. It releases its
+//! turn and its claims before it waits for another loader's claim.
 
-use std::fs::File;
+use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
-use bytes::Bytes;
-
-use super::direct::{self, block_bytes};
-use super::disk_reads::{Loader, evict_probed, is_cached};
-use super::read_buffers::Pending;
+use super::PAGE_BYTES;
+use super::claims::Claim;
+use super::device::DeviceFile;
+use super::disk_reads::Turn;
 use super::record::Place;
 use super::segment::Segment;
 use super::segments::Segments;
-use crate::limits::{DIRECT_READ_BYTES_MIN, READ_AHEAD_BYTES};
-use crate::slabs::{SLAB_BYTES, SLAB_FILL_BYTES_MIN};
-
-/// When the places of a load are read.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
-    Now,
-    /// Probably soon.
-    Ahead,
-}
+use crate::limits::{DISK_READ_BYTES_MIN, READ_AHEAD_BYTES};
 
 impl Segments {
     /// Loads the places that are not in memory. The read that follows reports any error.
-    pub(crate) fn load(&self, places: impl Iterator<Item = Place>, need: Need) {
-        let mut buffered: Option<(u32, Vec<Place>)> = None;
-        let is_missing = |place: &Place| {
-            buffered.take_if(|(segment, _)| *segment != place.segment);
-            let in_segment = || (place.segment, self.buffers.places_in(place.segment));
-            let (_, buffered) = buffered.get_or_insert_with(in_segment);
-            !buffered.iter().any(|buffer| buffer.includes(*place))
-        };
-        let mut places = places.filter(is_missing).peekable();
-        let mut load = Load {
-            segments: self,
-            need,
-            loader: self.reads.loader(),
-            cold: None,
-        };
+    pub(crate) fn load(&self, places: impl Iterator<Item = Place>) {
+        let (mut places, mut loader) = (places.peekable(), Loader::new(self));
         while let Some(mut range) = places.next() {
             while (range.bytes as usize) < READ_AHEAD_BYTES
                 && let Some(joined) = places.peek().and_then(|next| range.join(*next))
@@ -49,9 +32,8 @@ impl Segments {
                 range = joined;
                 places.next();
             }
-            load.add(range);
+            loader.load(range);
         }
-        load.finish_segment();
     }
 
     /// Whether a load has needed the device just now. Otherwise read-ahead is useless.
@@ -59,144 +41,130 @@ impl Segments {
         self.reads.has_reads()
     }
 
-    /// Drops the old read buffers. Returns whether any is left.
-    pub(crate) fn expire_buffers(&self) -> bool {
-        self.buffers.expire()
-    }
-
-    /// Frees the unused memory of direct reads.
+    /// Frees the unused memory of block reads.
     pub(crate) fn shrink_slabs(&self) {
         self.slabs.shrink();
     }
-
-    /// Drops all read buffers.
-    pub(crate) fn clear_buffers(&self) {
-        self.buffers.clear();
-    }
 }
 
-/// One call of [`Segments::load`].
-struct Load<'a> {
+/// Loads the ranges of one read. The requests of one turn are in flight together. Dropping the
+/// loader waits for them.
+pub(super) struct Loader<'a> {
     segments: &'a Segments,
-    need: Need,
-    loader: Loader<'a>,
-    cold: Option<ColdSegment>,
+    /// The segment of the last range. Its file is not reused while it is held.
+    open: Option<(Arc<Segment>, Arc<dyn DeviceFile>)>,
+    turn: Option<Turn<'a>>,
+    /// The file and the last byte of each request of the turn.
+    requests: Vec<(Arc<dyn DeviceFile>, u64)>,
+    /// The ranges that are requested completely.
+    claims: Vec<Claim<'a>>,
+    /// Whether a large range has missed. Further large ranges are then not probed, because a probe
+    /// that misses is a device read of its own.
+    is_cold: bool,
 }
 
-/// A segment in which a large range has missed the page cache. Its further large ranges are not
-/// probed, because each probe is a device read.
-struct ColdSegment {
-    segment: Arc<Segment>,
-    probed: Place,
-    /// The ranges to read into one slab.
-    ranges: Vec<Place>,
-}
+impl<'a> Loader<'a> {
+    pub(super) fn new(segments: &'a Segments) -> Loader<'a> {
+        Loader {
+            segments,
+            open: None,
+            turn: None,
+            requests: Vec::new(),
+            claims: Vec::new(),
+            is_cold: false,
+        }
+    }
 
-impl Load<'_> {
-    fn add(&mut self, range: Place) {
-        let segments = self.segments;
-        let (offset, bytes) = (range.offset.into(), range.bytes as usize);
-        let is_direct = bytes >= DIRECT_READ_BYTES_MIN && segments.reads.is_device_fast();
-        if is_direct {
-            match &self.cold {
-                Some(cold) if cold.segment.number != range.segment => self.finish_segment(),
-                Some(_) if self.queued_bytes() + block_bytes(range) > SLAB_BYTES => self.read(),
-                _ => {}
+    /// The file of a segment. It stays open until another one is needed.
+    pub(super) fn file(&mut self, number: u32) -> io::Result<&Arc<dyn DeviceFile>> {
+        let open = match self.open.take() {
+            Some(open) if open.0.number == number => open,
+            _ => {
+                let segment = self.segments.get(number).ok_or(io::ErrorKind::NotFound)?;
+                let file = segment.file()?;
+                file.disable_read_ahead();
+                (segment, file)
             }
-            if self.need == Need::Ahead && !segments.buffers.has_room(self.queued_bytes() + bytes) {
+        };
+        Ok(&self.open.insert(open).1)
+    }
+
+    /// Requests a range unless it is in the page cache.
+    pub(super) fn load(&mut self, range: Place) {
+        let is_large = range.bytes as usize >= DISK_READ_BYTES_MIN;
+        if is_large && self.is_cold || self.is_missing(range) {
+            self.is_cold |= is_large;
+            self.load_missing(range);
+        }
+    }
+
+    /// Requests a range that has missed the page cache.
+    pub(super) fn load_missing(&mut self, range: Place) {
+        if self.claims.iter().any(|it| it.range().includes(range)) {
+            return;
+        }
+        let segments = self.segments;
+        let range = segments.windows.note_miss(range, Instant::now());
+        loop {
+            if let Some(claim) = segments.claims.try_claim(range) {
+                self.request(range);
+                return self.claims.push(claim);
+            }
+            self.wait();
+            segments.claims.wait_for(range);
+            self.is_cold = false;
+            if !self.is_missing(range) {
                 return;
             }
-            if let Some(cold) = &mut self.cold {
-                return cold.ranges.push(range);
+        }
+    }
+
+    /// Probes both ends of a range and its middle. The ends alone do not suffice, because they
+    /// share their pages with other payloads.
+    fn is_missing(&mut self, range: Place) -> bool {
+        let Ok(file) = self.file(range.segment) else {
+            return false;
+        };
+        let (first, last) = (u64::from(range.offset), range.end().saturating_sub(1));
+        let pages = (last / PAGE_BYTES as u64 + 1).saturating_sub(first / PAGE_BYTES as u64);
+        let probes = [first, last, first.midpoint(last)].into_iter();
+        probes.take(pages as usize).any(|at| !file.is_cached(at))
+    }
+
+    /// Requests a range in as many turns as it needs.
+    fn request(&mut self, range: Place) {
+        let Ok(file) = self.file(range.segment).cloned() else {
+            return;
+        };
+        let mut from = u64::from(range.offset);
+        while from < range.end() {
+            let wanted = (range.end() - from) as usize;
+            let extended = self.turn.as_mut().and_then(|turn| turn.extend(wanted));
+            let granted = extended.unwrap_or_else(|| {
+                self.wait();
+                self.turn.insert(self.segments.reads.take(wanted)).bytes()
+            });
+            let end = from + granted.min(wanted) as u64;
+            file.prefetch(from..end);
+            self.requests.push((file.clone(), end - 1));
+            from = end;
+        }
+    }
+
+    /// Waits for the requests, and releases the turn and the claims.
+    pub(super) fn wait(&mut self) {
+        for (file, last_byte) in self.requests.drain(..) {
+            if let Err(error) = file.read(last_byte, 1) {
+                tracing::trace!(%error, "failed to prefetch a file range");
             }
         }
-        // The file is not reused while the segment is held.
-        let Some(segment) = segments.get(range.segment) else {
-            return;
-        };
-        let Ok(file) = segment.file() else {
-            return;
-        };
-        if file.os_file().is_none_or(|it| is_cached(it, offset, bytes)) {
-            return;
-        }
-        if is_direct {
-            self.cold = Some(ColdSegment {
-                segment,
-                probed: range,
-                ranges: vec![range],
-            });
-        } else {
-            self.loader.load(file, offset, bytes);
-        }
-    }
-
-    fn queued_bytes(&self) -> usize {
-        let ranges = self.cold.iter().flat_map(|cold| &cold.ranges);
-        ranges.copied().map(block_bytes).sum()
-    }
-
-    fn finish_segment(&mut self) {
-        self.read();
-        if let Some(ColdSegment {
-            segment, probed, ..
-        }) = self.cold.take()
-            && let Ok(file) = segment.file()
-            && let Some(file) = file.os_file()
-        {
-            evict_probed(file, probed.offset.into(), probed.bytes as usize);
-        }
-    }
-
-    /// Reads the queued ranges into buffers, or else into the page cache.
-    fn read(&mut self) {
-        let Some(cold) = &mut self.cold else {
-            return;
-        };
-        // A thread must not wait for a turn while it has one.
-        self.loader.wait();
-        let mut ranges = std::mem::take(&mut cold.ranges);
-        let is_read = self
-            .segments
-            .buffers
-            .add(&mut ranges)
-            .is_some_and(|pending| {
-                pending.is_empty()
-                    || direct::open(&cold.segment.path)
-                        .is_ok_and(|file| fill(self.segments, &file, &ranges, pending).is_ok())
-            });
-        if !is_read && let Ok(file) = cold.segment.file() {
-            for range in ranges {
-                (self.loader).load(file.clone(), range.offset.into(), range.bytes as usize);
-            }
-        }
+        self.turn = None;
+        self.claims.clear();
     }
 }
 
-/// Reads each range into its pending buffer.
-fn fill(
-    segments: &Segments,
-    file: &File,
-    ranges: &[Place],
-    pending: Vec<Pending>,
-) -> std::io::Result<()> {
-    let admit = |bytes| segments.reads.admit(bytes);
-    let bytes = ranges.iter().copied().map(block_bytes).sum();
-    let suits_slab = (SLAB_FILL_BYTES_MIN..=SLAB_BYTES).contains(&bytes);
-    let Some(mut slab) = suits_slab.then(|| segments.slabs.take()).flatten() else {
-        for (range, pending) in ranges.iter().zip(pending) {
-            pending.fill(direct::read(file, *range, admit)?);
-        }
-        return Ok(());
-    };
-    let (mut parts, mut at) = (Vec::new(), 0);
-    for range in ranges {
-        parts.push(direct::read_into(file, *range, slab.as_mut(), at, admit)?);
-        at += block_bytes(*range);
+impl Drop for Loader<'_> {
+    fn drop(&mut self) {
+        self.wait();
     }
-    let slab = Bytes::from_owner(slab);
-    for (part, pending) in parts.into_iter().zip(pending) {
-        pending.fill(slab.slice(part));
-    }
-    Ok(())
 }

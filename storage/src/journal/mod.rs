@@ -37,9 +37,9 @@
 //! checksums with its own random value.
 
 mod ballast;
+mod claims;
 mod content;
 mod device;
-pub(crate) mod direct;
 mod disk_reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
@@ -47,10 +47,12 @@ mod fuzz_tests;
 mod gather;
 mod holdings;
 mod loading;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
+mod loading_tests;
 mod occupancy;
 mod pack_writer;
 mod payloads;
-mod read_buffers;
 mod read_depth;
 mod record;
 mod replay;
@@ -61,6 +63,7 @@ pub(crate) mod simulated_device;
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 mod tests;
+mod windows;
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -74,10 +77,8 @@ pub(crate) use content::Content;
 pub(crate) use device::{Device, FileSystem, is_out_of_space};
 pub(crate) use gather::Gather;
 pub(crate) use holdings::Held;
-pub(crate) use loading::Need;
 pub(crate) use occupancy::{Baseline, Occupancy, Victim};
 pub(crate) use pack_writer::PackWriter;
-pub(crate) use read_buffers::BUFFER_LIFETIME;
 pub(crate) use record::{Place, ReadRecord, Record};
 pub(crate) use replay::{Applier, Replayed, replay};
 pub(crate) use segment::RECORDS_START;

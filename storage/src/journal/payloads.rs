@@ -8,37 +8,9 @@ use bytes::Bytes;
 use super::{Place, Segments};
 use crate::limits::READ_AHEAD_BYTES;
 
-/// A read shares a read buffer only if it takes this share of it. Otherwise it would keep far more
-/// memory in use than its owner accounts for.
-const SHARED_FRACTION_MIN: usize = 3;
-
 impl Segments {
     /// Reads one payload.
     pub(crate) fn payload(&self, place: Place) -> io::Result<Bytes> {
-        match self.buffered(place, place.bytes) {
-            Some((_, payload)) => Ok(payload),
-            None => self.read_file(place),
-        }
-    }
-
-    /// Returns `place` from a read buffer, with the buffered bytes after it, up to `bytes_max`.
-    fn buffered(&self, place: Place, bytes_max: u32) -> Option<(Place, Bytes)> {
-        let (range, buffer) = self.buffers.get(place, bytes_max)?;
-        let bytes = bytes_max.min(range.bytes - (place.offset - range.offset));
-        let place = Place { bytes, ..place };
-        let shared = part(range, &buffer, place);
-        let is_shared = shared.len() * SHARED_FRACTION_MIN >= buffer.len();
-        Some((
-            place,
-            if is_shared {
-                shared
-            } else {
-                Bytes::copy_from_slice(&shared)
-            },
-        ))
-    }
-
-    fn read_file(&self, place: Place) -> io::Result<Bytes> {
         let Some(segment) = self.get(place.segment) else {
             let missing = format!("segment {} of the journal is missing", place.segment);
             return Err(io::Error::new(io::ErrorKind::NotFound, missing));
@@ -83,11 +55,8 @@ impl Iterator for Payloads<'_> {
         if !(self.read.as_ref()).is_some_and(|(read, _)| read.includes(place)) {
             let (segments, all) = (self.segments, self.neighbours());
             // A damaged file may end within them: then each is read by itself.
-            let read = match segments.buffered(place, all.bytes) {
-                Some(buffered) => Ok(buffered),
-                None => (segments.read_file(all).map(|bytes| (all, bytes)))
-                    .or_else(|_| segments.read_file(place).map(|bytes| (place, bytes))),
-            };
+            let read = (segments.payload(all).map(|bytes| (all, bytes)))
+                .or_else(|_| segments.payload(place).map(|bytes| (place, bytes)));
             match read {
                 Ok(read) => self.read = Some(read),
                 Err(error) => {

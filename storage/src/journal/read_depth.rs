@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{DIRECT_DEPTH_BYTES_MIN, DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
+use crate::limits::{DISK_DEPTH_BYTES_INITIAL, DISK_DEPTH_BYTES_MAX, DISK_DEPTH_BYTES_MIN};
 
 /// The depth doubles after a full read that is faster than this, and halves after one that takes
 /// twice as long. It bounds the wait of the first write after an idle time.
@@ -35,7 +35,7 @@ pub(super) struct ReadDepth {
 impl Default for ReadDepth {
     fn default() -> ReadDepth {
         ReadDepth {
-            depth: DIRECT_DEPTH_BYTES_MIN,
+            depth: DISK_DEPTH_BYTES_INITIAL,
             level: 0,
             usual_sync: None,
             samples: Default::default(),

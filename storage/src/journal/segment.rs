@@ -4,8 +4,7 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, RwLock};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, RwLock};
 
 use uuid::Uuid;
 
@@ -26,9 +25,6 @@ pub(crate) const RECORDS_START: u32 = 4096;
 
 type Header = [u8; HEADER_BYTES];
 
-/// After a miss, a segment counts as uncached for this time.
-const MISS_LIFETIME: Duration = Duration::from_secs(1);
-
 /// A segment, in this use of its file.
 pub(crate) struct Segment {
     /// Segments are numbered from 1 in the order of writing.
@@ -46,8 +42,6 @@ pub(crate) struct Segment {
     length: AtomicU64,
     /// Bytes within the length that do not occupy the disk.
     hole_bytes: AtomicU64,
-    /// When a large range last missed the page cache.
-    missed: Mutex<Option<Instant>>,
 }
 
 /// What a file in the journal's directory holds.
@@ -109,7 +103,6 @@ impl Segment {
             seed: number_at(header, HEADER_BYTES - 4),
             path,
             device: device.clone(),
-            missed: Mutex::default(),
             file: RwLock::new(Some(file)),
             length: AtomicU64::new(size.length),
             hole_bytes: AtomicU64::new(size.length - size.allocated),
@@ -174,16 +167,6 @@ impl Segment {
             Some(file) => Ok(file.clone()),
             None => self.device.open(&self.path),
         }
-    }
-
-    /// Notes that a large range has missed the page cache.
-    pub(super) fn note_miss(&self) {
-        *self.missed.lock().unpoisoned() = Some(Instant::now());
-    }
-
-    /// Whether a probe of the page cache would probably miss too. Each miss costs a device read.
-    pub(super) fn has_recent_miss(&self) -> bool {
-        (self.missed.lock().unpoisoned()).is_some_and(|at| at.elapsed() < MISS_LIFETIME)
     }
 
     /// Keeps no descriptor of the file, which is not written any more.

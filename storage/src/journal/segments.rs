@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use super::Position;
+use super::claims::Claims;
 use super::device::{Device, DeviceFile, FileSize};
 use super::disk_reads::DiskReads;
-use super::read_buffers::ReadBuffers;
 use super::segment::{Found, Segment};
+use super::windows::Windows;
 use crate::planted_bugs::{SPARE_FILES_COUNT_AS_FREE, last_step};
 use crate::poison::Unpoisoned;
 use crate::slabs::Slabs;
@@ -41,7 +42,8 @@ pub(crate) struct Segments {
     /// Files without a valid header, or with the number of another one. They are never modified.
     pub(crate) unrecognized: Vec<PathBuf>,
     pub(super) reads: DiskReads,
-    pub(super) buffers: ReadBuffers,
+    pub(super) claims: Claims,
+    pub(super) windows: Windows,
     pub(super) slabs: Slabs,
 }
 
@@ -100,15 +102,15 @@ impl Segments {
             spare: Mutex::new(spare),
             unrecognized,
             reads: DiskReads::default(),
-            buffers: ReadBuffers::new(0),
+            claims: Claims::default(),
+            windows: Windows::default(),
             slabs: Slabs::new(0),
         })
     }
 
-    /// Allows this many bytes of read-ahead with direct I/O.
+    /// Allows this many bytes of reusable buffers for reads of blocks.
     pub(crate) fn with_read_buffers(self, bytes: usize) -> Segments {
         Segments {
-            buffers: ReadBuffers::new(bytes),
             slabs: Slabs::new(bytes),
             ..self
         }

@@ -5,7 +5,6 @@
 //! durable immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -47,6 +46,8 @@ pub(crate) struct Inode {
     pub(crate) disk: Vec<u8>,
     dirty: BTreeSet<usize>,
     allocated: BTreeSet<usize>,
+    /// The pages whose next read needs the device.
+    evicted: BTreeSet<usize>,
 }
 
 impl Inode {
@@ -74,6 +75,16 @@ impl Inode {
     }
 }
 
+/// The reads that have missed the page cache.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DeviceReads {
+    /// Consecutive pages of one call are one request.
+    pub(crate) requests: usize,
+    pub(crate) bytes: usize,
+    /// The bytes that a read has loaded without an earlier probe or prefetch.
+    pub(crate) blocking_bytes: usize,
+}
+
 /// The device's files and faults.
 #[derive(Default)]
 pub(crate) struct State {
@@ -90,6 +101,7 @@ pub(crate) struct State {
     pub(crate) before_read: Option<Box<dyn FnOnce() + Send>>,
     /// File and offset of each record that was synced.
     pub(crate) records: Vec<(PathBuf, usize)>,
+    pub(crate) reads: DeviceReads,
     unsynced_record: Option<(PathBuf, usize)>,
     random: Random,
 }
@@ -115,6 +127,26 @@ impl State {
             let pages = file.disk.len().div_ceil(PAGE_BYTES);
             file.allocated.retain(|page| *page < pages);
         }
+    }
+
+    /// Makes the next read of every clean page a device read, and resets the counts.
+    pub(crate) fn evict(&mut self) {
+        for file in self.files.values_mut() {
+            file.evicted = file.allocated.difference(&file.dirty).copied().collect();
+        }
+        self.reads = DeviceReads::default();
+    }
+
+    /// Counts the device reads for a range. Returns their bytes.
+    fn load(&mut self, path: &Path, offset: u64, bytes: usize) -> usize {
+        let Some(file) = self.files.get_mut(path).filter(|it| !it.evicted.is_empty()) else {
+            return 0;
+        };
+        let pages = offset as usize / PAGE_BYTES..(offset as usize + bytes).div_ceil(PAGE_BYTES);
+        let missing: Vec<usize> = pages.filter(|page| file.evicted.remove(page)).collect();
+        self.reads.requests += missing.chunk_by(|a, b| a + 1 == *b).count();
+        self.reads.bytes += missing.len() * PAGE_BYTES;
+        missing.len() * PAGE_BYTES
     }
 
     fn inode(&mut self, path: &Path) -> io::Result<&mut Inode> {
@@ -205,13 +237,9 @@ impl DeviceFile for SimulatedFile {
             before_read();
         }
         let range = offset as usize..offset as usize + bytes;
-        Ok(self
-            .0
-            .state()
-            .inode(&self.1)?
-            .cache
-            .get(range)
-            .map(<[u8]>::to_vec))
+        let mut state = self.0.state();
+        state.reads.blocking_bytes += state.load(&self.1, offset, bytes);
+        Ok(state.inode(&self.1)?.cache.get(range).map(<[u8]>::to_vec))
     }
 
     fn write(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -294,7 +322,20 @@ impl DeviceFile for SimulatedFile {
         })
     }
 
-    fn os_file(&self) -> Option<&File> {
-        None
+    fn is_cached(&self, offset: u64) -> bool {
+        self.0.state().load(&self.1, offset, 1) == 0
     }
+
+    fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        if self.0.state().load(&self.1, offset, buffer.len()) > 0 {
+            return Ok(false);
+        }
+        self.read_into(offset, buffer).map(|()| true)
+    }
+
+    fn prefetch(&self, range: Range<u64>) {
+        (self.0.state()).load(&self.1, range.start, (range.end - range.start) as usize);
+    }
+
+    fn disable_read_ahead(&self) {}
 }

@@ -7,10 +7,11 @@ use std::path::Path;
 use bytes::Bytes;
 use rustix::fs::Advice;
 
+use super::direct;
 use crate::error::{ReadFailure, StorageError, wrong_checksum};
 use crate::index::piece::Piece;
 use crate::index::reader::check;
-use crate::journal::{Place, Segments, direct};
+use crate::journal::{Place, Segments};
 use crate::pack::Pack;
 use crate::pack::extent::{HEADER_BYTES, Table};
 
@@ -130,7 +131,7 @@ impl<'a> DeviceReader<'a> {
             }
         };
         let (_, file) = self.file.insert((place.segment, file));
-        direct::read(file, place, |bytes| (bytes, ()))
+        direct::read(file, place)
     }
 }
 

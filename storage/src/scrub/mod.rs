@@ -11,6 +11,7 @@
 
 pub(crate) mod cursor;
 mod device;
+mod direct;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -209,7 +210,6 @@ impl Shared {
         if let Some(path) = &path {
             device::evict(path);
         }
-        reader.segments.clear_buffers();
         if !cached.is_empty() {
             self.submit(log, Write::Repair(cached), None)?;
         }

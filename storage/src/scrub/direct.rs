@@ -2,60 +2,34 @@
 
 use std::fs::File;
 use std::io;
-use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags};
 
-use super::Place;
+use crate::journal::Place;
 
 /// Direct I/O needs offsets, lengths and buffers that are aligned to the device's block size.
-pub(super) const ALIGNMENT: usize = 4096;
+const ALIGNMENT: usize = 4096;
 
 /// Opens a file for direct reads. Fails with `InvalidInput` if the file system has none.
-pub(crate) fn open(path: &Path) -> io::Result<File> {
+pub(super) fn open(path: &Path) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::DIRECT;
     Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
-/// The size of the blocks that contain a place.
-pub(super) fn block_bytes(place: Place) -> usize {
-    (place.offset as usize % ALIGNMENT + place.bytes as usize).next_multiple_of(ALIGNMENT)
-}
-
-/// Reads a place. Before each request, `admit` gets the remaining bytes. It returns how many of
-/// them the request may have, and a guard that lives as long as the request.
-pub(crate) fn read<T>(
-    file: &File,
-    place: Place,
-    admit: impl FnMut(usize) -> (usize, T),
-) -> io::Result<Bytes> {
-    let mut buffer = vec![0; block_bytes(place) + ALIGNMENT];
-    let padding = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    let range = read_into(file, place, &mut buffer, padding, admit)?;
-    Ok(Bytes::from(buffer).slice(range))
-}
-
-/// As [`read`], into `buffer` from the aligned position `at` on. Returns the range of `buffer` that
-/// holds the place.
-pub(super) fn read_into<T>(
-    file: &File,
-    place: Place,
-    buffer: &mut [u8],
-    at: usize,
-    mut admit: impl FnMut(usize) -> (usize, T),
-) -> io::Result<Range<usize>> {
+/// Reads a place.
+pub(super) fn read(file: &File, place: Place) -> io::Result<Bytes> {
     let skipped = place.offset as usize % ALIGNMENT;
     let start = u64::from(place.offset) - skipped as u64;
-    let (needed, length) = (skipped + place.bytes as usize, block_bytes(place));
-    let blocks = &mut buffer[at..at + length];
-    let mut filled = 0;
+    let needed = skipped + place.bytes as usize;
+    let length = needed.next_multiple_of(ALIGNMENT);
+    let mut buffer = vec![0; length + ALIGNMENT];
+    let at = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    let (blocks, mut filled) = (&mut buffer[at..at + length], 0);
     while filled < needed {
-        let (admitted, _guard) = admit(length - filled);
-        let end = (filled + admitted.next_multiple_of(ALIGNMENT)).min(length);
-        match file.read_at(&mut blocks[filled..end], start + filled as u64) {
+        match file.read_at(&mut blocks[filled..], start + filled as u64) {
             Ok(read) => {
                 filled += read;
                 // A partial block is the end of the file.
@@ -67,7 +41,7 @@ pub(super) fn read_into<T>(
             Err(error) => return Err(error),
         }
     }
-    Ok(at + skipped..at + needed)
+    Ok(Bytes::from(buffer).slice(at + skipped..at + needed))
 }
 
 #[cfg(test)]
@@ -75,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unaligned_ranges_are_read_in_admitted_parts_up_to_the_end_of_the_file() {
+    fn unaligned_ranges_are_read_up_to_the_end_of_the_file() {
         let content: Vec<u8> = (0..20_000_u32).map(|at| (at % 251) as u8).collect();
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("segment");
@@ -89,7 +63,7 @@ mod tests {
                 bytes: usize::saturating_sub(to, from) as u32,
             };
             if from < to {
-                let found = read(&file, place, |_| (5_000, ())).ok();
+                let found = read(&file, place).ok();
                 assert_eq!(found.as_deref(), content.get(from..to), "{from}..{to}");
             }
         }

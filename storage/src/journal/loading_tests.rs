@@ -1,0 +1,174 @@
+//! Counts the device reads of cold readers on the simulated device.
+
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+
+use super::simulated_device::{DeviceReads, SimulatedDevice};
+use super::{Gather, PAGE_BYTES, PackWriter, Place, Segments};
+
+const KIB: u32 = 1 << 10;
+const FILE_BYTES: u32 = 4_096 * KIB;
+
+/// One segment, of which no page is cached.
+struct Cold {
+    device: SimulatedDevice,
+    segments: Segments,
+    content: Vec<u8>,
+    whole: Place,
+}
+
+impl Cold {
+    fn new() -> Cold {
+        let device = SimulatedDevice::new(0, 1 << 30);
+        let segments =
+            Segments::open(Arc::new(device.clone()), Path::new("/"), 1 << 24, 8).unwrap();
+        let content: Vec<u8> = (0..=250)
+            .collect::<Vec<_>>()
+            .repeat(FILE_BYTES as usize / 250);
+        let content = content[..FILE_BYTES as usize].to_vec();
+        let mut writer = PackWriter::begin(&segments, 0, 1 << 24).unwrap();
+        let whole = Place {
+            segment: writer.segment(),
+            offset: writer.append(content.clone()).unwrap(),
+            bytes: FILE_BYTES,
+        };
+        device.state().evict();
+        Cold {
+            device,
+            segments,
+            content,
+            whole,
+        }
+    }
+
+    fn place(&self, at: u32, bytes: u32) -> Place {
+        Place {
+            offset: self.whole.offset + at,
+            bytes,
+            ..self.whole
+        }
+    }
+
+    /// The places of one of `logs` logs, whose entries of `bytes` alternate.
+    fn log(&self, log: u32, logs: u32, bytes: u32) -> Vec<Place> {
+        let entries = (log..FILE_BYTES / bytes).step_by(logs as usize);
+        entries.map(|at| self.place(at * bytes, bytes)).collect()
+    }
+
+    /// Reads places as one block, and compares them.
+    fn read(&self, places: &[Place]) {
+        let mut gather = Gather::default();
+        assert!(places.iter().all(|place| gather.add(*place)));
+        let mut read = self.segments.gather(&gather).unwrap();
+        for (place, at) in places.iter().zip(read.starts) {
+            let expected = &self.content[(place.offset - self.whole.offset) as usize..];
+            assert!(read.buffer.as_mut()[at..].starts_with(&expected[..place.bytes as usize]));
+        }
+    }
+
+    fn reads(&self) -> DeviceReads {
+        self.device.state().reads
+    }
+}
+
+#[test]
+fn five_readers_of_a_range_read_the_device_once_together_or_in_sequence() {
+    for is_concurrent in [false, true] {
+        let cold = Cold::new();
+        let replay = || {
+            cold.log(0, 1, 512 * KIB)
+                .chunks(2)
+                .for_each(|it| cold.read(it))
+        };
+        std::thread::scope(|scope| {
+            for _ in 0..5 {
+                let reader = scope.spawn(replay);
+                if !is_concurrent {
+                    reader.join().unwrap();
+                }
+            }
+        });
+        assert_eq!(cold.reads().bytes, FILE_BYTES as usize);
+        let turns = cold.segments.reads.turns();
+        replay();
+        assert_eq!(
+            cold.segments.reads.turns(),
+            turns,
+            "cached data is throttled"
+        );
+    }
+}
+
+#[test]
+fn a_reader_of_a_range_that_is_being_loaded_takes_no_turn() {
+    let cold = &Cold::new();
+    let range = cold.place(0, 128 * KIB);
+    let claim = cold.segments.claims.try_claim(range).unwrap();
+    std::thread::scope(|scope| {
+        let (sender, ended) = mpsc::channel();
+        scope.spawn(move || {
+            cold.read(&[range]);
+            sender.send(()).unwrap();
+        });
+        // The reader's probe misses.
+        while cold.reads().requests == 0 {
+            std::thread::yield_now();
+        }
+        assert!(
+            ended
+                .recv_timeout(std::time::Duration::from_millis(50))
+                .is_err()
+        );
+        cold.segments.payload(range).unwrap();
+        drop(claim);
+        ended.recv().unwrap();
+    });
+    assert_eq!(cold.segments.reads.turns(), 0);
+}
+
+#[test]
+fn large_entries_are_read_without_the_other_logs_and_with_one_probe() {
+    let cold = Cold::new();
+    let places = cold.log(1, 3, 200 * KIB);
+    cold.read(&places);
+    let reads = cold.reads();
+    assert_eq!(reads.bytes, places.len() * 200 * KIB as usize);
+    assert_eq!(
+        (reads.requests, reads.blocking_bytes),
+        (places.len() + 1, 0)
+    );
+}
+
+#[test]
+fn a_range_between_cached_neighbors_is_still_throttled() {
+    let cold = Cold::new();
+    for at in [0, 2, 1] {
+        cold.read(&[cold.place(at * 100_001, 100_001)]);
+    }
+    assert_eq!(cold.reads().blocking_bytes, 0);
+}
+
+#[test]
+fn a_reader_of_one_of_many_interleaved_logs_reads_only_its_own_pages() {
+    let cold = Cold::new();
+    let places = cold.log(7, 100, 600);
+    cold.read(&places);
+    let reads = cold.reads();
+    assert_eq!(reads.requests, places.len());
+    assert!(reads.bytes < places.len() * PAGE_BYTES * 5 / 4, "{reads:?}");
+}
+
+#[test]
+fn a_reader_of_many_interleaved_logs_reads_whole_windows() {
+    let cold = Cold::new();
+    // A broker leads a third of its partitions.
+    for log in (0..100).step_by(3) {
+        cold.read(&cold.log(log, 100, 600));
+    }
+    let reads = cold.reads();
+    assert!(
+        reads.requests < FILE_BYTES as usize / PAGE_BYTES / 4,
+        "{reads:?}"
+    );
+    assert_eq!(reads.blocking_bytes, 0);
+}
