@@ -208,6 +208,7 @@ impl Parts {
             failures: Failures::default(),
             corrupt: Mutex::default(),
             sizes,
+            tail_cache_bytes: options.tail_cache_bytes as u64,
             device,
             ballast,
             startup_reserve,

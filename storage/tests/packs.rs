@@ -104,6 +104,44 @@ fn cold_readers_get_every_entry_beside_the_packer_and_after_a_restart() {
     }
 }
 
+#[test]
+fn heavy_writes_are_packed_before_the_interval_ends() {
+    let store = tempfile::tempdir().unwrap();
+    let engine = Engine::open(store.path(), small()).unwrap();
+    engine.start_packing(Duration::from_secs(3_600));
+    append(&engine, 0..3_000);
+    wait_packed(&engine, 12_000_000);
+    assert!(engine.activity().packed_bytes >= 12_000_000);
+}
+
+/// The bytes that this thread has read from devices.
+fn device_bytes() -> u64 {
+    let io = fs::read_to_string("/proc/thread-self/io").unwrap();
+    let bytes = io.lines().find_map(|it| it.strip_prefix("read_bytes: "));
+    bytes.unwrap().parse().unwrap()
+}
+
+#[test]
+fn a_second_reader_of_large_blocks_does_not_read_the_device() {
+    let store = tempfile::tempdir().unwrap();
+    let engine = Engine::open(store.path(), small()).unwrap();
+    engine.submit(G, Write::Append(entries(0..16, 1, 500_000)), None);
+    drop(engine);
+    let engine = Engine::open(store.path(), small()).unwrap();
+    let log = engine.log(G).unwrap();
+    evict_journal(store.path());
+    let [_, second] = [(); 2].map(|()| {
+        let before = device_bytes();
+        for index in (0..16).step_by(2) {
+            let mut block = log.read_block(index, 16, 1 << 20).unwrap();
+            assert_eq!(block.parts().0.len(), 2);
+        }
+        device_bytes() - before
+    });
+    // The kernel may evict a few pages, and the test's own code may be paged in.
+    assert!(second < 2_000_000, "{second}");
+}
+
 /// The corrupt entries that one pass of the scrubber finds.
 fn scrub(engine: &Engine) -> Vec<u64> {
     let (mut cursor, mut found) = (Some(ScrubCursor::default()), Vec::new());

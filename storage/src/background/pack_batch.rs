@@ -25,6 +25,16 @@ pub(super) struct Batch {
     pub(super) extents: Vec<Bytes>,
 }
 
+/// What a visit does with the entries after a log's last full pack.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Pass {
+    /// They become a smaller pack.
+    #[default]
+    Regular,
+    /// They wait for a later pass.
+    Early,
+}
+
 /// Why the visit of a log ended.
 pub(super) enum Stop {
     EndOfLog,
@@ -44,6 +54,7 @@ pub(super) struct Visit {
 pub(super) fn visit_log(
     shared: &Shared,
     mut rewrite: Rewrite,
+    pass: Pass,
     limit: usize,
     searched: &mut HashMap<GroupId, u64>,
 ) -> Result<(Batch, Visit), StorageError> {
@@ -51,15 +62,15 @@ pub(super) fn visit_log(
     let (first, end) = (rewrite.state.first_index(), rewrite.state.next_index());
     let unsearched = first..searched.remove(&group).map_or(end, |index| index.min(end));
     if let Some(cursor) = reader.pack_cursor(group)? {
-        return read_log(shared, rewrite, cursor.index.max(first), limit);
+        return read_log(shared, rewrite, pass, cursor.index.max(first), limit);
     }
     if unsearched.is_empty() || blob_bytes(&shared.index.db) == 0 {
-        return read_log(shared, rewrite, first, limit);
+        return read_log(shared, rewrite, pass, first, limit);
     }
     match last_blob::search(&reader, group, unsearched, limit)? {
         Search::Found(cursor) => rewrite.packs.push(PackChange::Cursor(Some(cursor))),
         Search::NoneFrom(index) if index <= first => {
-            return read_log(shared, rewrite, first, limit);
+            return read_log(shared, rewrite, pass, first, limit);
         }
         Search::NoneFrom(index) => drop(searched.insert(group, index)),
     }
@@ -71,6 +82,7 @@ pub(super) fn visit_log(
 fn read_log(
     shared: &Shared,
     rewrite: Rewrite,
+    pass: Pass,
     from: u64,
     limit: usize,
 ) -> Result<(Batch, Visit), StorageError> {
@@ -108,7 +120,14 @@ fn read_log(
         iterator.next();
     }
     if !matches!(stop, Stop::Limit) {
-        plan.end_of_log();
+        match pass {
+            Pass::Regular => plan.end_of_log(),
+            // Garbage collection must leave the open run to the packer.
+            Pass::Early => next = plan.pieces.get(plan.settled).map_or(next, Piece::first),
+        }
+        if let Some(last) = plan.pieces.last() {
+            rewrite.group.lock().packer_end = last.end();
+        }
     }
     let mut batch = Batch {
         rewrite,

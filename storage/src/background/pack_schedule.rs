@@ -9,6 +9,9 @@ use crate::space::ledger::Pressure;
 
 /// The packer's time in each round while producers need the disk's whole throughput.
 const SLICE_WRITE_BOUND: Duration = Duration::from_millis(10);
+/// An early pass needs at least this many bytes in the journal. With fewer, few packs of a log
+/// would be adjacent.
+const EARLY_PASS_BYTES_MIN: u64 = 16 << 20;
 
 /// The packer and its schedule.
 #[derive(Default)]
@@ -18,23 +21,35 @@ pub(super) struct Packing {
     pub(super) due_at: Option<Instant>,
     /// From this time on, the current pass is behind. `None` before the first pass.
     behind_at: Option<Instant>,
+    /// The bytes that were written to the journal since the last pass began.
+    written_bytes: u64,
     /// Whether the packer waits for garbage collection.
     is_paused: bool,
 }
 
 impl Packing {
-    /// Begins a pass if one is due.
-    pub(super) fn schedule(&mut self, shared: &Shared, now: Instant, has_writes: bool) {
+    /// Begins a pass if one is due. An early pass is due when half a tail cache has been written.
+    /// Small entries are then packed before a consumer has to read them from the journal.
+    pub(super) fn schedule(&mut self, shared: &Shared, now: Instant, written_bytes: u64) {
         let Some(interval) = shared.housekeeper.pack_interval() else {
             return;
         };
+        self.written_bytes += written_bytes;
         if self.due_at.take_if(|at| *at <= now).is_some() {
             if !self.packer.is_in_pass() {
                 self.behind_at = Some(now + interval / 2);
             }
             self.packer.begin_pass(shared);
+            self.written_bytes = 0;
+        } else if self.written_bytes >= EARLY_PASS_BYTES_MIN.max(shared.tail_cache_bytes / 2) {
+            if self.packer.is_in_pass() {
+                self.behind_at = Some(now);
+            } else {
+                self.packer.begin_early_pass(shared);
+                (self.behind_at, self.written_bytes) = (Some(now + interval / 2), 0);
+            }
         }
-        if has_writes
+        if written_bytes > 0
             || self.behind_at.is_none()
             || self.packer.is_in_pass()
             || self.packer.needs_pass()

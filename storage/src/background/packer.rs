@@ -4,6 +4,9 @@
 //! their packs to a pack segment, and syncs it. A journal record then replaces the keys of the
 //! entries. Garbage collection ([`crate::background::collector`]) later frees their former places.
 //!
+//! An *early pass* runs between two such passes when much is written. It writes only full packs, so
+//! that no byte is packed twice because of it.
+//!
 //! Packs have segments of their own, so the journal segments of a load of small entries become
 //! entirely dead and need no moves. The packer pauses while the disk is under pressure.
 
@@ -11,7 +14,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::background::pack_batch::{Batch, Stop, visit_log};
+use crate::background::pack_batch::{Batch, Pass, Stop, visit_log};
 use crate::background::pack_segment::PackSegment;
 use crate::background::rewrite::Rewrite;
 use crate::background::slices::Progress;
@@ -60,6 +63,7 @@ enum Phase {
 pub(crate) struct Packer {
     /// The logs that the pass has still to visit.
     pending: VecDeque<Arc<GroupLog>>,
+    pass: Pass,
     /// Bytes of work for the first of them in its current turn.
     turn_bytes: usize,
     /// The version of each log whose end was reached.
@@ -90,9 +94,24 @@ impl Packer {
         groups.retain(|it| !pending.contains(&it.id) && !self.finished.contains_key(&it.id));
         groups.sort_unstable_by_key(|group| group.id);
         self.pending.extend(groups);
-        self.needs_pass = false;
+        (self.pass, self.needs_pass) = (Pass::Regular, false);
         // A pass that is behind may never end.
         shared.index.occupancy().end_deferrals();
+    }
+
+    /// Begins a pass over the logs that have grown by a pack. Does nothing during another pass.
+    pub(crate) fn begin_early_pass(&mut self, shared: &Shared) {
+        if self.is_in_pass() {
+            return;
+        }
+        let mut groups: Vec<_> = (shared.groups.read().unpoisoned().values().cloned()).collect();
+        groups.retain(|group| {
+            let inner = group.lock();
+            let grown = inner.end.saturating_sub(inner.packer_end);
+            grown >= shared.sizes.pack_bytes as u64 && !self.failed.contains(&group.id)
+        });
+        groups.sort_unstable_by_key(|group| group.id);
+        (self.pending, self.pass) = (groups.into(), Pass::Early);
     }
 
     pub(crate) fn is_in_pass(&self) -> bool {
@@ -180,7 +199,13 @@ impl Packer {
                 Err(_) => break,
             };
             self.pending.pop_front();
-            let visited = visit_log(shared, rewrite, limit - work, &mut self.blob_searches);
+            let visited = visit_log(
+                shared,
+                rewrite,
+                self.pass,
+                limit - work,
+                &mut self.blob_searches,
+            );
             let (batch, visit) = match visited {
                 Ok(read) => read,
                 Err(error) => {
@@ -197,6 +222,7 @@ impl Packer {
             work += VISIT_BYTES + visit.work;
             let turn_bytes = std::mem::take(&mut self.turn_bytes) + visit.work;
             match visit.stop {
+                Stop::EndOfLog if self.pass == Pass::Early => self.retry(group.id),
                 Stop::EndOfLog => drop(self.finished.insert(group.id, (group, before))),
                 Stop::EndOfIndex => self.needs_pass = true,
                 Stop::Limit => {

@@ -123,7 +123,7 @@ pub(crate) fn run(shared: &Shared) {
                 "failed to flush the idle index; the next startup will replay more of the journal"
             );
         }
-        packing.schedule(shared, now, synced_bytes > 0);
+        packing.schedule(shared, now, synced_bytes);
         let packs_after = packing.run(shared);
         let next = round(shared, &mut collector);
         if index.occupancy().has_pinned() {

@@ -54,6 +54,7 @@ pub(crate) struct Shared {
     /// Corrupt entries that a background job has met, until the owner takes them.
     pub(crate) corrupt: Mutex<Vec<StorageError>>,
     pub(crate) sizes: Sizes,
+    pub(crate) tail_cache_bytes: u64,
     pub(crate) device: Arc<dyn Device>,
     pub(crate) ballast: Arc<Ballast>,
     /// A second ballast, which only a startup deletes.

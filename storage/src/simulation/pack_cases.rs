@@ -104,6 +104,52 @@ fn interleaved_entries_become_contiguous_and_their_journal_is_freed_without_move
     }
 }
 
+/// Runs a whole early pass.
+fn pack_early(world: &World) {
+    world.process().begin_early_pass();
+    world.settle().unwrap();
+}
+
+#[test]
+fn an_early_pass_writes_only_full_packs() {
+    let unpacked = |range: std::ops::Range<u64>| range.map(|index| (index, index));
+    for count in [3, 4, 5, 7, 8] {
+        let world = interleaved(count, 2_048);
+        pack_early(&world);
+        let full = (0..count / 4).map(|pack| (4 * pack, 4 * pack + 3));
+        let expected: Vec<_> = full.chain(unpacked(count / 4 * 4..count)).collect();
+        assert_eq!(ranges(&world), expected);
+        check_thoroughly(world);
+    }
+}
+
+#[test]
+fn early_passes_write_each_byte_once_and_leave_nothing_to_move() {
+    let mut world = World::new(0, 1 << 30).unwrap();
+    for index in 0..300 {
+        for group in GROUPS {
+            let append = Write::Append(vec![entry(index, 2, 600)]);
+            assert!(world.submit(group, append).unwrap());
+        }
+        world.process().drain().unwrap();
+        if index % 20 == 19 {
+            pack_early(&world);
+        }
+    }
+    let activity = world.process().engine.activity();
+    let packed: u64 = packs(&world)
+        .iter()
+        .map(|it| u64::from(it.place.bytes))
+        .sum();
+    assert_eq!(activity.packed_bytes, GROUPS.len() as u64 * packed);
+    assert!(packed > 280 * 600);
+    assert_eq!(activity.gathered_bytes, 0);
+    // A regular pass packs the rest, although the logs have not grown.
+    world.process().pack().unwrap();
+    assert!(packs(&world).last().unwrap().last >= 296);
+    check_thoroughly(world);
+}
+
 #[test]
 fn the_format_version_rises_with_the_first_pack() {
     let mut world = interleaved(8, 2_000);

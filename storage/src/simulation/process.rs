@@ -162,6 +162,15 @@ impl Process {
         self.packer.lock().unpoisoned().begin_pass(&self.shared);
     }
 
+    /// As [`Process::begin_pass`], for full packs only.
+    pub(super) fn begin_early_pass(&self) {
+        self.shared.housekeeper.start_packing(Duration::ZERO);
+        self.packer
+            .lock()
+            .unpoisoned()
+            .begin_early_pass(&self.shared);
+    }
+
     /// Runs a whole pass of the packer.
     pub(super) fn pack(&self) -> Result<(), StorageError> {
         self.drain()?;
