@@ -460,10 +460,11 @@ impl RaftStateMachine<Types> for OwnedMutexGuard<Driver> {
             keys: parts.unwrap_or_default(),
         };
         let done = Box::new(move |result| drop(done.send(result)));
-        let _writing = self.progress.checkpoints.writing.lock().await;
+        let writing = self.progress.checkpoints.writing.lock().await;
         blocking::submit(&self.log, write, Some(done)).await?;
         synced.await.map_err(io::Error::other)??;
         self.progress.checkpoints.reset(index);
+        drop(writing);
         self.bytes_since_retained = 0;
         self.bytes_since_checkpoint = 0;
         Ok(())
