@@ -1,5 +1,5 @@
-//! Fetches that wait for more records, as in Kafka's purgatory: one waiter for a whole request,
-//! woken when enough bytes are committed over all its partitions.
+//! ShareFetch requests that wait for more records, as in Kafka's purgatory: one waiter for a whole
+//! request, woken when enough bytes are committed over all its partitions.
 //!
 //! Dropping a [`DelayedFetch`] removes its waiter from all partitions.
 
@@ -10,7 +10,7 @@ use super::share::Sharing;
 use super::view::PartitionView;
 use super::waiters::Waiter;
 
-/// A Fetch request that waits at its partitions.
+/// A request that waits at its partitions.
 pub struct DelayedFetch {
     waiter: Arc<Waiter>,
     views: Vec<Arc<PartitionView>>,
@@ -25,12 +25,13 @@ impl DelayedFetch {
         bytes: i64,
     ) -> DelayedFetch {
         let mut wait = DelayedFetch {
-            waiter: Waiter::new(isolation, bytes),
+            waiter: Arc::default(),
             views: Vec::with_capacity(seen.len()),
             shared: Vec::new(),
         };
-        for (view, end_offset) in seen {
-            view.waiters.add(&wait.waiter);
+        wait.waiter.begin_wait(isolation, bytes);
+        for (place, (view, end_offset)) in seen.into_iter().enumerate() {
+            view.waiters.add(&wait.waiter, place);
             // The waiter is registered first, so that no commit is missed.
             if view.end_offset(isolation) != end_offset {
                 wait.waiter.wake();
@@ -43,7 +44,8 @@ impl DelayedFetch {
     /// Also wakes when records of a share group become available again. `releases` is how often that had happened when
     /// there were none.
     pub fn watch_releases(&mut self, sharing: Arc<Sharing>, releases: u64) {
-        sharing.waiters.add(&self.waiter);
+        let place = self.views.len() + self.shared.len();
+        sharing.waiters.add(&self.waiter, place);
         if sharing.releases() != releases {
             self.waiter.wake();
         }

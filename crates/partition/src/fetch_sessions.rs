@@ -3,279 +3,213 @@
 //!
 //! Owned by [`super::Partitions`]. The numbers of sessions and of their partitions are bounded. A
 //! client that gets no session lists all partitions in every fetch.
+//!
+//! A request has exclusive use of its session until it ends. Sessions share only the lock of their
+//! shard, for one lookup.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
-use drave_base::limits::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_MAX};
-use drave_protocol::fetch::{FetchPartition, FetchRequest};
+use drave_protocol::fetch::FetchRequest;
 use drave_protocol::wire::TopicRef;
 use drave_storage::Unpoisoned;
 use kafka_protocol::ResponseError;
+use tokio::sync::{Mutex as SessionLock, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::view::Offsets;
+use super::fetch_context::FetchContext;
 
 /// A session that has been idle for this long can be replaced by a new one.
 const IDLE_MIN: Duration = Duration::from_secs(120);
+const SHARDS: usize = 16;
 
 const NO_SESSION: i32 = 0;
 const EPOCH_INITIAL: i32 = 0;
 const EPOCH_FINAL: i32 = -1;
 
-/// A partition to fetch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SessionPartition {
-    /// The topic as the request identifies it.
-    pub topic: TopicRef,
-    /// The partition's fetch parameters.
-    pub partition: FetchPartition,
-    /// Offsets in the last response of this session. The partition is left out of responses while
-    /// they stay the same and there are no records.
-    pub last_sent: Option<Offsets>,
-}
-
-/// The partitions of one request, as Kafka's `FetchContext`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchContext {
-    /// 0 without a session.
-    pub session_id: i32,
-    /// The partitions to read, including those that an incremental request omits.
-    pub partitions: Vec<SessionPartition>,
-    /// Where to begin reading, so that no partition starves.
-    pub first: usize,
-    /// Epoch of the request within its session.
-    epoch: i32,
-}
-
 struct Session {
     /// Epoch expected of the next request.
     epoch: i32,
+    /// Whether the requests identify topics by id.
+    has_topic_ids: bool,
+    context: FetchContext,
+    _slot: OwnedSemaphorePermit,
+    /// One permit for each place of the context.
+    places: OwnedSemaphorePermit,
+}
+
+struct Cached {
     used: Instant,
-    partitions: Vec<SessionPartition>,
-    places: HashMap<(TopicRef, i32), usize>,
-    first: usize,
+    session: Arc<SessionLock<Session>>,
 }
 
-impl Session {
-    fn new() -> Session {
-        Session {
-            epoch: EPOCH_INITIAL + 1,
-            used: Instant::now(),
-            partitions: Vec::new(),
-            places: HashMap::new(),
-            first: 0,
-        }
-    }
-
-    fn update(&mut self, request: &FetchRequest) {
-        for mut partition in all_of(request) {
-            let key = (partition.topic.clone(), partition.partition.index);
-            match self.places.get(&key) {
-                Some(place) => self.partitions[*place].partition = partition.partition,
-                None => {
-                    partition.topic = partition.topic.without_frame();
-                    let key = (partition.topic.clone(), partition.partition.index);
-                    self.places.insert(key, self.partitions.len());
-                    self.partitions.push(partition);
-                }
-            }
-        }
-        let forgotten: Vec<(TopicRef, i32)> = request
-            .forgotten_topics
-            .iter()
-            .flat_map(|gone| {
-                gone.partitions
-                    .iter()
-                    .map(|index| (gone.topic.clone(), *index))
-            })
-            .filter(|key| self.places.contains_key(key))
-            .collect();
-        if forgotten.is_empty() {
-            return;
-        }
-        for key in &forgotten {
-            self.places.remove(key);
-        }
-        let places = &self.places;
-        self.partitions.retain(|partition| {
-            places.contains_key(&(partition.topic.clone(), partition.partition.index))
-        });
-        for (place, partition) in self.partitions.iter().enumerate() {
-            self.places
-                .insert((partition.topic.clone(), partition.partition.index), place);
-        }
-        self.first = 0;
-    }
-
-    fn context(&self, session_id: i32, epoch: i32) -> FetchContext {
-        FetchContext {
-            session_id,
-            partitions: self.partitions.clone(),
-            first: self.first,
-            epoch,
-        }
-    }
+/// A request in progress.
+pub struct OpenFetch {
+    session_id: i32,
+    is_full: bool,
+    partitions: Source,
 }
 
-fn all_of(request: &FetchRequest) -> impl Iterator<Item = SessionPartition> + '_ {
-    request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| SessionPartition {
-            topic: topic.topic.clone(),
-            partition: partition.clone(),
-            last_sent: None,
-        })
-    })
+enum Source {
+    Session(OwnedMutexGuard<Session>),
+    Request(Box<FetchContext>),
+}
+
+impl OpenFetch {
+    /// The id of the request's session, if it has one.
+    pub fn session_id(&self) -> Option<i32> {
+        Some(self.session_id).filter(|id| *id != NO_SESSION)
+    }
+
+    /// The partitions to read, including those that an incremental request omits.
+    pub fn context(&mut self) -> &mut FetchContext {
+        match &mut self.partitions {
+            Source::Session(session) => &mut session.context,
+            Source::Request(context) => context,
+        }
+    }
 }
 
 /// The sessions of all clients of this broker.
-#[derive(Default)]
-pub struct FetchSessions(Mutex<HashMap<i32, Session>>);
+pub struct FetchSessions {
+    shards: [Mutex<HashMap<i32, Cached>>; SHARDS],
+    free_slots: Arc<Semaphore>,
+    free_places: Arc<Semaphore>,
+}
+
+fn try_take(free: &Arc<Semaphore>, count: usize) -> Option<OwnedSemaphorePermit> {
+    let count = u32::try_from(count).ok()?;
+    Arc::clone(free).try_acquire_many_owned(count).ok()
+}
+
+/// Whether the request identifies topics by id; `None` without topics.
+fn has_topic_ids(request: &FetchRequest) -> Option<bool> {
+    let first = request.topics.first()?;
+    Some(matches!(first.topic, TopicRef::Id(_)))
+}
 
 impl FetchSessions {
-    fn lock(&self) -> MutexGuard<'_, HashMap<i32, Session>> {
-        self.0.lock().unpoisoned()
+    /// `partitions_max` limits the sum over all sessions.
+    pub(crate) fn new(sessions_max: usize, partitions_max: usize) -> FetchSessions {
+        let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
+        FetchSessions {
+            shards: Default::default(),
+            free_slots: permits(sessions_max),
+            free_places: permits(partitions_max),
+        }
     }
 
-    /// Returns the partitions that `request` reads, according to its session.
-    pub fn open(&self, request: &FetchRequest) -> Result<FetchContext, ResponseError> {
-        let mut sessions = self.lock();
-        if matches!(request.session_epoch, EPOCH_INITIAL | EPOCH_FINAL) {
-            sessions.remove(&request.session_id);
-            let partitions: Vec<SessionPartition> = all_of(request).collect();
-            let wants_session = request.session_epoch == EPOCH_INITIAL && !partitions.is_empty();
-            if !wants_session || !make_room(&mut sessions, partitions.len()) {
-                let session_id = NO_SESSION;
-                return Ok(FetchContext {
-                    session_id,
-                    partitions,
-                    first: 0,
-                    epoch: EPOCH_FINAL,
-                });
-            }
-            let session_id = unused_id(&sessions);
-            let mut session = Session::new();
-            session.update(request);
-            let context = session.context(session_id, EPOCH_INITIAL);
-            sessions.insert(session_id, session);
-            return Ok(context);
+    fn shard(&self, id: i32) -> MutexGuard<'_, HashMap<i32, Cached>> {
+        let shard = &self.shards[id.unsigned_abs() as usize % SHARDS];
+        shard.lock().unpoisoned()
+    }
+
+    /// Begins a request, according to its session.
+    pub fn open(&self, request: &FetchRequest) -> Result<OpenFetch, ResponseError> {
+        if !matches!(request.session_epoch, EPOCH_INITIAL | EPOCH_FINAL) {
+            return self.resume(request);
         }
-        let held: usize = sessions
-            .values()
-            .map(|session| session.partitions.len())
-            .sum();
-        let session = sessions
-            .get_mut(&request.session_id)
-            .ok_or(ResponseError::FetchSessionIdNotFound)?;
-        if session.epoch != request.session_epoch {
-            return Err(ResponseError::InvalidFetchSessionEpoch);
+        self.close(request.session_id);
+        Ok(self.create(request).unwrap_or_else(|| OpenFetch {
+            session_id: NO_SESSION,
+            is_full: true,
+            partitions: Source::Request(Box::new(FetchContext::without_session(request))),
+        }))
+    }
+
+    /// Returns `None` if the client wants no session, or if there is no capacity for it.
+    fn create(&self, request: &FetchRequest) -> Option<OpenFetch> {
+        let count = request.topics.iter().map(|it| it.partitions.len()).sum();
+        if request.session_epoch != EPOCH_INITIAL || count == 0 {
+            return None;
         }
-        if by_id(session.partitions.iter().map(|partition| &partition.topic))
-            .zip(by_id(request.topics.iter().map(|topic| &topic.topic)))
-            .is_some_and(|(before, now)| before != now)
-        {
+        let id = ((Uuid::new_v4().as_u128() & i32::MAX as u128) as i32).max(1);
+        let reserve = || try_take(&self.free_slots, 1).zip(try_take(&self.free_places, count));
+        let (slot, places) = reserve().or_else(|| {
+            // One shard per attempt bounds the work. The client tries again with its next fetch.
+            self.evict_idle(id);
+            reserve()
+        })?;
+        let mut context = FetchContext::default();
+        context.begin(request);
+        let session = Arc::new(SessionLock::new(Session {
+            epoch: EPOCH_INITIAL + 1,
+            has_topic_ids: has_topic_ids(request)?,
+            context,
+            _slot: slot,
+            places,
+        }));
+        let locked = Arc::clone(&session).try_lock_owned().ok()?;
+        let mut shard = self.shard(id);
+        if shard.contains_key(&id) {
+            return None;
+        }
+        let used = Instant::now();
+        shard.insert(id, Cached { used, session });
+        Some(OpenFetch {
+            session_id: id,
+            is_full: true,
+            partitions: Source::Session(locked),
+        })
+    }
+
+    fn resume(&self, request: &FetchRequest) -> Result<OpenFetch, ResponseError> {
+        let (id, now) = (request.session_id, Instant::now());
+        let session = self.shard(id).get_mut(&id).map(|cached| {
+            cached.used = now;
+            Arc::clone(&cached.session)
+        });
+        let session = session.ok_or(ResponseError::FetchSessionIdNotFound)?;
+        // A client advances the epoch only after a response, so none is valid during a request.
+        let mut session = (session.try_lock_owned().ok())
+            .filter(|session| session.epoch == request.session_epoch)
+            .ok_or(ResponseError::InvalidFetchSessionEpoch)?;
+        if has_topic_ids(request).is_some_and(|now| now != session.has_topic_ids) {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
-        let added: usize = request
-            .topics
-            .iter()
-            .map(|topic| topic.partitions.len())
-            .sum();
-        if held + added > FETCH_SESSION_PARTITIONS_MAX {
-            sessions.remove(&request.session_id);
-            return Err(ResponseError::FetchSessionIdNotFound);
+        session.context.begin(request);
+        let added = (session.context.capacity()).saturating_sub(session.places.num_permits());
+        if added > 0 {
+            let Some(places) = try_take(&self.free_places, added) else {
+                self.close(id);
+                return Err(ResponseError::FetchSessionIdNotFound);
+            };
+            session.places.merge(places);
         }
-        session.update(request);
-        session.used = Instant::now();
-        session.epoch = if session.epoch == i32::MAX {
-            1
-        } else {
-            session.epoch + 1
-        };
-        Ok(session.context(request.session_id, request.session_epoch))
+        session.epoch = session.epoch.checked_add(1).unwrap_or(1);
+        Ok(OpenFetch {
+            session_id: id,
+            is_full: false,
+            partitions: Source::Session(session),
+        })
     }
 
-    /// Stores the offsets that a response has of the partitions at these places, and where the next
-    /// request begins reading.
-    pub fn record_response(
-        &self,
-        context: &FetchContext,
-        sent: &[(usize, Option<Offsets>)],
-        first: usize,
-    ) {
-        if context.session_id == NO_SESSION {
-            return;
+    fn close(&self, id: i32) {
+        if id != NO_SESSION {
+            let removed = self.shard(id).remove(&id);
+            // Outside the lock, because it visits all partitions of the session.
+            drop(removed);
         }
-        let mut sessions = self.lock();
-        let Some(session) = sessions.get_mut(&context.session_id) else {
-            return;
-        };
-        let next = if context.epoch == i32::MAX {
-            1
-        } else {
-            context.epoch + 1
-        };
-        if session.epoch != next || session.partitions.len() != context.partitions.len() {
-            return;
-        }
-        for (place, last_sent) in sent {
-            session.partitions[*place].last_sent = *last_sent;
-        }
-        session.first = first;
     }
 
-    /// The session that a response without partitions names. A new one ends: its client will name all partitions again.
-    pub fn skip_response(&self, context: &FetchContext) -> i32 {
-        if context.epoch == EPOCH_INITIAL {
-            self.lock().remove(&context.session_id);
+    /// Closes the idle sessions in the shard of `id`.
+    fn evict_idle(&self, id: i32) {
+        let now = Instant::now();
+        let is_idle = |_: &i32, cached: &mut Cached| now >= cached.used + IDLE_MIN;
+        let removed: Vec<_> = self.shard(id).extract_if(is_idle).collect();
+        drop(removed);
+    }
+
+    /// Ends a request whose response has no partitions, and returns the session id for it. A new
+    /// session is closed, so that its client lists all partitions again.
+    pub fn skip_response(&self, fetch: OpenFetch) -> i32 {
+        if fetch.is_full {
+            self.close(fetch.session_id);
             return NO_SESSION;
         }
-        context.session_id
-    }
-
-    /// Number of cached sessions.
-    #[cfg(test)]
-    pub fn len(&self) -> usize {
-        self.lock().len()
-    }
-
-    /// Whether no session is cached.
-    #[cfg(test)]
-    pub fn is_empty(&self) -> bool {
-        self.lock().is_empty()
-    }
-}
-
-/// Whether the first topic is named by id; `None` without topics.
-fn by_id<'a>(mut topics: impl Iterator<Item = &'a TopicRef>) -> Option<bool> {
-    topics.next().map(|topic| matches!(topic, TopicRef::Id(_)))
-}
-
-fn make_room(sessions: &mut HashMap<i32, Session>, partitions: usize) -> bool {
-    let held: usize = sessions
-        .values()
-        .map(|session| session.partitions.len())
-        .sum();
-    if sessions.len() < FETCH_SESSIONS_MAX && held + partitions <= FETCH_SESSION_PARTITIONS_MAX {
-        return true;
-    }
-    let oldest = sessions.iter().min_by_key(|(_, session)| session.used);
-    match oldest.map(|(id, session)| (*id, session.used.elapsed(), session.partitions.len())) {
-        Some((id, idle, freed)) if idle >= IDLE_MIN => {
-            sessions.remove(&id);
-            held - freed + partitions <= FETCH_SESSION_PARTITIONS_MAX
-        }
-        _ => false,
-    }
-}
-
-fn unused_id(sessions: &HashMap<i32, Session>) -> i32 {
-    loop {
-        let id = (Uuid::new_v4().as_u128() & i32::MAX as u128) as i32;
-        if id != NO_SESSION && !sessions.contains_key(&id) {
-            return id;
-        }
+        fetch.session_id
     }
 }
 
@@ -284,7 +218,7 @@ mod tests {
     use kafka_protocol::protocol::StrBytes;
 
     use super::*;
-    use drave_protocol::fetch::{FetchTopic, ForgottenTopic};
+    use drave_protocol::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
 
     fn name(name: &str) -> TopicRef {
         TopicRef::Name(StrBytes::from_string(name.to_owned()))
@@ -316,120 +250,124 @@ mod tests {
         }
     }
 
-    fn read(context: &FetchContext) -> Vec<(TopicRef, i32, i64)> {
-        let partitions = context.partitions.iter();
-        partitions
-            .map(|a| (a.topic.clone(), a.partition.index, a.partition.fetch_offset))
-            .collect()
+    /// Runs a request. Returns its session id, and the partitions that it reads.
+    fn run(sessions: &FetchSessions, request: &FetchRequest) -> (i32, Vec<(TopicRef, i32, i64)>) {
+        let mut fetch = sessions.open(request).expect("served");
+        let all = fetch.context().all();
+        let all = all.map(|it| {
+            (
+                it.topic.clone(),
+                it.partition.index,
+                it.partition.fetch_offset,
+            )
+        });
+        let all = all.collect();
+        (fetch.session_id, all)
+    }
+
+    fn with_session(sessions_max: usize, partitions_max: usize) -> (FetchSessions, i32) {
+        let sessions = FetchSessions::new(sessions_max, partitions_max);
+        let (id, _) = run(&sessions, &request(0, 0, &[("a", 0, 5)]));
+        assert_ne!(id, NO_SESSION);
+        (sessions, id)
+    }
+
+    fn forgetting(mut request: FetchRequest, topic: &str, index: i32) -> FetchRequest {
+        request.forgotten_topics.push(ForgottenTopic {
+            topic: name(topic),
+            partitions: vec![index],
+        });
+        request
     }
 
     #[test]
     fn a_session_remembers_partitions_that_are_not_named_again() {
-        let sessions = FetchSessions::default();
-        let opened = sessions
-            .open(&request(0, 0, &[("a", 0, 5), ("b", 1, 6)]))
-            .expect("opened");
-        assert_ne!(opened.session_id, 0);
-        let next = request(opened.session_id, 1, &[("b", 1, 9), ("c", 0, 1)]);
-        let next = sessions.open(&next).expect("in session");
+        let (sessions, id) = with_session(1, 3);
+        run(&sessions, &request(id, 1, &[("b", 1, 6)]));
+        let (_, read) = run(&sessions, &request(id, 2, &[("b", 1, 9), ("c", 0, 1)]));
         assert_eq!(
-            read(&next),
+            read,
             [(name("a"), 0, 5), (name("b"), 1, 9), (name("c"), 0, 1)]
         );
-        let mut last = request(opened.session_id, 2, &[]);
-        last.forgotten_topics = vec![ForgottenTopic {
-            topic: name("a"),
-            partitions: vec![0],
-        }];
-        let last = sessions.open(&last).expect("in session");
-        assert_eq!(read(&last), [(name("b"), 1, 9), (name("c"), 0, 1)]);
+        let (_, read) = run(&sessions, &forgetting(request(id, 3, &[]), "a", 0));
+        assert_eq!(read, [(name("b"), 1, 9), (name("c"), 0, 1)]);
+        let (_, read) = run(&sessions, &request(id, 4, &[("d", 0, 2)]));
+        assert_eq!(
+            read,
+            [(name("d"), 0, 2), (name("b"), 1, 9), (name("c"), 0, 1)]
+        );
     }
 
     #[test]
     fn a_session_keeps_no_slice_of_the_request() {
-        let sessions = FetchSessions::default();
         let request = request(0, 0, &[("a", 0, 5)]);
-        let opened = sessions.open(&request).expect("opened");
+        let (_, read) = run(&FetchSessions::new(1, 1), &request);
         let at = |topic: &TopicRef| match topic {
             TopicRef::Name(name) => name.as_ptr(),
             TopicRef::Id(_) => panic!("requested by name"),
         };
-        assert_ne!(
-            at(&opened.partitions[0].topic),
-            at(&request.topics[0].topic)
-        );
+        assert_ne!(at(&read[0].0), at(&request.topics[0].topic));
     }
 
     #[test]
-    fn sent_offsets_are_remembered_and_an_old_epoch_is_refused() {
-        let sessions = FetchSessions::default();
-        let opened = sessions
-            .open(&request(0, 0, &[("a", 0, 5)]))
-            .expect("opened");
-        let sent = Offsets {
-            log_start_offset: 0,
-            last_stable_offset: 6,
-            high_watermark: 7,
-        };
-        sessions.record_response(&opened, &[(0, Some(sent))], 0);
-        let next = request(opened.session_id, 1, &[]);
-        assert_eq!(
-            sessions.open(&next).expect("in session").partitions[0].last_sent,
-            Some(sent)
-        );
-        assert_eq!(
-            sessions.open(&next),
-            Err(ResponseError::InvalidFetchSessionEpoch)
-        );
-        let unknown = request(opened.session_id ^ 1, 1, &[]);
-        assert_eq!(
-            sessions.open(&unknown),
-            Err(ResponseError::FetchSessionIdNotFound)
-        );
+    fn an_old_epoch_and_a_concurrent_request_are_refused() {
+        let (sessions, id) = with_session(1, 1);
+        let error = |id, epoch| sessions.open(&request(id, epoch, &[])).err();
+        let running = sessions.open(&request(id, 1, &[])).expect("in session");
+        assert_eq!(error(id, 2), Some(ResponseError::InvalidFetchSessionEpoch));
+        drop(running);
+        assert_eq!(error(id, 1), Some(ResponseError::InvalidFetchSessionEpoch));
+        for unknown in [id ^ 1, i32::MIN] {
+            assert_eq!(
+                error(unknown, 1),
+                Some(ResponseError::FetchSessionIdNotFound)
+            );
+        }
+        assert_eq!(error(id, 2), None);
     }
 
     #[test]
     fn the_final_epoch_ends_a_session_and_reads_what_it_says() {
-        let sessions = FetchSessions::default();
-        let opened = sessions
-            .open(&request(0, 0, &[("a", 0, 5)]))
-            .expect("opened");
-        let last = request(opened.session_id, -1, &[("a", 0, 6)]);
-        let last = sessions.open(&last).expect("sessionless");
-        assert_eq!((last.session_id, read(&last)), (0, vec![(name("a"), 0, 6)]));
-        assert!(sessions.is_empty());
+        let (sessions, id) = with_session(1, 1);
+        let last = run(&sessions, &request(id, -1, &[("a", 0, 6)]));
+        assert_eq!(last, (NO_SESSION, vec![(name("a"), 0, 6)]));
+        assert_eq!(sessions.free_slots.available_permits(), 1);
+        assert_eq!(sessions.free_places.available_permits(), 1);
     }
 
     #[test]
     fn topics_are_named_one_way_within_a_session() {
-        let sessions = FetchSessions::default();
-        let opened = sessions
-            .open(&request(0, 0, &[("a", 0, 5)]))
-            .expect("opened");
-        let mut next = request(opened.session_id, 1, &[("a", 0, 6)]);
+        let (sessions, id) = with_session(1, 1);
+        let mut next = request(id, 1, &[("a", 0, 6)]);
         next.topics[0].topic = TopicRef::Id(Uuid::from_u128(1));
-        assert_eq!(
-            sessions.open(&next),
-            Err(ResponseError::FetchSessionTopicIdError)
-        );
+        let error = sessions.open(&next).err();
+        assert_eq!(error, Some(ResponseError::FetchSessionTopicIdError));
     }
 
     #[test]
-    fn a_client_without_room_for_a_session_is_served_without_one() {
-        let sessions = FetchSessions::default();
-        for _ in 0..FETCH_SESSIONS_MAX {
-            assert_ne!(
-                sessions
-                    .open(&request(0, 0, &[("a", 0, 5)]))
-                    .expect("opened")
-                    .session_id,
-                0
-            );
+    fn a_client_is_served_without_a_session_beyond_either_limit() {
+        for (sessions_max, partitions_max) in [(1, 2), (2, 1)] {
+            let (sessions, _) = with_session(sessions_max, partitions_max);
+            let served = run(&sessions, &request(0, 0, &[("b", 0, 5)]));
+            assert_eq!(served, (NO_SESSION, vec![(name("b"), 0, 5)]));
         }
-        let refused = sessions
-            .open(&request(0, 0, &[("a", 0, 5)]))
-            .expect("served");
-        assert_eq!((refused.session_id, refused.partitions.len()), (0, 1));
-        assert_eq!(sessions.len(), FETCH_SESSIONS_MAX);
+    }
+
+    #[test]
+    fn a_session_that_outgrows_the_limit_is_closed() {
+        let (sessions, id) = with_session(1, 1);
+        let error = sessions.open(&request(id, 1, &[("b", 0, 5)])).err();
+        assert_eq!(error, Some(ResponseError::FetchSessionIdNotFound));
+        assert_eq!(sessions.free_places.available_permits(), 1);
+    }
+
+    #[test]
+    fn only_idle_sessions_are_evicted() {
+        let (sessions, id) = with_session(1, 1);
+        sessions.evict_idle(id);
+        assert_eq!(sessions.free_slots.available_permits(), 0);
+        sessions.shard(id).get_mut(&id).expect("cached").used -= IDLE_MIN;
+        sessions.evict_idle(id);
+        assert_eq!(sessions.free_slots.available_permits(), 1);
     }
 }

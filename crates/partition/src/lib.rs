@@ -2,7 +2,7 @@
 //!
 //! [`Partitions`] owns every replica on this broker. Produce pushes batches into a partition's
 //! [`append::Appender`]. When the entry is committed, the [`machine`] assigns the offsets and
-//! publishes them in the [`view`]. Fetch reads the [`log`], and waits as a [`delayed_fetch`].
+//! publishes them in the [`view`]. Fetch reads the [`log`], and waits in its [`fetch_context`].
 //! Except for fetch and share sessions, this crate does not depend on Kafka's request types.
 //!
 //! The crate also enforces retention, runs log [`compaction`], and keeps the state of idempotent
@@ -24,6 +24,7 @@ mod corpus;
 pub mod delayed_fetch;
 pub mod disk;
 pub mod fetch_budget;
+pub mod fetch_context;
 pub mod fetch_sessions;
 pub mod follower_fetch;
 #[cfg(test)]
@@ -69,7 +70,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use drave_base::limits::STORE_READS_MAX;
+use drave_base::limits::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_MAX, STORE_READS_MAX};
 use drave_base::planted_bugs;
 use drave_config::Config;
 use drave_config::memory::Memory;
@@ -338,7 +339,7 @@ impl Partitions {
             clock: raft.clock(),
             disk,
             peers: raft.watch_peers(),
-            fetch_sessions: FetchSessions::default(),
+            fetch_sessions: FetchSessions::new(FETCH_SESSIONS_MAX, FETCH_SESSION_PARTITIONS_MAX),
             refused_batches: Default::default(),
             dead_letters: DeadLetterCounts::default(),
             fetch_budget: FetchBudget::new(memory.fetched),

@@ -2,7 +2,8 @@
 //! Followers report their clients to the leader.
 
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use drave_base::limits::PARTITION_READERS_MAX;
@@ -13,40 +14,87 @@ use drave_storage::Unpoisoned;
 #[derive(Debug, Default)]
 pub struct Readers(Mutex<Vec<Seen>>);
 
+/// The time of a fetch session's last request, shared with the partitions that the request skips.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LastFetch(Arc<AtomicI64>);
+
+impl LastFetch {
+    pub(crate) fn set(&self, now_ms: i64) {
+        self.0.store(now_ms, Ordering::Relaxed);
+    }
+}
+
 #[derive(Debug)]
 struct Seen {
     client_id: String,
     host: IpAddr,
-    at_ms: i64,
+    noted_ms: i64,
+    session: Option<LastFetch>,
 }
 
-impl Readers {
-    /// Notes a Fetch request. Beyond [`PARTITION_READERS_MAX`] clients, the one that has been silent longest is forgotten.
-    pub fn note(&self, client_id: &str, host: IpAddr, now_ms: i64) {
-        let mut seen = self.0.lock().unpoisoned();
-        let known = |known: &&mut Seen| known.host == host && known.client_id == client_id;
-        if let Some(known) = seen.iter_mut().find(known) {
-            known.at_ms = known.at_ms.max(now_ms);
-            return;
-        }
-        if seen.len() >= PARTITION_READERS_MAX {
-            let positions = 0..seen.len();
-            if let Some(oldest) = positions.min_by_key(|position| seen[*position].at_ms) {
-                seen.swap_remove(oldest);
-            }
+impl Seen {
+    fn at_ms(&self) -> i64 {
+        let session = self.session.as_ref();
+        session.map_or(self.noted_ms, |it| {
+            it.0.load(Ordering::Relaxed).max(self.noted_ms)
+        })
+    }
+
+    fn follows(&self, session: &LastFetch) -> bool {
+        (self.session.as_ref()).is_some_and(|it| Arc::ptr_eq(&it.0, &session.0))
+    }
+}
+
+/// Notes a fetch. Beyond [`PARTITION_READERS_MAX`] clients, the least recent one is forgotten.
+fn note<'a>(seen: &'a mut Vec<Seen>, client_id: &str, host: IpAddr, now_ms: i64) -> &'a mut Seen {
+    let is_client = |known: &Seen| known.host == host && known.client_id == client_id;
+    let position = seen.iter().position(is_client).unwrap_or_else(|| {
+        if seen.len() >= PARTITION_READERS_MAX
+            && let Some(oldest) = (0..seen.len()).min_by_key(|position| seen[*position].at_ms())
+        {
+            seen.swap_remove(oldest);
         }
         seen.push(Seen {
             client_id: client_id.to_owned(),
             host,
-            at_ms: now_ms,
+            noted_ms: now_ms,
+            session: None,
         });
+        seen.len() - 1
+    });
+    let known = &mut seen[position];
+    known.noted_ms = known.noted_ms.max(now_ms);
+    known
+}
+
+impl Readers {
+    /// Notes a Fetch request.
+    pub fn note(&self, client_id: &str, host: IpAddr, now_ms: i64) {
+        note(&mut self.0.lock().unpoisoned(), client_id, host, now_ms);
+    }
+
+    /// Notes a Fetch request, and all later requests of its session.
+    pub(crate) fn follow(&self, client_id: &str, host: IpAddr, now_ms: i64, session: &LastFetch) {
+        let mut seen = self.0.lock().unpoisoned();
+        let known = note(&mut seen, client_id, host, now_ms);
+        if !known.follows(session) {
+            known.session = Some(session.clone());
+        }
+    }
+
+    /// Ignores the later requests of a session that has removed this partition.
+    pub(crate) fn unfollow(&self, session: &LastFetch) {
+        let mut seen = self.0.lock().unpoisoned();
+        for known in seen.iter_mut().filter(|it| it.follows(session)) {
+            (known.noted_ms, known.session) = (known.at_ms(), None);
+        }
     }
 
     /// The clients that have fetched within `period`, with the milliseconds since then.
     pub(crate) fn within(&self, period: Duration, now_ms: i64) -> Vec<(String, IpAddr, i64)> {
         let seen = self.0.lock().unpoisoned();
         let recent = seen.iter().filter_map(|seen| {
-            let ms_ago = now_ms.saturating_sub(seen.at_ms).max(0);
+            let ms_ago = now_ms.saturating_sub(seen.at_ms()).max(0);
             (ms_ago <= period.as_millis() as i64)
                 .then(|| (seen.client_id.clone(), seen.host, ms_ago))
         });
@@ -59,7 +107,7 @@ impl Readers {
         let readers = seen.iter().map(|seen| Reader {
             client_id: seen.client_id.clone(),
             host: seen.host.to_string(),
-            fetched_ms_ago: now_ms.saturating_sub(seen.at_ms).max(0),
+            fetched_ms_ago: now_ms.saturating_sub(seen.at_ms()).max(0),
         });
         readers.collect()
     }

@@ -2,6 +2,9 @@
 //!
 //! The state machine is the only writer. It takes the lock once per entry and a reader takes it for
 //! one lookup, so waits are short.
+//!
+//! Every change of the published offsets must notify the waiters afterwards, because fetch sessions
+//! do not read a partition again until then.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -85,7 +88,7 @@ pub struct PartitionView {
     local_start_offset: AtomicI64,
     /// Committed entries that readers don't see yet.
     pub(crate) withheld: HeldEntries,
-    /// Fetches that wait for records.
+    /// The fetches and fetch sessions that watch this partition.
     pub waiters: Waiters,
 }
 
@@ -185,9 +188,11 @@ impl PartitionView {
         self.publish_starts(shared);
     }
 
+    /// The last step of publishing offsets.
     fn publish_starts(&self, shared: &Shared) {
         (self.log_start_offset).store(shared.log_start_offset(), Ordering::SeqCst);
         (self.local_start_offset).store(shared.log.start_offset(), Ordering::SeqCst);
+        self.waiters.mark_changed();
     }
 
     /// Withholds what is committed from `offset` on, for as long as this replica leads `term` and too few replicas have it.
@@ -213,6 +218,7 @@ impl PartitionView {
             let offset = offset.max(shared.log.start_offset());
             (self.high_watermark).store(offset, Ordering::SeqCst);
             (self.last_stable_offset).fetch_min(offset, Ordering::SeqCst);
+            self.waiters.mark_changed();
         }
     }
 

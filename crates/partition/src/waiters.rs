@@ -1,6 +1,14 @@
-//! The delayed fetches that wait on one partition.
+//! Notifies fetches of changes to their partitions.
+//!
+//! A [`Waiter`] belongs to a request or to a fetch session, which identifies each of its partitions
+//! by a *place*. A change marks the place, and wakes a waiting fetch once it has enough bytes.
+//!
+//! A change also ends the registration, unless the fetch keeps waiting. An abandoned session
+//! therefore costs a partition one notification. A registration never ends without a mark.
+//!
+//! The lock of a partition's [`Waiters`] is taken before that of a [`Waiter`].
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drave_storage::Unpoisoned;
@@ -17,80 +25,215 @@ pub(crate) struct NewBytes {
     pub stable: i64,
 }
 
-/// A waiting fetch.
-#[derive(Debug)]
+impl NewBytes {
+    const ENOUGH: NewBytes = NewBytes {
+        committed: i64::MAX,
+        stable: i64::MAX,
+    };
+}
+
+/// The number of notifications of a partition so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Revision(u64);
+
+/// Collects the changes to the partitions of a fetch.
+#[derive(Debug, Default)]
 pub struct Waiter {
-    isolation: Isolation,
-    bytes_missing: AtomicI64,
+    state: Mutex<State>,
     woken: Notify,
 }
 
-impl Waiter {
-    /// Waits for this many bytes.
-    pub(crate) fn new(isolation: Isolation, bytes: i64) -> Arc<Waiter> {
-        Arc::new(Waiter {
-            isolation,
-            bytes_missing: AtomicI64::new(bytes.max(1)),
-            woken: Notify::new(),
-        })
-    }
+#[derive(Debug, Default)]
+struct State {
+    /// The isolation level of the waiting fetch, and the bytes that it lacks.
+    missing: Option<(Isolation, i64)>,
+    places: Vec<Place>,
+    /// The places with `is_changed`.
+    changed: Vec<usize>,
+}
 
-    pub(crate) async fn woken(&self) {
-        self.woken.notified().await;
-    }
+#[derive(Clone, Copy, Debug, Default)]
+struct Place {
+    is_registered: bool,
+    is_changed: bool,
+}
 
-    fn notify(&self, new: NewBytes) -> bool {
-        let bytes = match self.isolation {
-            Isolation::ReadUncommitted => new.committed,
-            Isolation::ReadCommitted => new.stable,
-        };
-        let enough = self.bytes_missing.fetch_sub(bytes, Ordering::AcqRel) <= bytes;
-        if enough {
-            self.woken.notify_one();
+impl State {
+    fn place(&mut self, place: usize) -> &mut Place {
+        if place >= self.places.len() {
+            self.places.resize(place + 1, Place::default());
         }
-        enough
+        &mut self.places[place]
+    }
+
+    fn mark(&mut self, place: usize) {
+        if !std::mem::replace(&mut self.place(place).is_changed, true) {
+            self.changed.push(place);
+        }
+    }
+}
+
+impl Waiter {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unpoisoned()
+    }
+
+    /// Begins to wait for `bytes` more in all partitions, unless a place is marked already.
+    pub(crate) fn begin_wait(&self, isolation: Isolation, bytes: i64) {
+        let mut state = self.lock();
+        state.missing = state
+            .changed
+            .is_empty()
+            .then_some((isolation, bytes.max(1)));
     }
 
     pub(crate) fn wake(&self) {
-        self.bytes_missing.store(0, Ordering::Release);
+        self.lock().missing = None;
         self.woken.notify_one();
+    }
+
+    /// Returns when the wait has ended.
+    pub(crate) async fn woken(&self) {
+        // A notification can be left over from an earlier wait.
+        while self.lock().missing.is_some() {
+            self.woken.notified().await;
+        }
+    }
+
+    /// Ends a wait, and moves the marked places to `places`.
+    pub(crate) fn take_changed(&self, places: &mut Vec<usize>) {
+        let state = &mut *self.lock();
+        state.missing = None;
+        for place in &state.changed {
+            state.places[*place].is_changed = false;
+        }
+        places.append(&mut state.changed);
+    }
+
+    pub(crate) fn mark(&self, place: usize) {
+        self.lock().mark(place);
+    }
+
+    /// Marks a place whose registration has ended.
+    pub(crate) fn unregistered(&self, place: usize) {
+        let mut state = self.lock();
+        state.mark(place);
+        state.places[place].is_registered = false;
+    }
+
+    /// Returns whether the place stays registered.
+    fn notify(&self, place: usize, new: NewBytes) -> bool {
+        let mut state = self.lock();
+        state.mark(place);
+        let was_waiting = state.missing.is_some();
+        state.missing = state.missing.and_then(|(isolation, missing)| {
+            let bytes = match isolation {
+                Isolation::ReadUncommitted => new.committed,
+                Isolation::ReadCommitted => new.stable,
+            };
+            (bytes < missing).then(|| (isolation, missing - bytes))
+        });
+        let is_waiting = state.missing.is_some();
+        state.places[place].is_registered = is_waiting;
+        drop(state);
+        if was_waiting && !is_waiting {
+            self.woken.notify_one();
+        }
+        is_waiting
     }
 }
 
 /// The waiters of one partition.
 #[derive(Debug, Default)]
-pub struct Waiters(Mutex<Vec<Arc<Waiter>>>);
+pub struct Waiters {
+    registered: Mutex<Vec<(Arc<Waiter>, usize)>>,
+    revision: AtomicU64,
+}
 
 impl Waiters {
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Waiter>>> {
-        self.0.lock().unpoisoned()
+    fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Waiter>, usize)>> {
+        self.registered.lock().unpoisoned()
+    }
+
+    /// A fetch gets this before it reads the partition, to detect changes until it registers.
+    pub fn revision(&self) -> Revision {
+        Revision(self.revision.load(Ordering::SeqCst))
     }
 
     /// Notifies the waiters of more bytes that they can get.
     pub(crate) fn notify(&self, new: NewBytes) {
-        self.lock().retain(|waiter| !waiter.notify(new));
+        let mut registered = self.lock();
+        self.revision.fetch_add(1, Ordering::SeqCst);
+        registered.retain(|(waiter, place)| waiter.notify(*place, new));
     }
 
-    /// Wakes everybody, after a change such as that of the leader.
+    /// Marks the partition as changed, without waking a fetch.
+    pub(crate) fn mark_changed(&self) {
+        self.notify(NewBytes::default());
+    }
+
+    /// Wakes all waiting fetches, after a change such as that of the leader.
     pub(crate) fn wake_all(&self) {
-        for waiter in self.lock().drain(..) {
-            waiter.wake();
+        self.notify(NewBytes::ENOUGH);
+    }
+
+    /// Registers a place, unless it is registered already.
+    pub(crate) fn add(&self, waiter: &Arc<Waiter>, place: usize) {
+        let mut registered = self.lock();
+        if !std::mem::replace(&mut waiter.lock().place(place).is_registered, true) {
+            registered.push((Arc::clone(waiter), place));
         }
     }
 
-    pub fn add(&self, waiter: &Arc<Waiter>) {
-        self.lock().push(Arc::clone(waiter));
-    }
-
-    pub fn remove(&self, waiter: &Arc<Waiter>) {
-        let mut waiters = self.lock();
-        if let Some(place) = waiters.iter().position(|other| Arc::ptr_eq(other, waiter)) {
-            waiters.swap_remove(place);
+    /// Ends all registrations of a waiter. A request can list a partition more than once.
+    pub(crate) fn remove(&self, waiter: &Arc<Waiter>) {
+        let mut registered = self.lock();
+        for (_, place) in registered.extract_if(.., |(other, _)| Arc::ptr_eq(other, waiter)) {
+            waiter.unregistered(place);
         }
     }
 
     #[cfg(test)]
     pub fn len(&self) -> usize {
         self.lock().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn changed(waiter: &Waiter) -> Vec<usize> {
+        let mut places = Vec::new();
+        waiter.take_changed(&mut places);
+        places
+    }
+
+    #[test]
+    fn an_abandoned_session_costs_a_partition_one_notification() {
+        let (waiters, waiter) = (Waiters::default(), Arc::default());
+        waiters.add(&waiter, 7);
+        waiters.add(&waiter, 7);
+        assert_eq!(waiters.len(), 1);
+        waiters.mark_changed();
+        assert_eq!((waiters.len(), changed(&waiter)), (0, vec![7]));
+        waiters.mark_changed();
+        assert_eq!(changed(&waiter), [0; 0]);
+    }
+
+    #[test]
+    fn a_change_without_bytes_marks_a_waiting_fetch_but_does_not_wake_it() {
+        let (waiters, waiter) = (Waiters::default(), Arc::default());
+        waiters.add(&waiter, 0);
+        waiter.begin_wait(Isolation::ReadUncommitted, 1);
+        let mut wait = Box::pin(waiter.woken());
+        assert!((&mut wait).now_or_never().is_none());
+        waiters.mark_changed();
+        assert!((&mut wait).now_or_never().is_none());
+        waiters.wake_all();
+        assert!(wait.now_or_never().is_some());
+        assert_eq!(changed(&waiter), [0]);
     }
 }

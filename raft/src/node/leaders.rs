@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
 use drave_storage::{GroupId, Unpoisoned};
 use tokio::sync::{Notify, broadcast, watch};
@@ -41,6 +41,8 @@ pub(crate) struct Leaders {
     won: AtomicU64,
     /// Sends the group of each of them.
     groups_won: broadcast::Sender<GroupId>,
+    /// See [`crate::RaftNode::leaderships_lost`].
+    pub(crate) lost: Arc<AtomicU64>,
     /// Changes whenever a leadership is learned.
     learned: watch::Sender<()>,
 }
@@ -53,6 +55,7 @@ impl Default for Leaders {
             wake: Notify::new(),
             won: AtomicU64::new(0),
             groups_won: broadcast::Sender::new(GROUPS_WON_QUEUED_MAX),
+            lost: Arc::default(),
             learned: watch::Sender::default(),
         }
     }

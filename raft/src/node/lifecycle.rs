@@ -222,7 +222,7 @@ async fn open(
         replica,
         raft,
         tasks,
-        leadership: LeadershipCell::new(record),
+        leadership: LeadershipCell::new(record, Arc::clone(&inner.leaders.lost)),
         is_sole_voter_here: false.into(),
         refused: None.into(),
         lacks_space: false.into(),

@@ -275,6 +275,13 @@ impl RaftNode {
         self.inner.leaders.won()
     }
 
+    /// Increases after [`Replica::ready_term`] of any replica has ceased to return a term. Fetch
+    /// sessions rely on this instead of checking each of their partitions.
+    pub fn leaderships_lost(&self) -> u64 {
+        let lost = &self.inner.leaders.lost;
+        lost.load(std::sync::atomic::Ordering::Acquire)
+    }
+
     /// Receives each group whose leadership this node wins from now on, once it may serve it. A
     /// receiver that falls too far behind gets `Lagged`.
     pub fn groups_won(&self) -> broadcast::Receiver<GroupId> {

@@ -20,6 +20,8 @@ pub(crate) struct LeadershipCell {
     record: Mutex<Record>,
     /// Term in which this replica serves, copied from the record; 0 if it does not.
     ready_term: AtomicU64,
+    /// See [`crate::RaftNode::leaderships_lost`].
+    lost: Arc<AtomicU64>,
     published: watch::Sender<Option<Leadership>>,
     lost_quorum: Arc<Notify>,
     epoch: Instant,
@@ -28,10 +30,11 @@ pub(crate) struct LeadershipCell {
 }
 
 impl LeadershipCell {
-    pub(crate) fn new(record: Record) -> LeadershipCell {
+    pub(crate) fn new(record: Record, lost: Arc<AtomicU64>) -> LeadershipCell {
         LeadershipCell {
             record: Mutex::new(record),
             ready_term: AtomicU64::new(0),
+            lost,
             published: watch::Sender::new(None),
             lost_quorum: Arc::default(),
             epoch: Instant::now(),
@@ -46,7 +49,10 @@ impl LeadershipCell {
     /// Copies the term from the record, whose lock the caller holds.
     pub(crate) fn set_ready_term(&self, term: Option<u64>) {
         assert!(term != Some(0), "term 0 has no leader");
-        self.ready_term.store(term.unwrap_or(0), Ordering::Release);
+        let before = self.ready_term.swap(term.unwrap_or(0), Ordering::AcqRel);
+        if before != 0 && Some(before) != term {
+            self.lost.fetch_add(1, Ordering::Release);
+        }
     }
 
     /// The term that this replica leads, while it may serve.

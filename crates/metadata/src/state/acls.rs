@@ -172,7 +172,7 @@ impl Names {
 }
 
 /// The client whose request is authorized.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     /// Type and name, as `User:alice`.
     pub principal: Arc<str>,

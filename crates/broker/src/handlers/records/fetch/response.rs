@@ -1,15 +1,14 @@
 //! Builds Fetch responses.
 
-use drave_partition::Partitions;
-use drave_partition::fetch_sessions::FetchContext;
+use drave_partition::fetch_context::{FetchContext, SessionPartition};
 use drave_partition::isolation::Isolation;
 use drave_protocol::fetch::{
     FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
 use kafka_protocol::ResponseError;
 
-use super::{NotServed, Pass};
-use crate::handlers::context::Context;
+use super::partition::{NotServed, PartitionRead, PartitionReader};
+use super::pass::Pass;
 use crate::handlers::lookup;
 use crate::handlers::records::leader_hints::LeaderHints;
 
@@ -30,90 +29,116 @@ pub(super) fn refused_to_follower(request: FetchRequest) -> FetchResponse {
     }
 }
 
-/// Builds the response. Within a session it has only partitions with records, errors or changed
-/// offsets.
+/// Builds the response, and prepares the session for its next request. Within a session, a response
+/// has only the partitions with records, errors or changed offsets.
 pub(super) fn respond(
-    partitions: &Partitions,
-    context: &Context,
-    reading: &FetchContext,
-    isolation: Isolation,
+    reader: PartitionReader<'_>,
+    session_id: Option<i32>,
+    reading: &mut FetchContext,
     pass: Pass,
 ) -> FetchResponse {
-    let registry = partitions.registry();
+    let (partitions, context) = (reader.partitions, reader.context);
+    let (client_id, host, now_ms) = (
+        &*context.client_id,
+        context.client.ip(),
+        partitions.now_ms(),
+    );
     let mut hints = LeaderHints::new(partitions, &context.listener);
     let mut response = FetchResponse {
-        session_id: reading.session_id,
+        session_id: session_id.unwrap_or(0),
         ..FetchResponse::default()
     };
-    let mut told = Vec::new();
-    for (position, answer) in pass.answers.into_iter().enumerate() {
-        let Some(answer) = answer else { continue };
-        let asked = &reading.partitions[position];
-        let index = asked.partition.index;
-        let answer = match answer {
-            Ok(read) => {
-                let now = read.from.view.offsets();
-                let news = read.records.bytes > 0 || read.diverging.is_some();
-                if !news && asked.last_sent == Some(now) {
-                    continue;
-                }
-                told.push((position, Some(now)));
-                if let Some(replica) = &read.from.replica {
-                    replica.traffic.sent(read.records.bytes);
-                }
-                FetchPartitionResponse {
-                    error_code: 0,
-                    high_watermark: now.high_watermark,
-                    last_stable_offset: now.last_stable_offset,
-                    log_start_offset: now.log_start_offset,
-                    diverging_epoch: read.diverging,
-                    aborted_transactions: (isolation == Isolation::ReadCommitted)
-                        .then_some(read.records.aborted),
-                    records: read.records.chunks,
-                    ..FetchPartitionResponse::refused(index, 0)
-                }
+    for (place, answer) in pass.answers {
+        let replica = (answer.as_ref().ok()).and_then(|it| Some((it, it.from.replica.as_ref()?)));
+        let is_idle = |read: &PartitionRead| read.is_idle(&reading.partition(place).partition);
+        match replica {
+            Some((read, replica)) if session_id.is_some() && is_idle(read) => {
+                reading.watch(place, replica, read.revision);
+                reading.note_idle_reader(replica, (client_id, host), now_ms);
             }
-            Err(NotServed::Redirect { broker, offsets }) => {
-                told.push((position, None));
-                FetchPartitionResponse {
-                    preferred_read_replica: broker as i32,
-                    high_watermark: offsets.map_or(-1, |it| it.high_watermark),
-                    last_stable_offset: offsets.map_or(-1, |it| it.last_stable_offset),
-                    log_start_offset: offsets.map_or(-1, |it| it.log_start_offset),
-                    ..FetchPartitionResponse::refused(index, 0)
-                }
+            Some((_, replica)) => {
+                reading.keep_due(place);
+                replica.readers.note(client_id, host, now_ms);
             }
-            Err(NotServed::Error(error)) => {
-                told.push((position, None));
-                let mut refused = FetchPartitionResponse::refused(index, error.code());
-                let topic = lookup::readable_topic(&registry, &asked.topic).ok();
-                let slot = topic.and_then(|topic| topic.partition(index));
-                refused.current_leader = slot.and_then(|slot| hints.of(slot, error.code()));
-                refused
-            }
+            None => reading.keep_due(place),
+        }
+        let asked = reading.partition_mut(place);
+        let partition = match answer {
+            Ok(read) => served(asked, read, reader.isolation),
+            Err(reason) => Some(not_served(reader, &mut hints, asked, reason)),
         };
-        match response
-            .topics
-            .last_mut()
-            .filter(|last| last.topic == asked.topic)
-        {
-            Some(last) => last.partitions.push(answer),
+        let Some(partition) = partition else { continue };
+        match (response.topics.last_mut()).filter(|last| last.topic == asked.topic) {
+            Some(last) => last.partitions.push(partition),
             None => response.topics.push(FetchTopicResponse {
                 topic: asked.topic.clone(),
-                partitions: vec![answer],
+                partitions: vec![partition],
             }),
         }
     }
     response.node_endpoints = hints.endpoints;
-    let next = if pass.bytes > 0 {
-        pass.last + 1
-    } else {
-        reading.first
-    };
-    partitions.fetch_sessions.record_response(
-        reading,
-        &told,
-        next % reading.partitions.len().max(1),
-    );
+    if pass.bytes > 0 {
+        reading.first = pass.last + 1;
+    }
+    reading.finish(now_ms);
     response
+}
+
+/// Returns `None` if the session's last response for the partition still applies.
+fn served(
+    asked: &mut SessionPartition,
+    read: PartitionRead,
+    isolation: Isolation,
+) -> Option<FetchPartitionResponse> {
+    let now = read.from.view.offsets();
+    let has_same_offsets = asked.last_sent.replace(now) == Some(now);
+    if has_same_offsets && read.records.bytes == 0 && read.diverging.is_none() {
+        return None;
+    }
+    if let Some(replica) = read
+        .from
+        .replica
+        .as_ref()
+        .filter(|_| read.records.bytes > 0)
+    {
+        replica.traffic.sent(read.records.bytes);
+    }
+    Some(FetchPartitionResponse {
+        high_watermark: now.high_watermark,
+        last_stable_offset: now.last_stable_offset,
+        log_start_offset: now.log_start_offset,
+        diverging_epoch: read.diverging,
+        aborted_transactions: (isolation == Isolation::ReadCommitted)
+            .then_some(read.records.aborted),
+        records: read.records.chunks,
+        ..FetchPartitionResponse::refused(asked.partition.index, 0)
+    })
+}
+
+fn not_served(
+    reader: PartitionReader<'_>,
+    hints: &mut LeaderHints<'_>,
+    asked: &mut SessionPartition,
+    reason: NotServed,
+) -> FetchPartitionResponse {
+    let index = asked.partition.index;
+    asked.last_sent = None;
+    match reason {
+        NotServed::Redirect { broker, offsets } => FetchPartitionResponse {
+            preferred_read_replica: broker as i32,
+            high_watermark: offsets.map_or(-1, |it| it.high_watermark),
+            last_stable_offset: offsets.map_or(-1, |it| it.last_stable_offset),
+            log_start_offset: offsets.map_or(-1, |it| it.log_start_offset),
+            ..FetchPartitionResponse::refused(index, 0)
+        },
+        NotServed::Error(error) => {
+            let registry = reader.partitions.registry();
+            let topic = lookup::readable_topic(&registry, &asked.topic).ok();
+            let slot = topic.and_then(|topic| topic.partition(index));
+            FetchPartitionResponse {
+                current_leader: slot.and_then(|slot| hints.of(slot, error.code())),
+                ..FetchPartitionResponse::refused(index, error.code())
+            }
+        }
+    }
 }

@@ -240,6 +240,17 @@ impl Cluster {
         acks: i16,
         records: Bytes,
     ) -> impl Future<Output = Option<ProducePartitionResponse>> + use<> {
+        self.begin_in(None, topic, index, acks, records)
+    }
+
+    pub(super) fn begin_in(
+        &self,
+        transactional_id: Option<&'static str>,
+        topic: &str,
+        index: i32,
+        acks: i16,
+        records: Bytes,
+    ) -> impl Future<Output = Option<ProducePartitionResponse>> + use<> {
         let partitions = vec![ProducePartition {
             index,
             records: Some(records),
@@ -249,7 +260,7 @@ impl Cluster {
             partitions,
         }];
         let request = ProduceRequest {
-            transactional_id: None,
+            transactional_id: transactional_id.map(StrBytes::from_static_str),
             acks,
             timeout_ms: 10_000,
             topics,

@@ -14,7 +14,7 @@ use super::cluster::*;
 
 const TOPIC: &str = "orders";
 
-async fn start_three() -> Vec<Cluster> {
+pub(super) async fn start_three() -> Vec<Cluster> {
     let (mut listeners, mut peers) = (Vec::new(), Vec::new());
     for broker in 1..=3 {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -29,6 +29,11 @@ async fn start_three() -> Vec<Cluster> {
         let store = Arc::new(MemoryDisk::new(Sync::Always));
         brokers.push(Cluster::start_broker(replica, listener, peers.clone(), store).await);
     }
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while brokers[0].metadata.image().brokers.len() < 3 {
+        assert!(Instant::now() < deadline, "three brokers");
+        sleep(Duration::from_millis(20)).await;
+    }
     brokers
 }
 
@@ -37,10 +42,6 @@ async fn start_three() -> Vec<Cluster> {
 async fn no_offset_is_out_of_range_for_a_leader_that_no_quorum_confirms() {
     let mut brokers = start_three().await;
     let deadline = Instant::now() + Duration::from_secs(60);
-    while brokers[0].metadata.image().brokers.len() < 3 {
-        assert!(Instant::now() < deadline, "three brokers");
-        sleep(Duration::from_millis(20)).await;
-    }
     brokers[0].create_replicated(TOPIC, 1, 3, &[]).await;
     let leads = |broker: &Cluster| {
         let replica = broker.partitions.partition(TOPIC, 0);

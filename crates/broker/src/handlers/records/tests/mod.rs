@@ -5,6 +5,7 @@ mod compaction;
 mod compression;
 mod disk_reads;
 mod leadership;
+mod sessions;
 mod transactions;
 
 use std::sync::Arc;

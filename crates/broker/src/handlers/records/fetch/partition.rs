@@ -1,0 +1,269 @@
+//! Reads one partition of a Fetch request, with all its checks.
+//!
+//! A consumer with a rack can be redirected between the leader and a follower; see
+//! [`drave_partition::follower_fetch`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use drave_metadata::state::acls::Operation;
+use drave_partition::Partitions;
+use drave_partition::fetch_context::Revision;
+use drave_partition::follower_fetch::ReadReplica;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::read::{ReadRange, Records};
+use drave_partition::registry::{PartitionSlot, Registry, TopicHandle};
+use drave_partition::view::{Offsets, PartitionView};
+use drave_protocol::fetch::{EpochEndOffset, FetchPartition};
+use drave_protocol::pack::Compression;
+use drave_protocol::wire::TopicRef;
+use kafka_protocol::ResponseError;
+
+use crate::handlers::context::Context;
+use crate::handlers::lookup::{self, Readable};
+use crate::handlers::records::disk_reads::DiskReads;
+use crate::handlers::records::record_reads::{self, RemoteReads};
+
+/// From this version on, clients know zstd.
+const KNOWS_ZSTD: i16 = 10;
+/// A quorum that has not confirmed its leader after this time is taken for lost.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(3);
+
+/// Why this broker does not serve a partition.
+pub(super) enum NotServed {
+    Error(ResponseError),
+    /// The consumer should fetch from `broker`. Only the leader reports `offsets`.
+    Redirect {
+        broker: u32,
+        offsets: Option<Offsets>,
+    },
+}
+
+impl From<ResponseError> for NotServed {
+    fn from(error: ResponseError) -> NotServed {
+        NotServed::Error(error)
+    }
+}
+
+/// The limits on the rest of a response.
+pub(super) struct Limit<'a> {
+    pub bytes_max: usize,
+    /// Whether the next batch may exceed them.
+    pub at_least_one: bool,
+    pub disk: DiskReads,
+    pub remote: RemoteReads<'a>,
+}
+
+pub(super) struct PartitionRead {
+    pub from: Readable,
+    /// From before anything else was read.
+    pub revision: Revision,
+    /// End offset for this reader, from before the records were read.
+    pub end_offset: i64,
+    pub records: Records,
+    /// Set if the client's log diverges from the leader's.
+    pub diverging: Option<EpochEndOffset>,
+    /// Nothing was read, because a follower is about to accept or decline its lease.
+    pub awaits_lease: bool,
+}
+
+impl PartitionRead {
+    fn empty(from: Readable, isolation: Isolation) -> PartitionRead {
+        let revision = from.view.waiters.revision();
+        PartitionRead {
+            revision,
+            end_offset: from.view.end_offset(isolation),
+            from,
+            records: Records::default(),
+            diverging: None,
+            awaits_lease: false,
+        }
+    }
+
+    /// Whether the partition need not be read again until it changes. A coordinator is never idle,
+    /// because it reports no changes.
+    pub(super) fn is_idle(&self, asked: &FetchPartition) -> bool {
+        asked.fetch_offset >= self.end_offset
+            && self.records.bytes == 0
+            && self.diverging.is_none()
+            && !self.awaits_lease
+            && self.from.replica.is_some()
+    }
+}
+
+/// Reads the partitions of one request.
+#[derive(Clone, Copy)]
+pub(super) struct PartitionReader<'a> {
+    pub partitions: &'a Arc<Partitions>,
+    pub context: &'a Context,
+    pub isolation: Isolation,
+    /// The consumer's `client.rack`.
+    pub rack: Option<&'a str>,
+}
+
+impl PartitionReader<'_> {
+    /// Finds and authorizes a topic.
+    pub(super) fn topic<'r>(
+        &self,
+        registry: &'r Registry,
+        topic: &TopicRef,
+    ) -> Result<&'r Arc<TopicHandle>, ResponseError> {
+        let found = lookup::readable_topic(registry, topic);
+        lookup::granted(&self.context.rights, Operation::Read, topic, found)
+    }
+
+    /// Reads a partition of a topic from [`Self::topic`].
+    pub(super) async fn read(
+        &self,
+        registry: &Registry,
+        topic: &TopicHandle,
+        asked: &FetchPartition,
+        limit: &mut Limit<'_>,
+    ) -> Result<PartitionRead, NotServed> {
+        let (partitions, context) = (self.partitions, self.context);
+        let slot = lookup::slot(registry, topic, asked.index)?;
+        let from = lookup::readable(partitions, slot, asked.current_leader_epoch);
+        if let (Err(ResponseError::NotLeaderOrFollower), Some(rack)) = (&from, self.rack) {
+            return self.read_follower(slot, rack, asked, limit).await;
+        }
+        let mut read = PartitionRead::empty(from?, self.isolation);
+        if context.version < KNOWS_ZSTD
+            && matches!(topic.settings.compression, Some(Compression::Zstd(_)))
+        {
+            return Err(ResponseError::UnsupportedCompressionType.into());
+        }
+        if let Some(rack) = self.rack
+            && partitions.has_follower_fetch()
+            && asked.fetch_offset >= read.from.view.local_start_offset()
+            && is_valid_position(&read.from.view, asked)
+        {
+            match partitions.select_replica(registry, slot, rack, &context.listener) {
+                ReadReplica::Leader => {}
+                ReadReplica::Follower(broker) => {
+                    let offsets = Some(read.from.view.offsets());
+                    return Err(NotServed::Redirect { broker, offsets });
+                }
+                ReadReplica::Pending => {
+                    read.awaits_lease = true;
+                    return Ok(read);
+                }
+            }
+        }
+        let result = self.read_replica(&mut read, asked, limit).await;
+        let (Err(ResponseError::OffsetOutOfRange), Some(replica)) = (result, &read.from.replica)
+        else {
+            return Ok(result.map(|()| read)?);
+        };
+        // A replaced leader lacks the newest records, and this error resets the consumer's offset.
+        let confirmed = replica.confirm_leadership(CONFIRMATION_WAIT).await;
+        confirmed.map_err(|_| ResponseError::NotLeaderOrFollower)?;
+        let mut read = PartitionRead::empty(read.from, self.isolation);
+        self.read_replica(&mut read, asked, limit).await?;
+        Ok(read)
+    }
+
+    /// Reads a partition that this broker does not lead, for a consumer in `rack`.
+    async fn read_follower(
+        &self,
+        slot: &PartitionSlot,
+        rack: &str,
+        asked: &FetchPartition,
+        limit: &mut Limit<'_>,
+    ) -> Result<PartitionRead, NotServed> {
+        let client_epoch = asked.current_leader_epoch;
+        let send_back = || back_to_leader(self.partitions, slot, client_epoch);
+        let follower = self.partitions.serving_follower(slot, rack);
+        let (replica, epoch) = follower.ok_or_else(send_back)?;
+        let from = Readable {
+            view: Arc::clone(&replica.view),
+            replica: Some(Arc::clone(&replica)),
+            epoch,
+        };
+        let mut read = PartitionRead::empty(lookup::in_epoch(from, client_epoch)?, self.isolation);
+        let is_served = if asked.fetch_offset > replica.view.high_watermark() {
+            replica.expects_offset(asked.fetch_offset)
+        } else {
+            let restores = replica.view.read().restores;
+            let has_failed = self.read_replica(&mut read, asked, limit).await.is_err();
+            if has_failed && !limit.remote.has_failed && is_valid_position(&replica.view, asked) {
+                replica.give_up_lease();
+            }
+            !has_failed && read.diverging.is_none() && replica.view.read().restores == restores
+        };
+        is_served.then_some(read).ok_or_else(send_back)
+    }
+
+    /// Fills an empty `read` from this broker's replica.
+    async fn read_replica(
+        &self,
+        read: &mut PartitionRead,
+        asked: &FetchPartition,
+        limit: &mut Limit<'_>,
+    ) -> Result<(), ResponseError> {
+        let (view, offset) = (&read.from.view, asked.fetch_offset);
+        read.diverging = diverging(view, asked.last_fetched_epoch, offset)?;
+        let is_at_end = offset == read.end_offset && offset >= view.local_start_offset();
+        if is_at_end || read.diverging.is_some() {
+            return Ok(());
+        }
+        let replica = (read.from.replica.as_ref()).ok_or(ResponseError::OffsetOutOfRange)?;
+        let wanted = ReadRange {
+            offset,
+            bytes_max: usize::try_from(asked.max_bytes)
+                .unwrap_or(0)
+                .min(limit.bytes_max),
+            at_least_one: limit.at_least_one,
+            isolation: self.isolation,
+        };
+        let (disk, remote) = (&mut limit.disk, &mut limit.remote);
+        let (records, permit) =
+            record_reads::read(self.partitions, replica, wanted, disk, remote).await?;
+        read.records = records;
+        record_reads::keep_until_sent(&mut read.records.chunks, permit);
+        Ok(())
+    }
+}
+
+/// Whether the fetch offset is in range, and the client's log does not diverge. Only the leader
+/// responds to other positions, because its response makes the consumer reset its offset.
+fn is_valid_position(view: &PartitionView, asked: &FetchPartition) -> bool {
+    let (epoch, offset) = (asked.last_fetched_epoch, asked.fetch_offset);
+    (view.log_start_offset()..=view.high_watermark()).contains(&offset)
+        && matches!(diverging(view, epoch, offset), Ok(None))
+}
+
+/// Sends a consumer back to the leader.
+///
+/// After an error, franz-go leaves a follower only if the leader or its epoch has changed. A client
+/// that knows the current epoch is therefore redirected, even if follower fetch was disabled
+/// meanwhile. A client with another epoch needs the error, to refresh its metadata.
+fn back_to_leader(partitions: &Partitions, slot: &PartitionSlot, client_epoch: i32) -> NotServed {
+    let is_current =
+        |epoch| client_epoch == epoch || (client_epoch < 0 && partitions.has_follower_fetch());
+    match partitions.last_known_leader(slot) {
+        Some((broker, epoch)) if broker != partitions.broker() && is_current(epoch) => {
+            NotServed::Redirect {
+                broker,
+                offsets: None,
+            }
+        }
+        _ => ResponseError::NotLeaderOrFollower.into(),
+    }
+}
+
+/// Where the client's log diverges from this one, if it does (KIP-595).
+fn diverging(
+    view: &PartitionView,
+    last_fetched_epoch: i32,
+    fetch_offset: i64,
+) -> Result<Option<EpochEndOffset>, ResponseError> {
+    if last_fetched_epoch < 0 {
+        return Ok(None);
+    }
+    let (epoch, end_offset) = view.read().log.end_of_epoch(last_fetched_epoch);
+    if epoch < 0 {
+        return Err(ResponseError::OffsetOutOfRange);
+    }
+    let diverges = epoch < last_fetched_epoch || end_offset < fetch_offset;
+    Ok(diverges.then_some(EpochEndOffset { epoch, end_offset }))
+}

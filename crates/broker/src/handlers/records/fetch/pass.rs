@@ -1,0 +1,144 @@
+//! One pass over the partitions that a Fetch request must read.
+
+use std::sync::Arc;
+
+use drave_partition::Partition;
+use drave_partition::fetch_context::FetchContext;
+use drave_partition::isolation::Isolation;
+use drave_partition::log::read::ReadRange;
+use drave_remote::read::Loading;
+
+use super::partition::{Limit, NotServed, PartitionRead, PartitionReader};
+
+#[cfg(test)]
+thread_local! {
+    /// The number of partitions that this thread has read.
+    pub(crate) static PARTITIONS_READ: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
+
+/// The place of a partition in its [`FetchContext`], and the result of its read.
+pub(super) type Answer = (usize, Result<PartitionRead, NotServed>);
+
+/// The result of a pass.
+#[derive(Default)]
+pub(super) struct Pass {
+    pub answers: Vec<Answer>,
+    pub bytes: usize,
+    /// Bytes that reads have left to the next fetch. They count towards `min_bytes`.
+    pub deferred_bytes: usize,
+    /// An error, a redirect or a diverging log, which is returned without waiting.
+    pub urgent: bool,
+    /// Such an error is held back for a moment, because some clients retry without a pause.
+    pub has_remote_error: bool,
+    /// Whether any read has [`PartitionRead::awaits_lease`].
+    pub awaits_lease: bool,
+    /// Place of the last partition with records: the next fetch of the session starts after it.
+    pub last: usize,
+    /// Place of the first partition that was left out, if a read from disk was skipped.
+    pub skipped: Option<usize>,
+    pub has_disk_reads: bool,
+}
+
+/// Iterates over `sorted` from the first item whose place is at least `first`, and wraps around.
+fn rotated<T>(sorted: &[T], first: usize, place: fn(&T) -> usize) -> impl Iterator<Item = &T> {
+    let (before, after) = sorted.split_at(sorted.partition_point(|it| place(it) < first));
+    after.iter().chain(before)
+}
+
+impl Pass {
+    /// Prepares a wait: watches the partitions, and moves the answers of the idle ones to `idle`.
+    pub(super) fn watch(&mut self, reading: &mut FetchContext, idle: &mut Vec<Answer>) {
+        idle.extend(self.answers.extract_if(.., |(place, answer)| {
+            let read = answer.as_ref().ok();
+            if let Some(read) = read
+                && let Some(replica) = &read.from.replica
+            {
+                reading.watch(*place, replica, read.revision);
+            }
+            let is_idle = read.is_some_and(|it| it.is_idle(&reading.partition(*place).partition));
+            if !is_idle {
+                reading.keep_due(*place);
+            }
+            is_idle
+        }));
+    }
+
+    /// The reads of the next fetch in their order, if the consumer continues after these records.
+    /// The answers must be sorted.
+    pub(super) fn next_reads(
+        &self,
+        reading: &FetchContext,
+        isolation: Isolation,
+    ) -> impl Iterator<Item = (&Arc<Partition>, ReadRange)> {
+        let first = self.skipped.unwrap_or(self.last + 1);
+        rotated(&self.answers, first, |it| it.0).filter_map(move |(place, answer)| {
+            let (read, asked) = (answer.as_ref().ok()?, &reading.partition(*place).partition);
+            let range = ReadRange {
+                offset: read.records.next_offset.unwrap_or(asked.fetch_offset),
+                bytes_max: usize::try_from(asked.max_bytes).ok()?,
+                at_least_one: true,
+                isolation,
+            };
+            // The next batch is probably oversized too, and may exceed the prefetch budget.
+            let is_oversized = read.records.bytes > range.bytes_max;
+            (!is_oversized).then_some((read.from.replica.as_ref()?, range))
+        })
+    }
+}
+
+/// Reads the partitions at the places in `due`, which is sorted.
+pub(super) async fn read_all(
+    reader: PartitionReader<'_>,
+    reading: &FetchContext,
+    due: &[usize],
+    mut limit: Limit<'_>,
+) -> (Pass, Loading) {
+    #[cfg(test)]
+    PARTITIONS_READ.set(PARTITIONS_READ.get() + due.len());
+    let registry = reader.partitions.registry();
+    let mut pass = Pass::default();
+    pass.answers.reserve_exact(due.len());
+    // The first partition whose records did not fit, in memory or on disk.
+    let mut left_out = None;
+    // Consecutive partitions of a topic share its lookup and authorization.
+    let mut previous = None;
+    for &place in rotated(due, reading.first, |place| *place) {
+        let asked = reading.partition(place);
+        let topic = match previous {
+            Some((name, topic)) if name == &asked.topic => topic,
+            _ => reader.topic(&registry, &asked.topic),
+        };
+        previous = Some((&asked.topic, topic));
+        let answer = match topic {
+            Ok(topic) => (reader.read(&registry, topic, &asked.partition, &mut limit)).await,
+            Err(error) => Err(error.into()),
+        };
+        let is_behind = |read: &PartitionRead| {
+            read.records.bytes == 0 && asked.partition.fetch_offset < read.end_offset
+        };
+        if !limit.at_least_one && answer.as_ref().is_ok_and(is_behind) {
+            left_out.get_or_insert(place);
+        }
+        if limit.disk.has_skipped {
+            pass.skipped.get_or_insert(left_out.unwrap_or(place));
+        }
+        match &answer {
+            Ok(read) => {
+                pass.urgent |= read.diverging.is_some();
+                pass.awaits_lease |= read.awaits_lease;
+                if read.records.bytes > 0 {
+                    pass.bytes += read.records.bytes;
+                    pass.deferred_bytes += read.records.deferred_bytes;
+                    pass.last = place;
+                    limit.bytes_max = limit.bytes_max.saturating_sub(read.records.bytes);
+                    limit.at_least_one = false;
+                }
+            }
+            Err(_) if std::mem::take(&mut limit.remote.has_failed) => pass.has_remote_error = true,
+            Err(_) => pass.urgent = true,
+        }
+        pass.answers.push((place, answer));
+    }
+    pass.has_disk_reads = limit.disk.is_used();
+    (pass, limit.remote.loading)
+}
